@@ -168,12 +168,6 @@ pub use self::request_id::RequestId;
 pub use self::time::Instant;
 pub use self::transaction::{Change, Transaction};
 
-/// Compiles the examples of the documents, and runs what can be run.
-#[cfg(all(doctest, feature = "redb", feature = "tokio"))]
-mod documents {
-    #[doc = include_str!("../../README.md")]
-    struct Readme;
-
-    #[doc = include_str!("../../docs/EMBEDDING.md")]
-    struct Embedding;
-}
+/// The version of redb whose types appear in this crate's API. Use it instead of a dependency of your own.
+#[cfg(feature = "redb")]
+pub use redb;

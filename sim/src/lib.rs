@@ -22,10 +22,14 @@
 //! The world decides everything and owns no clock, thread or socket. Only `host/` and `cli/` name madsim.
 
 #[cfg(not(madsim))]
-compile_error!(
-    "the simulator needs `--cfg madsim` for the whole build: put `[build] rustflags = [\"--cfg\", \"madsim\"]` \
-     into .cargo/config.toml of your workspace, and unset an exported RUSTFLAGS, which would replace it"
-);
+compile_error!(concat!(
+    "the simulator needs `--cfg madsim` for the whole build. To install it, run:\n\n    \
+     RUSTFLAGS='--cfg madsim' cargo install --locked --git ",
+    env!("CARGO_PKG_REPOSITORY"),
+    " lessor-sim\n\n\
+     To use it as a dependency, put `[build] rustflags = [\"--cfg\", \"madsim\"]` into .cargo/config.toml of your \
+     workspace, and unset RUSTFLAGS, which overrides that file."
+));
 
 #[cfg(madsim)]
 pub mod campaign;
