@@ -32,10 +32,11 @@ use std::time::Duration;
 
 use lessor::backend::{HostTables, RedbBackend};
 use lessor::driver::{FlightRecorder, Granted, Handle};
-use lessor::{Config, HostCommand, LogIndex, RangeDelete};
-use redb::{
-    Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+use lessor::redb::{
+    self, Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
+    WriteTransaction,
 };
+use lessor::{Config, HostCommand, LogIndex, RangeDelete};
 use tokio::time::{Instant, sleep, timeout};
 
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;

@@ -446,8 +446,8 @@ impl Backend for RedbBackend {
 
     fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
         let Some(host) = &mut self.host else { return Ok(Vec::new()) };
-        let saved = host.save(&begin_read(&self.database, &self.path)?);
-        saved.map_err(|error| redb_error(&self.path, "read", error))
+        let read = begin_read(&self.database, &self.path)?;
+        host::read_host(&self.path, "save", || host.save(&read))
     }
 
     fn undeleted(&self) -> Vec<Undeleted> {

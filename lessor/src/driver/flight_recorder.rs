@@ -24,13 +24,18 @@ use crate::{Config, Instant, Member, MemberInput, Output};
 /// Records an engine into a folder, so that what happened in production can be replayed:
 /// `cargo sim replay FOLDER` of the crate `lessor-sim`.
 ///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// # let (path, flight) = (directory.path().join("leases.redb"), directory.path().join("flight"));
 /// use lessor::backend::RedbBackend;
 /// use lessor::driver::FlightRecorder;
 ///
-/// let (store, recorder) = (RedbBackend::open("leases.redb")?, FlightRecorder::create("flight")?);
+/// let (store, recorder) = (RedbBackend::open(path)?, FlightRecorder::create(&flight)?);
 /// let leases = lessor::open_observed(store, lessor::Config::default(), recorder).await?;
+/// leases.stop().await?;
+/// assert!(std::fs::read_dir(flight)?.next().is_some());
 /// # Ok(()) }
 /// ```
 ///

@@ -1,34 +1,84 @@
 //! Keeps a lease alive for as long as a guard lives, by the lessee's own clock.
 
-use std::future::Future;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::{CallError, Handle, Runtime, TokioRuntime};
+use super::suspend::SuspendAware;
+use super::{CallError, Handle, Runtime};
 use crate::{Instant, LeaseId, RequestError, Ttl};
 
 /// A guard that renews a lease until it is dropped. The lease then lasts for its remaining time.
-#[derive(Debug)]
+///
+/// The guard reads the clock itself, so it reports a loss even if the process was paused or the renewing task is
+/// starved. A process can still pause between a check and its next action: protect shared resources with a
+/// [fencing token](Handle::claim).
 pub struct KeepAlive {
-    loss: oneshot::Receiver<CallError>,
-    /// What `loss` gave, which it gives only once.
-    lost: Option<CallError>,
+    clock: Arc<dyn Clock>,
+    validity: Arc<Mutex<Validity>>,
+    /// Closes when the renewing task ends. Dropping it ends that task.
+    task: oneshot::Receiver<()>,
 }
 
 impl KeepAlive {
-    /// Returns when the lease is lost, with the reason. Later calls return the same reason at once.
+    /// Returns when the lease is lost, with the reason. Later calls return the same reason immediately.
     ///
-    /// - At once if the engine has ended ([`CallError::Failed`], [`RequestError::Stopped`]), or if the task
+    /// - Immediately if the engine has ended ([`CallError::Failed`], [`RequestError::Stopped`]), or if the task
     ///   that renews the lease is gone, for instance with its runtime ([`CallError::Unattended`]).
-    /// - Within a third of the ttl if the lease was revoked, because the next renew is refused.
-    /// - If renews fail otherwise, one ttl after the last successful renew was requested, on the clock of the
-    ///   guard ([`RequestError::Unknown`], or the error of the last renew).
+    /// - Within a third of the TTL if the lease was revoked, because the next renew is refused.
+    /// - Otherwise at the [`deadline`](Self::deadline) ([`RequestError::Unknown`], or the error of the last renew).
+    ///   A call that waits during a system suspend returns within a second of the resume.
     pub async fn lost(&mut self) -> CallError {
-        if self.lost.is_none() {
-            self.lost = Some((&mut self.loss).await.unwrap_or(CallError::Unattended));
+        loop {
+            if let Some(reason) = self.loss() {
+                return reason;
+            }
+            let deadline = self.deadline();
+            tokio::select! {
+                biased;
+                _ = &mut self.task => {}
+                () = self.clock.sleep(deadline) => {}
+            }
         }
-        self.lost.clone().expect("it was set above")
+    }
+
+    /// Whether the [`deadline`](Self::deadline) lies ahead and no loss is known. Once false, it stays false.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        self.loss().is_none()
+    }
+
+    /// The earliest time at which the lease can expire: one TTL after the last successful renew was requested.
+    ///
+    /// It is on the clock given to [`Handle::keep_alive_on`]; that of [`Handle::keep_alive`] starts at that call.
+    #[must_use]
+    pub fn deadline(&self) -> Instant {
+        lock(&self.validity).deadline
+    }
+
+    /// The time until the [`deadline`](Self::deadline); zero if the lease is lost.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        let remaining = self.deadline().saturating_since(self.clock.read());
+        if self.is_valid() { remaining } else { Duration::ZERO }
+    }
+
+    fn loss(&self) -> Option<CallError> {
+        let now = self.clock.read();
+        let mut validity = lock(&self.validity);
+        if validity.loss.is_none() && now >= validity.deadline {
+            validity.loss = Some(validity.last_error.clone());
+        }
+        validity.loss.clone()
+    }
+}
+
+impl fmt::Debug for KeepAlive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("KeepAlive").field(&*lock(&self.validity)).finish()
     }
 }
 
@@ -36,13 +86,14 @@ impl Handle {
     /// Renews a lease now, and then every third of its ttl until the guard is dropped. If a renew fails but
     /// may succeed later, it tries again after a tenth of the ttl.
     ///
-    /// Must be called within a tokio runtime, which runs the renews.
+    /// Must be called within a tokio runtime, which runs the renews. On Linux, Android and Apple systems the guard's
+    /// clock counts system suspend; elsewhere it is the system's monotonic clock.
     ///
     /// # Errors
     ///
     /// Those of the first [`renew`](Handle::renew).
     pub async fn keep_alive(&self, id: LeaseId) -> Result<KeepAlive, CallError> {
-        let (guard, renewing) = self.keep_alive_on(TokioRuntime::new(), id).await?;
+        let (guard, renewing) = self.keep_alive_on(SuspendAware::new(), id).await?;
         // It ends when the guard is dropped.
         drop(tokio::spawn(renewing));
         Ok(guard)
@@ -61,26 +112,78 @@ impl Handle {
     ) -> Result<(KeepAlive, impl Future<Output = ()> + Send + 'static + use<R>), CallError> {
         let asked = runtime.now();
         let ttl = self.renew(id).await?;
-        let (mut guard, loss) = oneshot::channel();
-        let lessee = Lessee { handle: self.clone(), runtime, id };
+        let (sender, task) = oneshot::channel();
+        let last_error = RequestError::Unknown.into();
+        let validity = Validity { deadline: ttl.after(asked), last_error, loss: None };
+        let (runtime, validity) = (Arc::new(runtime), Arc::new(Mutex::new(validity)));
+        let guard = KeepAlive { clock: runtime.clone(), validity: validity.clone(), task };
+        let mut link = GuardLink { validity: validity.clone(), sender };
+        let lessee = Lessee { handle: self.clone(), runtime, id, validity };
         let renewing = async move {
             let lost = tokio::select! {
                 biased;
-                () = guard.closed() => return,
+                () = link.sender.closed() => return,
                 lost = lessee.renew_until_lost(asked, ttl) => lost,
             };
-            // The guard may have been dropped just now.
-            let _ = guard.send(lost);
+            link.report(lost);
         };
-        Ok((KeepAlive { loss, lost: None }, renewing))
+        Ok((guard, renewing))
     }
 }
 
-/// Who renews on behalf of a guard.
+/// Shared by a guard and its renewing task.
+#[derive(Debug)]
+struct Validity {
+    deadline: Instant,
+    /// The reason to report if the deadline passes.
+    last_error: CallError,
+    loss: Option<CallError>,
+}
+
+fn lock(validity: &Mutex<Validity>) -> MutexGuard<'_, Validity> {
+    validity.lock().expect("no holder panics")
+}
+
+/// Records a loss before it wakes the guard, however the renewing task ends.
+struct GuardLink {
+    validity: Arc<Mutex<Validity>>,
+    sender: oneshot::Sender<()>,
+}
+
+impl GuardLink {
+    fn report(&self, reason: CallError) {
+        lock(&self.validity).loss.get_or_insert(reason);
+    }
+}
+
+impl Drop for GuardLink {
+    fn drop(&mut self) {
+        self.report(CallError::Unattended);
+    }
+}
+
+/// The clock of a [`Runtime`], without its type.
+trait Clock: Send + Sync {
+    fn read(&self) -> Instant;
+    fn sleep(&self, until: Instant) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+}
+
+impl<R: Runtime> Clock for R {
+    fn read(&self) -> Instant {
+        self.now()
+    }
+
+    fn sleep(&self, until: Instant) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(self.sleep_until(until))
+    }
+}
+
+/// Renews on behalf of a guard.
 struct Lessee<R> {
     handle: Handle,
-    runtime: R,
+    runtime: Arc<R>,
     id: LeaseId,
+    validity: Arc<Mutex<Validity>>,
 }
 
 impl<R: Runtime> Lessee<R> {
@@ -116,6 +219,12 @@ impl<R: Runtime> Lessee<R> {
                 Err(error) => return error,
             };
             next = asked.saturating_add(pause.max(SHORTEST_PAUSE));
+            let mut validity = lock(&self.validity);
+            // The guard may have seen the old deadline pass, and its owner has then given the lease up.
+            if let Some(reason) = &validity.loss {
+                return reason.clone();
+            }
+            (validity.deadline, validity.last_error) = (end, failure.clone());
         }
     }
 

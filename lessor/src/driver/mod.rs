@@ -38,6 +38,8 @@ mod metrics;
 #[cfg(feature = "redb")]
 mod open;
 mod runtime;
+mod snapshot;
+mod suspend;
 
 #[cfg(feature = "recording")]
 pub use self::flight_recorder::{FlightRecorder, RecordingFiles};
@@ -50,11 +52,13 @@ pub use self::log::{LocalLog, Log, LogError, LogEvent};
 #[cfg(feature = "redb")]
 pub use self::open::{open, open_observed, open_store};
 pub use self::runtime::{Runtime, TokioRuntime};
+use self::snapshot::SnapshotRequest;
 
 /// Runs one [`Member`] on a runtime, a backend and a log.
 ///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use lessor::Config;
 /// use lessor::backend::MemoryBackend;
 /// use lessor::driver::{Driver, LocalLog, TokioRuntime};
@@ -63,6 +67,8 @@ pub use self::runtime::{Runtime, TokioRuntime};
 /// let (handle, driver) =
 ///     Driver::open(&Config::default(), TokioRuntime::new(), backend, log).await?;
 /// tokio::spawn(driver.run());
+/// let lease = handle.grant(None, lessor::Ttl::from_secs(10)).await?;
+/// assert_eq!(handle.renew(lease.id).await?, lease.ttl);
 /// # Ok(()) }
 /// ```
 pub struct Driver<R, B, L> {
@@ -87,8 +93,7 @@ pub struct Driver<R, B, L> {
     retry: DeletionRetry,
     /// It is time to try again to delete what is undeleted.
     delete_again: bool,
-    /// The log wants the whole state.
-    state_wanted: bool,
+    snapshot: SnapshotRequest,
     /// What the host has replied to the commands that have just become durable.
     replies: BTreeMap<LogIndex, Vec<u8>>,
     /// Changes were requested or done in this turn, so more may come.
@@ -212,7 +217,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             commits: false,
             retry: DeletionRetry::default(),
             delete_again: false,
-            state_wanted: false,
+            snapshot: SnapshotRequest::default(),
             replies: BTreeMap::new(),
             gathers: false,
             undeleted: Vec::new(),
@@ -320,12 +325,19 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                             self.gathers = true;
                         }
                         Done::Deleted => self.retry.handle_tried(now, undeleted),
-                        Done::Read(state) => self.log.state(state),
+                        Done::Read(Ok(state)) => {
+                            self.snapshot.handle_success();
+                            self.log.state(state);
+                        }
+                        Done::Read(Err(error)) => {
+                            let retry_in = self.snapshot.handle_failure(now);
+                            error!(%error, ?retry_in, "cannot take a snapshot for a lagging member");
+                        }
                     }
                 }
                 Wake::Log(event) => match event.map_err(DriverError::Log)?.into_input() {
                     Some(input) => self.input(input)?,
-                    None => self.state_wanted = true,
+                    None => self.snapshot.request(),
                 },
                 Wake::Timeout => {
                     // A renew that is here already may have come before its lease was due.
@@ -338,7 +350,11 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                         self.let_others_run().await;
                     }
                 }
-                Wake::Retry => self.delete_again = self.retry.handle_timeout(self.runtime.now()),
+                Wake::Retry => {
+                    let now = self.runtime.now();
+                    self.delete_again |= self.retry.handle_timeout(now);
+                    self.snapshot.handle_timeout(now);
+                }
                 Wake::Subscribers => self.deliver()?,
                 Wake::Calls(calls) => {
                     for call in calls {
@@ -364,9 +380,12 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             self.delete_again = false;
             self.with_backend(|backend| backend.delete_again().map(|()| Done::Deleted));
         }
-        if self.state_wanted && self.backend.is_some() {
-            self.state_wanted = false;
-            self.with_backend(|backend| backend.whole_state().map(Done::Read));
+        if self.backend.is_some() && self.snapshot.poll_start() {
+            self.with_backend(|backend| match backend.whole_state() {
+                // A corrupt store must not serve. Any other failure harms only the member that needs the snapshot.
+                Err(error @ BackendError::Damaged { .. }) => Err(error),
+                read => Ok(Done::Read(read)),
+            });
         }
         while (self.commits && self.backend.is_some()) || self.member.next_commit().is_none() {
             let Some(output) = self.member.poll_output() else { break };
@@ -450,7 +469,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             }
         };
         let retry = async {
-            match self.retry.poll_timeout() {
+            match self.retry.poll_timeout().into_iter().chain(self.snapshot.poll_timeout()).min() {
                 Some(deadline) => self.runtime.sleep_until(deadline).await,
                 None => std::future::pending().await,
             }
@@ -622,7 +641,7 @@ enum Done {
     /// It has tried again to delete what is undeleted.
     Deleted,
     /// The whole state, for a member that is far behind.
-    Read(StateAt),
+    Read(Result<StateAt, BackendError>),
 }
 
 /// A backend at work: it comes back with the result.

@@ -985,6 +985,34 @@ async fn a_lease_is_lost_in_time_though_the_renew_hangs() {
     assert!((6 * SECOND..6 * SECOND + TICK).contains(&after), "after {after:?}");
 }
 
+/// After a pause of the process, the owner of a guard may run before the renewing task does.
+#[tokio::test(start_paused = true)]
+async fn a_guard_reports_its_loss_without_the_renewing_task() {
+    let engine = Engine::open().await;
+    engine.handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
+    let guard = || engine.handle.keep_alive_on(TokioRuntime::new(), id(7));
+    let (mut waiting, _starved) = guard().await.unwrap();
+    let (mut paused, _starved) = guard().await.unwrap();
+
+    assert!(timeout(2 * SECOND + TICK, waiting.lost()).await.is_ok());
+    assert!(timeout(Duration::ZERO, paused.lost()).await.is_ok(), "on the first poll");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_deadline_of_a_guard_follows_its_renews() {
+    let engine = Engine::open().await;
+    engine.handle.grant(Some(id(7)), 6 * SECOND).await.unwrap();
+    let guard = engine.handle.keep_alive(id(7)).await.unwrap();
+    let state = || (guard.is_valid(), guard.deadline(), guard.remaining());
+    assert_eq!(state(), (true, Instant::from_secs(6), 6 * SECOND));
+
+    sleep(3 * SECOND).await;
+    assert_eq!(state(), (true, Instant::from_secs(8), 5 * SECOND));
+
+    advance(7 * SECOND).await;
+    assert_eq!(state(), (false, Instant::from_secs(8), Duration::ZERO));
+}
+
 #[tokio::test(start_paused = true)]
 async fn keep_alive_ends_with_the_engine() {
     let engine = Engine::open().await;

@@ -1,10 +1,11 @@
 //! Tables of the host that change by its commands, in the transactions of the leases.
 
+use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
 use redb::{ReadTransaction, WriteTransaction};
 
-use super::error::redb_error;
+use super::error::{redb_error, text_of};
 use crate::backend::BackendError;
 use crate::{Change, HostCommand, LogIndex};
 
@@ -18,9 +19,9 @@ use crate::{Change, HostCommand, LogIndex};
 /// A number that each command raises, and that is its reply. `docs/EMBEDDING.md` has values that go with their lease.
 ///
 /// ```
-/// use lessor::backend::{HostTables, RedbBackend};
+/// use lessor::backend::{Backend, HostTables, RedbBackend};
 /// use lessor::{HostCommand, LogIndex};
-/// use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+/// use lessor::redb::{self, ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
 ///
 /// const COUNTER: TableDefinition<(), u64> = TableDefinition::new("counter");
 ///
@@ -40,7 +41,11 @@ use crate::{Change, HostCommand, LogIndex};
 ///     }
 ///
 ///     fn save(&mut self, read: &ReadTransaction) -> Result<Vec<u8>, redb::Error> {
-///         let count = read.open_table(COUNTER)?.get(())?.map_or(0, |count| count.value());
+///         let count = match read.open_table(COUNTER) {
+///             // Only the first command creates the table.
+///             Err(TableError::TableDoesNotExist(_)) => 0,
+///             counter => counter?.get(())?.map_or(0, |count| count.value()),
+///         };
 ///         Ok(count.to_le_bytes().into())
 ///     }
 ///
@@ -51,10 +56,16 @@ use crate::{Change, HostCommand, LogIndex};
 ///     }
 /// }
 ///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let folder = tempfile::tempdir()?;
 /// # let path = folder.path().join("leases.redb");
-/// let store = RedbBackend::open(path)?.host_tables(Counter);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// let mut store = RedbBackend::open(path)?.host_tables(Counter);
+/// assert_eq!(store.host_state()?, 0_u64.to_le_bytes());
+///
+/// let leases = lessor::open_store(store, lessor::Config::default()).await?;
+/// assert_eq!(leases.host(HostCommand::default()).await?.reply, 1_u64.to_le_bytes());
+/// # Ok(()) }
 /// ```
 pub trait HostTables: Send + 'static {
     /// Carries out a command, and returns the reply to whoever has made it.
@@ -73,10 +84,11 @@ pub trait HostTables: Send + 'static {
     ) -> Result<Vec<u8>, redb::Error>;
 
     /// Returns everything in these tables, for a member that is too far behind to carry out each command.
+    /// It may be called before any command has created a table.
     ///
     /// # Errors
     ///
-    /// That of the store.
+    /// That of the store. After an error or a panic this member keeps serving, logs the reason and retries.
     fn save(&mut self, read: &ReadTransaction) -> Result<Vec<u8>, redb::Error>;
 
     /// Puts what another member has [saved](Self::save) in place of everything in these tables. It is empty if that
@@ -107,7 +119,7 @@ impl<'a> Commands<'a> {
         command: &HostCommand,
     ) -> Result<(), BackendError> {
         let reply = self.tables()?.apply(write, index, command);
-        self.replies.push((index, reply.map_err(|error| redb_error(self.path, "write", error))?));
+        self.replies.push((index, reply.map_err(|error| host_error(self.path, "apply", error))?));
         Ok(())
     }
 
@@ -125,7 +137,7 @@ impl<'a> Commands<'a> {
             return Ok(());
         }
         let restored = self.tables()?.restore(write, saved.unwrap_or_default());
-        restored.map_err(|error| redb_error(self.path, "write", error))
+        restored.map_err(|error| host_error(self.path, "restore", error))
     }
 
     /// Why a deletion that has failed for this reason cannot wait, if it cannot.
@@ -146,4 +158,31 @@ impl<'a> Commands<'a> {
             ))),
         }
     }
+}
+
+/// Runs a method of the host that only reads, so that a panic in it leaves the store intact.
+pub(super) fn read_host<T>(
+    path: &Path,
+    method: &str,
+    read: impl FnOnce() -> Result<T, redb::Error>,
+) -> Result<T, BackendError> {
+    match panic::catch_unwind(AssertUnwindSafe(read)) {
+        Ok(result) => result.map_err(|error| blame_host(path, method, &error.to_string())),
+        Err(panic) => Err(blame_host(path, method, text_of(&*panic))),
+    }
+}
+
+/// A missing or mistyped table of the host is a bug in the host, not corruption.
+fn host_error(path: &Path, method: &str, error: redb::Error) -> BackendError {
+    if matches!(error, redb::Error::Io(_) | redb::Error::PreviousIo | redb::Error::Corrupted(_)) {
+        return redb_error(path, "write", error);
+    }
+    blame_host(path, method, &error.to_string())
+}
+
+fn blame_host(path: &Path, method: &str, reason: &str) -> BackendError {
+    let path = path.display();
+    BackendError::other(format!(
+        "{path}: `HostTables::{method}` failed: {reason}; check its implementation"
+    ))
 }
