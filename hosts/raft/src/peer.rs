@@ -375,6 +375,10 @@ impl Peer {
 
     /// Tries to lead: asks the leader to hand over, or begins an election if there is none.
     pub(crate) fn campaign(&mut self) {
+        // raft-rs lets any node campaign, and panics if one that is not a voter wins.
+        if !self.node.raft.promotable() {
+            return;
+        }
         match self.node.raft.leader_id {
             INVALID_ID if self.waiting.is_empty() => drop(self.node.campaign()),
             INVALID_ID => {}
