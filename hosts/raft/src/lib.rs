@@ -1,23 +1,28 @@
 //! The lease engine of [`lessor`] on several machines: each has all leases, and as long as a majority of them runs,
 //! nobody notices that one is gone.
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), lessor_raft::OpenError> {
-//! use lessor::MemberId;
+//! ```
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path().join("leases.redb");
+//! use lessor::{MemberId, Ttl};
 //! use lessor_raft::{Config, open};
 //!
-//! let members = [
-//!     (MemberId(1), "10.0.0.1:7400".to_owned()),
-//!     (MemberId(2), "10.0.0.2:7400".to_owned()),
-//!     (MemberId(3), "10.0.0.3:7400".to_owned()),
-//! ];
-//! let leases = open(Config::new(MemberId(1), "leases.redb", members)).await?;
+//! // A group of one. For three, list all of them, and open one on each machine.
+//! let members = [(MemberId(1), "127.0.0.1:0".to_owned())];
+//! let leases = open(Config::new(MemberId(1), path, members)).await?;
+//! leases.promote().await?; // returns when this member leads
+//! let lease = leases.grant(None, Ttl::from_secs(10)).await?;
+//! assert_eq!(leases.renew(lease.id).await?, lease.ttl);
 //! # Ok(()) }
 //! ```
 //!
 //! The consensus is [`raft`], the Raft of TiKV. [`RaftLog`] puts it under the driver of the lease engine, over any
 //! [`Transport`]; `cargo sim fuzz --log raft` runs the same code in the simulator.
 
+#[cfg(test)]
+mod format_tests;
 mod group;
 mod log;
 mod memory;
@@ -43,7 +48,5 @@ pub use self::tcp::{Security, Tcp};
 #[cfg(feature = "tls")]
 pub use self::tls::{Tls, TlsError};
 
-/// The code in docs/CLUSTER.md.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/CLUSTER.md")]
-mod cluster {}
+/// The version of redb whose types appear in this crate's API.
+pub use redb;

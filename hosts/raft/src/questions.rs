@@ -20,7 +20,7 @@ use crate::tcp::{Connection, Hello, Line, QUEUE, listen, next_frame, write};
 use crate::{Group, Security, Status};
 
 #[derive(Serialize, Deserialize)]
-enum Question {
+pub(crate) enum Question {
     Request(Request),
     Status,
     /// Nobody waits any more for the answer to the request of this number.
@@ -28,7 +28,7 @@ enum Question {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Reply {
+pub(crate) enum Reply {
     Answer(Answer),
     /// Nothing, if the member is about to stop.
     Status(Option<Status>),

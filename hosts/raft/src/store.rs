@@ -18,9 +18,12 @@ pub(crate) const LOST: &str = "leave this member stopped, the others go on; repl
 /// Those that were saved together, one after the other, by the index of the first. Its row replaces what the rows
 /// before it have from there on.
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries");
-/// `member`, `base`, `hard-state`, `voters`, `voters-at`, `stores`, `state` while the leases do not have it, and
+/// `format`, `member`, `base`, `hard-state`, `voters`, `voters-at`, `stores`, `state` while the leases do not have it, and
 /// `refused` if this store must not be used any more.
 const META: TableDefinition<&str, &[u8]> = RedbBackend::LOG;
+
+/// The version of both tables. A log without the key `format` has version 1.
+const FORMAT: u64 = 1;
 
 /// The log of one member, in the file of its leases.
 #[derive(Clone)]
@@ -155,6 +158,7 @@ impl Store {
                 meta.insert("base", &base[..])?;
             }
             if let Some(stores) = &batch.stores {
+                meta.insert("format", &FORMAT.to_le_bytes()[..])?;
                 meta.insert("stores", &postcard::to_stdvec(stores)?[..])?;
             }
             if let Some(hard_state) = &batch.hard_state {
@@ -184,6 +188,12 @@ pub(crate) fn load(database: &Database) -> Result<Option<Saved>, LogError> {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
         meta => meta?,
     };
+    if let Some(format) = meta.get("format")? {
+        let found = u64::from_le_bytes(number(format.value())?);
+        if found > FORMAT {
+            return Err(format!("the Raft log has format {found}, but this version reads up to {FORMAT}; use a newer lessor-raft").into());
+        }
+    }
     let value = |key: &str| -> Result<Vec<u8>, LogError> {
         let found = meta.get(key)?.ok_or_else(|| damaged(&format!("`{key}` is missing")))?;
         Ok(found.value().to_vec())

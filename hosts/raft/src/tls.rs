@@ -19,14 +19,7 @@ use crate::tcp::Bare;
 /// Both sides of each connection show a certificate, and it must be signed by an authority of the group. That of a
 /// member must name its address as the others have it: the host name, or the IP address.
 ///
-/// ```no_run
-/// # async fn example(mut config: lessor_raft::Config) -> Result<(), Box<dyn std::error::Error>> {
-/// use lessor_raft::{Security, Tls};
-///
-/// config.security = Security::Tls(Tls::load("authority.pem", "member-1.pem", "member-1.key")?);
-/// let leases = lessor_raft::open(config).await?;
-/// # Ok(()) }
-/// ```
+/// Set [`Config::security`](crate::Config::security) to `Security::Tls(Tls::load(…)?)`.
 #[derive(Clone, Debug)]
 pub struct Tls {
     client: Arc<ClientConfig>,

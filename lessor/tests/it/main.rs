@@ -27,6 +27,7 @@ mod metrics;
 mod pieces;
 mod random;
 mod redb_backend;
+mod released;
 mod seed;
 mod undeleted;
 mod values;

@@ -5,7 +5,9 @@ mod group;
 mod members;
 mod processes;
 mod proxy;
+mod released;
 mod strangers;
 mod suite;
 #[cfg(feature = "tls")]
 mod tls;
+mod values;

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use lessor::backend::RedbBackend;
+use lessor::driver::CallError;
 use lessor::{MemberId, Request, Response, Ttl};
 use lessor_raft::GroupError;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::group::{Group, lease};
+use crate::values::{Values, put};
 
 fn grant(id: i64) -> Request {
     Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) }
@@ -192,4 +194,52 @@ async fn a_change_that_would_stop_the_group_is_refused() {
     sleep(Duration::from_millis(1_500)).await;
     let refused = group.membership(leader).remove(MemberId(other)).await;
     assert_eq!(refused, Err(GroupError::NoMajority(MemberId(other))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_snapshot_is_retried_and_the_leader_keeps_serving() {
+    let mut group = Group::prepare(2);
+    for member in [1, 2] {
+        let mut config = group.config(member);
+        config.members.retain(|other, _| other.0 <= member);
+        config.joins = member == 2;
+        config.store = |store| store.host_tables(Values);
+        group.open_as(member, config).await.unwrap();
+    }
+    // More than a learner may lag when it is promoted.
+    for id in 1..=200 {
+        group.ask(grant(id)).await;
+    }
+    let add = || group.membership(1).add(MemberId(2));
+    timeout(Duration::from_secs(1), add()).await.expect_err("the host cannot take a snapshot yet");
+    group.ask(put("key", "value")).await;
+    add().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_not_a_voter_responds_to_every_call() {
+    async fn call_everything(group: &Group) {
+        let (handle, membership) = (group.handles[1].as_ref().unwrap(), group.membership(2));
+        for request in [Request::Promote, grant(9), Request::Renew { id: lease(1) }] {
+            let response = handle.request(request).await;
+            assert!(matches!(response, Err(CallError::Request(_))), "{response:?}");
+        }
+        handle.demote().await.unwrap();
+        membership.add(MemberId(3)).await.unwrap_err();
+        membership.remove(MemberId(1)).await.unwrap_err();
+        membership.members().await.unwrap_err();
+        membership.status().await.unwrap();
+    }
+    let mut group = Group::prepare(2);
+    let (mut first, mut second) = (group.config(1), group.config(2));
+    first.members.pop_last();
+    second.joins = true;
+    second.leases = second.leases.with_request_timeout(Duration::from_millis(500));
+    group.open_as(1, first).await.unwrap();
+    group.open_as(2, second).await.unwrap();
+    group.ask(grant(1)).await;
+    call_everything(&group).await;
+    group.membership(1).add(MemberId(2)).await.unwrap();
+    group.membership(1).remove(MemberId(2)).await.unwrap();
+    call_everything(&group).await;
 }
