@@ -139,13 +139,13 @@ bench-cluster:
     ETCD_LOAD=$work/load cargo bench --package lessor-raft
 
 # It is not part of `check`: to build the tool takes as long as a third of all tests. CI does it beside the gate.
-# whether the licences and sources of all dependencies are allowed (deny.toml)
+# checks the advisories, licences and sources of all dependencies (deny.toml)
 deny:
     @cargo deny --version >/dev/null 2>&1 || { \
         echo "cargo-deny is missing; run: cargo install --locked cargo-deny@0.20.2" >&2; \
         exit 1; \
     }
-    cargo deny --all-features check --hide-inclusion-graph licenses bans sources
+    cargo deny --all-features check --hide-inclusion-graph advisories licenses bans sources
 
 # builds the crates with the oldest compiler that Cargo.toml promises; their tests may need a newer one
 check-msrv:
@@ -159,19 +159,24 @@ check-msrv:
     cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec \
         --package lessor-sim --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
-# what a release changes in the API since the tag `since`, and whether the crate can be packaged
-release-check since: deny check-msrv
+# Not in the gate: the tool and eight builds of rustdoc JSON take longer than the tests. The version is 0.x, so
+# `--release-type` keeps a version bump from excusing a break.
+# fails if the API of a library crate breaks a program written against the release `since`
+semver since="a143d00":
     @cargo semver-checks --version >/dev/null 2>&1 || { \
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
         exit 1; \
     }
+    RUSTFLAGS='--cfg madsim' RUSTDOCFLAGS='--cfg madsim' cargo semver-checks --all-features --release-type minor \
+        --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim
+
+# what a release changes in the API since the tag `since`, and whether the crate can be packaged
+release-check since: deny check-msrv (semver since)
     @cargo public-api --version >/dev/null 2>&1 || { \
         echo "cargo-public-api is missing; run: cargo install --locked cargo-public-api@0.52.0" >&2; \
         exit 1; \
     }
-    cargo semver-checks --package lessor --all-features --baseline-rev {{ since }}
     cargo public-api --package lessor --all-features diff {{ since }}..HEAD
-    cargo semver-checks --package lessor-sim --baseline-rev {{ since }}
     cargo publish --dry-run --locked --package lessor --package lessor-spec --package lessor-raft \
         --package lessor-raft-cli --package lessor-sim
 

@@ -5,29 +5,71 @@ on:
     - cron: "17 2 * * 0"
   workflow_dispatch:
 
+permissions:
+  contents: read
+
 jobs:
-  # Seeds that nobody has replayed, for an hour.
-  campaign:
+  # Fresh seeds: the id of the run is new each night, and the same in all shards.
+  shard:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        campaign: [model, raft]
+        shard: [1, 2, 3, 4]
+        include:
+          - { campaign: model, flags: --seeds 80000 }
+          - { campaign: raft, flags: --seeds 20000 --log raft }
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - run: cargo sim fuzz --seeds 1000000 --start "$(date +%s)000000" --time 45m --keep-going
-      - run: cargo sim fuzz --log raft --seeds 1000000 --start "$(date +%s)000000" --time 15m --keep-going
-      - uses: actions/upload-artifact@v4
-        if: failure()
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: >-
+          cargo sim fuzz ${{ matrix.flags }} --start "${GITHUB_RUN_ID}00000" --shard ${{ matrix.shard }}/4
+          --keep-going --json shard-${{ matrix.shard }}.json
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() }}
         with:
-          name: failures
-          path: target/sim/failures
+          name: ${{ matrix.campaign }}-${{ matrix.shard }}
+          path: |
+            shard-*.json
+            target/sim/failures
+
+  merge:
+    needs: shard
+    if: ${{ !cancelled() }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        campaign: [model, raft]
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: ${{ matrix.campaign }}-*
+          merge-multiple: true
+      - run: cargo sim merge shard-*.json
+
+  # Advisories appear without a commit.
+  advisories:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+        with: { tools: "just@1.59.0 cargo-deny@0.20.2" }
+      - run: just deny
 
   # Has every event its cause, and every id its end, in many more runs than each change tries?
   events:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
       - run: cargo test --package lessor-sim --test it every_event
         env:
           EVENTS_SEEDS: 500
@@ -37,8 +79,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
       - run: cargo install --locked just@1.59.0
       - run: just compare-builds
 
@@ -47,8 +89,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
       - run: rustup toolchain install "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" --profile minimal
       - run: cargo install --debug --locked just@1.59.0
       - run: just check-msrv
@@ -58,8 +100,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
       - run: cargo install --debug --locked just@1.59.0
       - run: just torture 200
 
@@ -69,6 +111,6 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 350
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
       - run: cargo sim bugs --gate --no-tests
