@@ -360,7 +360,9 @@ impl Specification {
         // At once it comes again only to put leases in order, or to give up an order, piece by piece.
         let at_once = self.timer_came && timer.is_some_and(|at| at <= self.core.now);
         self.at_once = if at_once { self.at_once + 1 } else { 0 };
-        if at_once && self.at_once * self.piece() >= self.core.leases.len() {
+        // Two passes can follow each other without other input: a build, then the teardown of an unused index.
+        let pieces = self.core.leases.len().div_ceil(self.piece());
+        if self.at_once > 2 * pieces.saturating_sub(1) {
             return Err(Deviation::new(Clause::Timer, "a later one", words(timer)));
         }
         Ok(())

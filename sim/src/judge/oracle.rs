@@ -29,6 +29,7 @@ mod lockstep;
 mod member;
 mod metrics;
 mod recording;
+mod spin;
 mod told;
 mod watched;
 

@@ -268,20 +268,41 @@ impl Oracle {
         if self.violations.len() > before {
             self.name_the_difference(before, id, &member.lessor().snapshot());
         }
-        if std::mem::take(&mut self.watched(id).timer) {
-            let due = member.poll_timeout().is_some_and(|at| at <= clock);
-            // Leases may be put in order meanwhile, piece by piece.
-            let piece = usize::try_from(self.config.of(id).piece.get()).unwrap_or(usize::MAX);
-            let watched = self.watched(id);
-            watched.at_once = if due && quiet { watched.at_once + 1 } else { 0 };
-            let idle = watched.at_once > 0
-                && watched.at_once.saturating_mul(piece) >= member.lessor().len();
-            self.judge(now, id, clock, &Fact::Timer { idle });
-        }
+        self.check_timer(now, id, clock, member, quiet);
         let few = member.lessor().len() <= SEEN_LEASES;
         if !in_between && (few || (!was && member.is_primary())) {
             self.look_inside(now, id, clock, member);
         }
+    }
+
+    /// Checks the timer after an input, which was `quiet` if it produced no output.
+    fn check_timer(
+        &mut self,
+        now: Duration,
+        id: MemberId,
+        clock: Instant,
+        member: &Member,
+        quiet: bool,
+    ) {
+        let piece = self.config.of(id).piece.get() as usize;
+        let Watched { timer, spin, asked, .. } = self.watched(id);
+        if !std::mem::take(timer) {
+            // A pending listing starts an index build when it is confirmed, and again after each promotion.
+            let mut pending = asked.values().map(|(_, _, request)| request);
+            if spin.is_counting()
+                && pending.any(|request| matches!(request, Request::Leases { .. }))
+            {
+                spin.reset();
+            }
+            return;
+        }
+        let idle = if quiet && member.poll_timeout().is_some_and(|at| at <= clock) {
+            spin.handle_timeout(member.lessor().len(), piece)
+        } else {
+            spin.reset();
+            false
+        };
+        self.judge(now, id, clock, &Fact::Timer { idle });
     }
 
     /// A member has applied everything up to `applied`; so does the oracle in its own fold.

@@ -9,6 +9,7 @@ use lessor_spec::Specification;
 
 use super::metrics::Counted;
 use super::recording::MemberRecording;
+use super::spin::SpinDetector;
 use crate::model::{Applied, State, Store};
 
 /// What the oracle knows of a member.
@@ -26,8 +27,7 @@ pub(super) struct Watched {
     pub(super) unchecked: usize,
     /// Whether its current input is its timer.
     pub(super) timer: bool,
-    /// How often that came again at once.
-    pub(super) at_once: usize,
+    pub(super) spin: SpinDetector,
     /// The latest that its process has seen on its clock.
     pub(super) latest: Instant,
     /// What it has applied in memory.
