@@ -93,7 +93,7 @@ pub struct Member {
     backlog: VecDeque<Entry>,
     /// The proposal that is applied in part, at the index after `applied`.
     applying: Option<(Term, u64)>,
-    /// Meanwhile, the leases that it or an entry behind it grants or revokes.
+    /// The leases that it or the backlog grants or revokes. Between entries, refreshed only if a request waits.
     undecided: BTreeSet<LeaseId>,
     /// The most entries, and items, that are worked off at once.
     piece: u32,
@@ -282,8 +282,13 @@ impl Member {
         // One that is larger than a piece is cut, and begins a new one.
         while let Some(size) = self.backlog.front().map(|entry| self.size_of(entry))
             && (size <= left || left == self.piece as usize)
-            && let Some(entry) = self.backlog.pop_front()
         {
+            if size > self.piece as usize {
+                // What a part of it writes belongs to no commit of those before.
+                self.commit_applied(now, before);
+                before = self.applied;
+            }
+            let Some(entry) = self.backlog.pop_front() else { break };
             left = left.saturating_sub(size);
             // What a deposed leader proposed must not take effect in the term of another.
             let proposal = entry.proposal.filter(|proposal| proposal.term == entry.term);
@@ -291,11 +296,6 @@ impl Member {
                 self.applied = entry.index;
                 continue;
             };
-            if size > self.piece as usize {
-                // What a part of it writes belongs to no commit of those before.
-                self.commit_applied(now, before);
-                before = self.applied;
-            }
             self.outputs.touch(&command, entry.index);
             #[cfg(feature = "metrics")]
             let granted = crate::tally::ttl_if_granted(&command);
@@ -862,12 +862,16 @@ impl Member {
         {
             self.revoke(now, &batch);
         }
+        if self.applying.is_none() && !self.backlog.is_empty() && !self.waiting.is_empty() {
+            self.undecided = self.backlog.iter().filter_map(Entry::decides_on).collect();
+        }
         let mut position = 0;
         while let Some(waiting) = self.waiting.get(position)
             && let WaitsFor::Applied(index) = waiting.waits_for
-            && (index <= self.applied || self.applying.is_some())
+            && (index <= self.applied || self.is_applying())
         {
-            if self.applying.is_some() && !self.goes_beside(waiting, index)
+            if (index > self.applied || self.applying.is_some())
+                && !self.goes_beside(waiting, index)
                 || !self.lists(now, position)
             {
                 position += 1;
@@ -907,9 +911,8 @@ impl Member {
         }
     }
 
-    /// Whether this waits neither for the command that is applied in part nor for what is behind it. A
-    /// renew does for what decides on its lease, and for what it has not seen yet; nothing else that may be
-    /// there bears on it.
+    /// Whether a request may overtake the entries that are not fully applied. A renew may, once all entries up to its
+    /// read index are here and none of them grants or revokes its lease.
     fn goes_beside(&self, waiting: &WaitingRequest, index: LogIndex) -> bool {
         if let Request::Renew { id } = &waiting.request {
             return index <= self.applied || index <= self.received && !self.undecided.contains(id);

@@ -223,11 +223,8 @@ impl Specification {
         if committed <= self.applied && !(self.in_part && shows_items(task)) {
             return self.core.primary;
         }
-        // A renew need not wait for the rest of a command of many items, nor for what is behind it, unless that
-        // grants or revokes its lease.
-        let Some(Request::Renew { id }) = task.request().filter(|_| self.in_part) else {
-            return false;
-        };
+        // A renew overtakes entries that are not applied yet, unless one grants or revokes its lease.
+        let Some(Request::Renew { id }) = task.request() else { return false };
         let decides = |entry: &Entry| {
             let command = entry.proposal.as_ref().map(|proposal| &proposal.command);
             matches!(command, Some(Command::Grant { id: of, .. } | Command::Revoke { id: of }) if of == id)

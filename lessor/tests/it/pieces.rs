@@ -186,6 +186,26 @@ fn many_entries_are_no_more_than_a_piece_together() {
     assert_eq!(applied, [800, 1_600, 2_000]);
 }
 
+#[test]
+fn a_renew_overtakes_a_backlog_unless_that_revokes_its_lease() {
+    let mut member = leader();
+    commit(
+        &mut member,
+        (1..=3).map(|number| Command::Grant { id: id(number), ttl: Ttl::from_secs(30) }),
+    );
+    member.handle_persisted(NOW, LogIndex(3));
+    // Each fills a call, and none is applied in part.
+    let attach = || Command::Attach { id: id(1), items: items(0..1_000) };
+    commit(&mut member, [attach(), attach(), Command::Revoke { id: id(2) }]);
+    member.request(NOW, Ticket(2), Request::Renew { id: id(2) });
+    member.request(NOW, Ticket(3), Request::Renew { id: id(3) });
+    member.request(NOW, Ticket(4), Request::TimeToLive { id: id(3) });
+    assert_eq!(
+        answers(&mut member),
+        [(Ticket(3), Ok(Response::Renewed { ttl: Ttl::from_secs(30) }))]
+    );
+}
+
 /// Five minutes after a promotion those of all leases may be due.
 #[test]
 fn checkpoints_of_many_leases_come_a_few_at_a_time() {
