@@ -81,6 +81,8 @@ pub struct RedbBackend {
     /// Behind the database, so that who sees it dropped finds the file released.
     range_deleter: Option<RangeDeleter>,
     host: Option<Box<dyn HostTables>>,
+    /// The host's part of the snapshot that is being committed.
+    host_stream: Option<Box<dyn io::BufRead + Send>>,
     /// To the commands of the host in the last commit.
     replies: Vec<(LogIndex, Vec<u8>)>,
 }
@@ -112,6 +114,18 @@ impl RedbBackend {
     /// - [`BackendError::Io`]: the system refuses to open, create, read or write it.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         ready(Self::open_in(&System::new(), path.as_ref(), chance::draw))
+    }
+
+    /// [Opens](Self::open) the store with a page cache of at most `cache_bytes`, instead of redb's 1 GiB.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`open`](Self::open).
+    pub fn open_with_cache(
+        path: impl AsRef<Path>,
+        cache_bytes: usize,
+    ) -> Result<Self, BackendError> {
+        ready(Self::open_in(&System::new().with_cache(cache_bytes), path.as_ref(), chance::draw))
     }
 
     /// [Opens](Self::open) the store with this name in another file system than the one of this machine:
@@ -237,6 +251,34 @@ impl RedbBackend {
         self.database.clone()
     }
 
+    /// Writes [`host_state`](Backend::host_state) to a stream, through [`HostTables::save_to`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`host_state`](Backend::host_state), or that of the stream.
+    pub fn write_host_state(&mut self, out: &mut dyn io::Write) -> Result<(), BackendError> {
+        let Some(host) = &mut self.host else { return Ok(()) };
+        let read = begin_read(&self.database, &self.path)?;
+        host::read_host(&self.path, "save", || host.save_to(&read, out))
+    }
+
+    /// Commits a transaction that [resets](Transaction::reset) the store, and takes the host's tables from a stream
+    /// instead of a [`Change::HostState`], through [`HostTables::restore_from`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`commit`](Backend::commit).
+    pub fn commit_snapshot(
+        &mut self,
+        transaction: Transaction,
+        host_state: impl io::BufRead + Send + 'static,
+    ) -> Result<(), BackendError> {
+        self.host_stream = Some(Box::new(host_state));
+        let committed = self.commit(transaction);
+        self.host_stream = None;
+        committed
+    }
+
     fn new(
         database: Database,
         path: PathBuf,
@@ -266,6 +308,7 @@ impl RedbBackend {
             tried: None,
             range_deleter: None,
             host: None,
+            host_stream: None,
             replies: Vec::new(),
             durability: Durability::Immediate,
         })
@@ -301,7 +344,7 @@ impl RedbBackend {
             tables.clear().map_err(failed)?;
             undeleted_then.clear(&write).map_err(failed)?;
             tables.close();
-            host.restore(&write, &transaction.changes)?;
+            host.restore(&write, &transaction.changes, self.host_stream.take())?;
         }
         for (position, change) in transaction.changes.iter().enumerate() {
             if let (Change::RangeDelete(delete), Some(deleter)) = (change, &mut *range_deleter) {

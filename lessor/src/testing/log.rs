@@ -416,6 +416,12 @@ async fn watch<L: Log>(
         let Some((member, event)) = next else { return Ok(()) };
         let event = event.map_err(|error| LogBreach::Ended { member, error })?;
         judge.handle_event(member, &event)?;
+        // A log may wait for this before it acknowledges a snapshot.
+        if let LogEvent::Installed(state) = &event
+            && let Some((_, log)) = logs.iter_mut().find(|(other, _)| *other == member)
+        {
+            log.applied(state.applied);
+        }
         if event == LogEvent::StateWanted
             && let Some((_, log)) = logs.iter_mut().find(|(other, _)| *other == member)
         {

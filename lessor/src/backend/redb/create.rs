@@ -80,6 +80,7 @@ impl Attempt {
             let file =
                 StoreFile::new(file, path).map_err(|error| io_error(path, "create", error))?;
             let database = Builder::new()
+                .set_cache_size(files.cache_bytes())
                 .create_with_backend(file.clone())
                 .map_err(redb::Error::from)
                 .and_then(|database| initialize(&database, Some(draw())).map(|()| database));

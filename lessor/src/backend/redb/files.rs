@@ -41,6 +41,11 @@ pub trait Files {
 
     /// Makes the names in a folder durable.
     fn sync(&self, folder: &Path) -> impl Future<Output = io::Result<()>>;
+
+    /// How many bytes of an open file redb may cache. The default is 1 GiB.
+    fn cache_bytes(&self) -> usize {
+        DEFAULT_CACHE_BYTES
+    }
 }
 
 /// A file that is open, whatever its name is by now.
@@ -59,3 +64,5 @@ impl fmt::Debug for OpenFile {
         self.content.fmt(f)
     }
 }
+
+pub(super) const DEFAULT_CACHE_BYTES: usize = 1 << 30;

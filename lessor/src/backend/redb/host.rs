@@ -1,5 +1,6 @@
 //! Tables of the host that change by its commands, in the transactions of the leases.
 
+use std::io::{BufRead, Write};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
@@ -98,6 +99,31 @@ pub trait HostTables: Send + 'static {
     ///
     /// That of the store.
     fn restore(&mut self, write: &WriteTransaction, saved: &[u8]) -> Result<(), redb::Error>;
+
+    /// Writes the same bytes as [`save`](Self::save) to a buffered stream. The default calls `save`. Implement this
+    /// and [`restore_from`](Self::restore_from) if the tables should not be held in memory as a whole.
+    ///
+    /// # Errors
+    ///
+    /// That of the store or the stream.
+    fn save_to(&mut self, read: &ReadTransaction, out: &mut dyn Write) -> Result<(), redb::Error> {
+        Ok(out.write_all(&self.save(read)?)?)
+    }
+
+    /// [Restores](Self::restore) from a buffered stream. The default reads it to its end and calls `restore`.
+    ///
+    /// # Errors
+    ///
+    /// That of the store or the stream.
+    fn restore_from(
+        &mut self,
+        write: &WriteTransaction,
+        saved: &mut dyn BufRead,
+    ) -> Result<(), redb::Error> {
+        let mut bytes = Vec::new();
+        saved.read_to_end(&mut bytes)?;
+        self.restore(write, &bytes)
+    }
 }
 
 /// The commands of the host in one transaction.
@@ -128,7 +154,12 @@ impl<'a> Commands<'a> {
         &mut self,
         write: &WriteTransaction,
         changes: &[Change],
+        stream: Option<Box<dyn BufRead + Send>>,
     ) -> Result<(), BackendError> {
+        if let Some(mut stream) = stream {
+            let restored = self.tables()?.restore_from(write, &mut stream);
+            return restored.map_err(|error| host_error(self.path, "restore_from", error));
+        }
         let saved = changes.iter().find_map(|change| match change {
             Change::HostState(saved) => Some(&**saved),
             Change::Write(_) | Change::RangeDelete(_) | Change::Host(..) => None,

@@ -41,6 +41,7 @@ pub(super) async fn open_file(
         return Ok(None);
     }
     let database = Builder::new()
+        .set_cache_size(files.cache_bytes())
         .create_with_backend(file.clone())
         .map_err(|error| redb_error(path, "open", error))?;
     let store = RedbBackend::new(database, path.into(), Some(file), Some(stored))?;
@@ -91,6 +92,8 @@ pub(super) fn open_in_memory(
     verify: bool,
 ) -> Result<Database, BackendError> {
     Builder::new()
+        // A scan gains little from a cache.
+        .set_cache_size(8 << 20)
         .set_check_integrity_on_open(verify)
         .create_with_backend(Overlay::new(file.clone()))
         .map_err(|error| redb_error(path, "open", error))

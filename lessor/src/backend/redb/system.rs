@@ -8,11 +8,12 @@ use std::path::Path;
 use redb::backends::FileBackend;
 
 use super::create::beside;
-use super::files::{Files, OpenFile};
+use super::files::{DEFAULT_CACHE_BYTES, Files, OpenFile};
 
 /// The file system of this machine. Its calls block, and none of its futures ever waits.
 pub(super) struct System {
     link: Link,
+    cache_bytes: usize,
 }
 
 /// How a file gets a second name, which must be free.
@@ -20,17 +21,25 @@ type Link = fn(&Path, &Path) -> io::Result<()>;
 
 impl System {
     pub(super) fn new() -> Self {
-        Self { link: |from, to| fs::hard_link(from, to) }
+        Self { link: |from, to| fs::hard_link(from, to), cache_bytes: DEFAULT_CACHE_BYTES }
+    }
+
+    pub(super) fn with_cache(self, cache_bytes: usize) -> Self {
+        Self { cache_bytes, ..self }
     }
 
     /// One without hard links.
     #[cfg(test)]
     pub(super) fn without_links() -> Self {
-        Self { link: |_, _| Err(io::ErrorKind::Unsupported.into()) }
+        Self { link: |_, _| Err(io::ErrorKind::Unsupported.into()), ..Self::new() }
     }
 }
 
 impl Files for System {
+    fn cache_bytes(&self) -> usize {
+        self.cache_bytes
+    }
+
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         if file.metadata()?.is_file() {
