@@ -24,6 +24,8 @@ pub enum Error {
     ItemHeld(LeaseId),
     /// An item to attach or claim has an empty key. A [`Member`](crate::Member) refuses it. A lessor
     /// applies it, because its log may hold some of earlier versions.
+    ///
+    /// A driver's handle also refuses a request above its size limit with this; see `Handle::check_size`.
     EmptyItem,
 }
 
@@ -35,7 +37,9 @@ impl fmt::Display for Error {
             Self::LeaseNotFound => "lease not found",
             Self::LeaseExists => "lease already exists",
             Self::TtlTooLarge => "too large lease TTL",
-            Self::EmptyItem => "an item's key must not be empty",
+            Self::EmptyItem => {
+                "an item's key must not be empty, and a request must not exceed `max_request_bytes`"
+            }
         })
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_core::Stream;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
-use super::{DriverError, Runtime};
+use super::{DriverError, RequestTooLarge, Runtime, request_size};
 use crate::{
     Error, ExpiredBatch, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus,
     LogIndex, MemberId, Request, RequestError, RequestId, Response, Ticket, Ttl,
@@ -45,6 +45,7 @@ struct Engine {
     clock: Clock,
     aborted: Arc<AtomicBool>,
     ended: Ended,
+    max_request_bytes: usize,
 }
 
 /// Takes requests to the member that leads, for a [`Handle`] of another one.
@@ -485,6 +486,26 @@ impl Handle {
         Self { forwarder: Some(Forwarder(Arc::new(forward))), ..self }
     }
 
+    /// Limits the size of requests through this handle and its clones. By default there is no limit.
+    ///
+    /// A larger request never reaches the engine. It is logged with its size and refused with [`Error::EmptyItem`],
+    /// the refusal for invalid content; [`check_size`](Self::check_size) tells the two causes apart.
+    #[must_use]
+    pub fn with_max_request_bytes(mut self, limit: usize) -> Self {
+        self.engine.max_request_bytes = limit;
+        self
+    }
+
+    /// Checks a request against the [limit](Self::with_max_request_bytes). Its size is that of its payload and its
+    /// keys, plus one byte per key.
+    ///
+    /// # Errors
+    ///
+    /// Its size and the limit, if it is too large.
+    pub fn check_size(&self, request: &Request) -> Result<(), RequestTooLarge> {
+        request_size::check(request, self.engine.max_request_bytes)
+    }
+
     /// A handle that does not keep the engine running.
     #[must_use]
     pub fn downgrade(&self) -> WeakHandle {
@@ -498,6 +519,10 @@ impl Handle {
     ///
     /// An error of any call.
     pub async fn request(&self, request: Request) -> Result<Response, CallError> {
+        if let Err(error) = self.check_size(&request) {
+            tracing::warn!("{error}");
+            return Err(RequestError::Refused(Error::EmptyItem).into());
+        }
         let own = matches!(request, Request::Promote | Request::Demote);
         let Some(Forwarder(forwarder)) = self.forwarder.as_ref().filter(|_| !own) else {
             return self.request_here(request).await;
@@ -507,7 +532,11 @@ impl Handle {
                 // The answer may never come, but whoever waits must learn that the own engine has ended.
                 tokio::select! {
                     biased;
-                    answer = forwarder.forward(leader, request) => Ok(answer?),
+                    answer = forwarder.forward(leader, request) => match answer {
+                        // It is the leader that has stopped, not this member: the caller can retry.
+                        Err(RequestError::Stopped) => Err(RequestError::NotPrimary { leader: None }.into()),
+                        answer => Ok(answer?),
+                    },
                     _ = self.ended() => Err(RequestError::Unknown.into()),
                 }
             }
@@ -721,6 +750,7 @@ pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, Ends) {
         clock,
         aborted: aborted.clone(),
         ended: Ended { outcome: outcome.clone(), gone },
+        max_request_bytes: usize::MAX,
     };
     let handle = Handle { calls: sender, engine, forwarder: None };
     (handle, Ends { calls, permits, aborted, end: End { outcome, _gone: receiver } })

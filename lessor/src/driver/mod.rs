@@ -37,6 +37,7 @@ mod log;
 mod metrics;
 #[cfg(feature = "redb")]
 mod open;
+mod request_size;
 mod runtime;
 mod snapshot;
 mod suspend;
@@ -51,6 +52,7 @@ pub use self::keep_alive::KeepAlive;
 pub use self::log::{LocalLog, Log, LogError, LogEvent};
 #[cfg(feature = "redb")]
 pub use self::open::{open, open_observed, open_store};
+pub use self::request_size::RequestTooLarge;
 pub use self::runtime::{Runtime, TokioRuntime};
 use self::snapshot::SnapshotRequest;
 

@@ -1,0 +1,40 @@
+//! The limit on the size of a request.
+
+use std::slice;
+
+use crate::{Item, Request};
+
+/// A request exceeds [the limit](super::Handle::with_max_request_bytes) of its handle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "request of {size} bytes exceeds the limit of {limit} bytes; split it, or raise `max_request_bytes`"
+)]
+#[non_exhaustive]
+pub struct RequestTooLarge {
+    /// The size of the request, in bytes.
+    pub size: usize,
+    /// The limit, in bytes.
+    pub limit: usize,
+}
+
+pub(super) fn check(request: &Request, limit: usize) -> Result<(), RequestTooLarge> {
+    let keys = |items: &[Item]| items.iter().map(|item| item.key().len() + 1).sum::<usize>();
+    let size = match request {
+        Request::Attach { items, .. }
+        | Request::Detach { items, .. }
+        | Request::Claim { items, .. } => keys(items),
+        Request::Host(command) => keys(&command.items) + command.payload.len(),
+        Request::Items { after, .. } => keys(after.as_slice()),
+        Request::LeaseOf { item } => keys(slice::from_ref(item)),
+        Request::Grant { .. }
+        | Request::GrantOnce { .. }
+        | Request::Revoke { .. }
+        | Request::Renew { .. }
+        | Request::Lookup { .. }
+        | Request::TimeToLive { .. }
+        | Request::Leases { .. }
+        | Request::Promote
+        | Request::Demote => 0,
+    };
+    if size > limit { Err(RequestTooLarge { size, limit }) } else { Ok(()) }
+}
