@@ -21,6 +21,7 @@ use super::pool;
 use crate::host::Testbed;
 use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
+use crate::record::source_path::portable;
 use crate::scenario::Scenario;
 
 /// Which seeds, and how.
@@ -358,7 +359,9 @@ pub fn fingerprint(report: &Report) -> String {
     };
     match (&report.panic, report.violations.first()) {
         _ if !fails => String::new(),
-        (Some(panic), _) => format!("panic-{}-{}", panic.file.replace('/', "-"), panic.line),
+        (Some(panic), _) => {
+            format!("panic-{}-{}", portable(&panic.file).replace('/', "-"), panic.line)
+        }
         (None, Some(violation)) => violation.property.id().to_owned(),
         (None, None) => "expectation".to_owned(),
     }
@@ -639,5 +642,24 @@ mod tests {
         let missing =
             ["the property S16 was never judged", "the mark two-leaders was never reached"];
         assert_eq!(large.vacuous(), missing);
+    }
+
+    #[test]
+    fn a_panic_in_a_dependency_is_reported_alike_on_all_machines() {
+        let scenario =
+            Scenario::parse("x.toml", "schema = 1\nduration = \"1s\"").expect("it is valid");
+        let reports = ["/home/ann", "/Users/ben/madsim"].map(|home| {
+            let file = format!("{home}/.cargo/registry/src/index-12ab/raft-0.7.0/src/raft.rs");
+            let mut world = crate::world::World::new(&scenario);
+            world.panicked(crate::record::report::Panic {
+                message: "no".to_owned(),
+                file,
+                line: 9,
+            });
+            let report = world.report();
+            assert_eq!(fingerprint(&report), "panic-raft-0.7.0-src-raft.rs-9");
+            (report.verdict(), report.trace.hash(), report.findings().collect::<Vec<_>>())
+        });
+        assert_eq!(reports[0], reports[1]);
     }
 }

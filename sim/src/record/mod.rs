@@ -8,4 +8,5 @@ pub mod picture;
 pub mod reach;
 pub mod recorder;
 pub mod report;
+pub(crate) mod source_path;
 pub mod trace;

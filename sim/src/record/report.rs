@@ -10,6 +10,7 @@ use crate::judge::{Judgements, Violation};
 use crate::record::coverage::MARKS;
 use crate::record::events;
 use crate::record::reach::Reach;
+use crate::record::source_path::portable;
 use crate::record::trace::{Focus, Line, Trace, shortened};
 
 /// How a replay went.
@@ -93,15 +94,15 @@ impl Panic {
     #[must_use]
     pub fn is_of_testbed(&self) -> bool {
         // The path of this file begins with that of the crate, wherever that was built.
-        let of_crate = file!().trim_end_matches("src/record/report.rs");
-        self.file.starts_with(of_crate) || self.file.contains("madsim")
+        let of_crate = file!().trim_end_matches("record/report.rs");
+        self.file.starts_with(of_crate) || portable(&self.file).contains("madsim")
     }
 }
 
 impl fmt::Display for Panic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { message, file, line } = self;
-        write!(f, "panicked at {file}:{line}: {message}")
+        write!(f, "panicked at {}:{line}: {message}", portable(file))
     }
 }
 
