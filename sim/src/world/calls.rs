@@ -11,7 +11,7 @@ use super::report::Unseen;
 use super::{HostAction, World};
 use crate::env::lessee::{self, Whom};
 use crate::judge::{self, Kind};
-use crate::scenario::{self, AnswerKind, FaultKind, PartName};
+use crate::scenario::{self, AnswerKind, FaultKind};
 
 /// The requests of a run.
 #[derive(Default)]
@@ -90,7 +90,7 @@ impl World {
         else {
             return;
         };
-        if self.scenario.forwards && self.scenario.host == PartName::DRIVER {
+        if self.scenario.forwards && !self.findings.unseen.contains(&Unseen::Handle) {
             let (request, taken, answer) = (&request, forwarded, &answer);
             self.emit(Some(member), Kind::Forwards { request, taken, answer });
         }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use strum::VariantArray as _;
+
 use super::World;
 use crate::judge::{Property, Violation};
+use crate::record::coverage::MARKS;
 use crate::record::report::{Panic, Report, Unmet};
-use crate::scenario::{self, PartName};
+use crate::scenario::{self, FaultKind, PartName};
 
 /// What a report says besides what judges found and marks count.
 pub(super) struct Findings {
@@ -78,14 +81,13 @@ impl World {
     fn hidden(&self) -> BTreeSet<&'static str> {
         let shown = !self.findings.unseen.contains(&Unseen::Inside)
             && !self.findings.unseen.contains(&Unseen::Log);
-        let judged = self.watch.oracle.judged().iter();
-        let unseen = judged.filter(|(_, count)| !shown && *count == 0);
-        let unseen = unseen.map(|(property, _)| property.id());
+        let unseen = self.unobserved().filter(|_| !shown);
         let no_handle = self.findings.unseen.contains(&Unseen::Handle);
         let other_log = self.scenario.log_name != PartName::MODELLED;
         let same_disk = self.scenario.log_name.is_beside_the_leases();
         unseen
             .chain(NEEDS_HANDLE.into_iter().filter(|_| no_handle))
+            .chain(NEEDS_COMMANDS.into_iter().filter(|_| !self.scenario.carries_out_commands()))
             .chain(NEEDS_MODELLED_LOG.into_iter().filter(|_| other_log))
             .chain(NEEDS_ANOTHER_DISK.into_iter().filter(|_| same_disk))
             .chain(NEEDS_A_GROUP.into_iter().filter(|_| self.scenario.log_name == PartName::LOCAL))
@@ -95,6 +97,15 @@ impl World {
             .chain(NEEDS_RAFT.into_iter().filter(|_| self.scenario.log_name != PartName::RAFT))
             .chain(NEEDS_OTHERS.into_iter().filter(|_| self.machines.len() == 1))
             .collect()
+    }
+
+    /// The properties never judged, the marks never reached, and the faults never seen to have an effect.
+    fn unobserved(&self) -> impl Iterator<Item = &'static str> {
+        let properties = self.watch.oracle.judged().iter().map(|(of, count)| (of.id(), count));
+        let marks = MARKS.iter().map(|(_, name, _)| *name).zip(self.watch.coverage.counts());
+        let faults =
+            FaultKind::VARIANTS.iter().map(|kind| (kind.name(), self.injected.effective(*kind)));
+        properties.chain(marks).chain(faults).filter(|(_, count)| *count == 0).map(|(name, _)| name)
     }
 
     /// A violation, with the name of the lessee whose lease it is about.
@@ -134,6 +145,9 @@ const NEEDS_ANOTHER_DISK: [&str; 3] = ["S4d", "rot-harmless", "rot-refused"];
 
 /// What does not happen to a member that is alone, and would have lost all.
 const NEEDS_A_GROUP: [&str; 2] = ["empty-disk", "old-disk"];
+
+/// Marks of host commands, which only the built-in host and stores execute.
+const NEEDS_COMMANDS: [&str; 2] = ["host-command", "host-command-refused"];
 
 /// What is judged of hosts with keys.
 const NEEDS_KEYS: [&str; 5] = ["S20", "L11", "refuse-deletion", "keys-kept", "keys-deleted-later"];

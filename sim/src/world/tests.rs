@@ -45,16 +45,16 @@ fn what_is_shown_of_a_failure_ends_where_the_lease_was_last_heard_of() {
 fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
     let scenario = Scenario { members: 3, store: PartName::REDB_KEYS, ..scenario() };
     let mut world = World::new(&scenario);
-    let judged = world.report().judged;
-    let unseen = judged.iter().filter(|(_, count)| *count == 0).count();
-    let of_other_logs = ["commit-gone", "group-grew", "group-shrank"];
-    let hidden = world.report().hidden.len();
-    assert_eq!(hidden, unseen + of_other_logs.len(), "nothing was shown of any member");
+    let of_other_parts =
+        ["commit-gone", "group-grew", "group-shrank", "host-command", "host-command-refused"];
+    let hidden = world.report().hidden;
+    assert!(Property::ALL.iter().all(|property| hidden.contains(property.id())));
+    assert!(MARKS.iter().all(|(_, mark, _)| hidden.contains(mark)));
     world.findings.unseen.clear();
-    assert_eq!(world.report().hidden, BTreeSet::from(of_other_logs));
+    assert_eq!(world.report().hidden, BTreeSet::from(of_other_parts));
     world.has_no_handle();
     let hidden = world.report().hidden;
-    assert_eq!(hidden.len(), NEEDS_HANDLE.len() + of_other_logs.len());
+    assert_eq!(hidden.len(), NEEDS_HANDLE.len() + of_other_parts.len());
     for name in hidden {
         let is_mark = MARKS.iter().any(|(_, mark, _)| *mark == name);
         assert!(

@@ -1,0 +1,67 @@
+//! A correct custom part must not make a campaign vacuous.
+
+use std::collections::BTreeSet;
+
+use lessor::backend::RedbBackend;
+use lessor::driver::Driver;
+use lessor_sim::host::{Host, HostError, Seat, Testbed};
+use lessor_sim::record::coverage::MARKS;
+use lessor_sim::record::report::{Report, Verdict};
+use lessor_sim::scenario::{PartName, Scenario};
+
+struct HandleHost {
+    tap: bool,
+}
+
+impl Host for HandleHost {
+    async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
+        let backend = seat.open_backend().await?;
+        let (config, runtime, log) = (seat.config(), seat.runtime(), seat.log()?);
+        let (handle, driver) = Driver::open(&config, runtime, backend, log).await?;
+        seat.serve(handle);
+        let driver = if self.tap { driver.observe(seat.tap()) } else { driver };
+        Ok(driver.run().await?)
+    }
+}
+
+fn observed(report: &Report) -> BTreeSet<&'static str> {
+    let properties = report.judged.iter().map(|(property, count)| (property.id(), count));
+    let marks = MARKS.iter().map(|(_, name, _)| *name).zip(report.marks);
+    let faults = report.faults.iter().map(|(name, count)| (*name, count.effective));
+    let all = properties.chain(marks).chain(faults);
+    all.filter(|(_, count)| *count > 0).map(|(name, _)| name).collect()
+}
+
+#[test]
+fn a_host_with_a_handle_observes_or_hides_all_that_the_built_in_host_observes() {
+    for tap in [true, false] {
+        let testbed = Testbed::new().host("own", HandleHost { tap });
+        let mut all = BTreeSet::new();
+        let scenarios = (0..).map(|seed| testbed.scenario(seed));
+        for scenario in scenarios.filter(|one| one.forwards && one.herds.is_empty()).take(6) {
+            let own = testbed.replay(&scenario);
+            assert_eq!(
+                own.verdict(),
+                Verdict::Clean,
+                "tap {tap}, {}: {:?}",
+                own.name,
+                own.violations
+            );
+            let built_in = testbed.replay(&Scenario { host: PartName::DRIVER, ..scenario });
+            let missing = &(&observed(&built_in) - &observed(&own)) - &own.hidden;
+            assert!(missing.is_empty(), "tap {tap}, {}: {missing:?}", own.name);
+            all.extend(observed(&own));
+        }
+        assert!(all.contains("S22"), "tap {tap}");
+    }
+}
+
+#[test]
+fn custom_parts_need_not_reach_host_commands() {
+    let host = Testbed::new().host("own", HandleHost { tap: true });
+    let store = Testbed::new().backend("own", RedbBackend::with_storage);
+    for testbed in [host, store] {
+        let hidden = testbed.replay(&testbed.scenario(3)).hidden;
+        assert!(hidden.contains("host-command") && hidden.contains("host-command-refused"));
+    }
+}
