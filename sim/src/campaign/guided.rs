@@ -50,8 +50,8 @@ impl Corpus {
         self.idle
     }
 
-    /// A scenario that was kept, changed in one to four places; `None` if there is none, or if it is time for
-    /// one from the generator.
+    /// A scenario that was kept, changed in one to four places; `None` if there is none, if the result is
+    /// invalid, or if it is time for one from the generator.
     #[must_use]
     pub fn mutated(&self, seed: u64) -> Option<Scenario> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -72,7 +72,8 @@ impl Corpus {
         scenario.name = format!("guided-{seed}");
         scenario.story = format!("Changed from {}, which reached something new.", scenario.seed);
         scenario.seed = seed;
-        Some(scenario)
+        // A failure is kept as a file, so a mutation that no file can express is of no use.
+        scenario.round_trips().then_some(scenario)
     }
 }
 

@@ -4,6 +4,8 @@ pub mod bank;
 #[cfg(madsim)]
 pub mod batch;
 #[cfg(madsim)]
+pub(crate) mod deadline;
+#[cfg(madsim)]
 pub mod exhaust;
 #[cfg(madsim)]
 pub mod guided;

@@ -3,25 +3,20 @@
 //! A change is kept if the scenario still breaks the same property, from its own seed or from one of
 //! a few others: whatever is taken away shifts every chance behind it. Each change makes the scenario
 //! simpler by some measure, so that this ends.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "candidates are replayed on all cores, in real time, around the replays"
-)]
 #![expect(clippy::wildcard_enum_match_arm, reason = "some kinds of faults have nothing weaker")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 
-use super::pool;
 use super::seeds::fingerprint;
+use super::{deadline, pool};
 use crate::host::{Options, Testbed};
 use crate::scenario::{
-    Action, Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Fault, Herd,
-    NetworkSettings, PartName, Scenario, Signed, Span, Unsynced, Upkeep,
+    Action, Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault,
+    Herd, NetworkSettings, PartName, Scenario, Signed, Span, Unsynced, Upkeep,
 };
 
 /// How long to try, and on how many cores.
@@ -55,11 +50,18 @@ pub fn shrink(
     budget: &Budget,
     progress: impl Fn(&Scenario),
 ) -> Shrunk {
-    let fails = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
+    let replay = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
         let options = Options { give_up: Some(give_up.clone()), ..Options::default() };
-        fingerprint(&testbed.replay_with(candidate, &options)) == goal
+        testbed.replay_with(candidate, &options)
     };
-    shrink_by(scenario, budget, fails, progress)
+    let fails = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
+        fingerprint(&replay(candidate, give_up)) == goal && !give_up.load(Ordering::Relaxed)
+    };
+    deadline::within(budget.time, &budget.interrupted, |over| {
+        let mut search = Search::new(scenario, budget.jobs, over, fails, progress);
+        search.cut_after(replay(scenario, over).failed_at());
+        search.run()
+    })
 }
 
 /// As [`shrink`], with another idea of what a failure is. It is told a flag that is set when the answer
@@ -70,25 +72,8 @@ pub fn shrink_by(
     fails: impl Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync,
     progress: impl Fn(&Scenario),
 ) -> Shrunk {
-    let (over, end) = (Arc::new(AtomicBool::new(false)), Instant::now() + budget.time);
-    let mut search = Search {
-        best: scenario.clone(),
-        fails,
-        progress,
-        jobs: budget.jobs,
-        over: over.clone(),
-        tried: 0,
-    };
-    let (done, is_done) = channel::<()>();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            let ends = || budget.interrupted.load(Ordering::Relaxed) || Instant::now() >= end;
-            while !ends() && is_done.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {}
-            over.store(true, Ordering::Relaxed);
-        });
-        let complete = search.search();
-        drop(done);
-        Shrunk { complete, tried: search.tried, scenario: search.best }
+    deadline::within(budget.time, &budget.interrupted, |over| {
+        Search::new(scenario, budget.jobs, over, fails, progress).run()
     })
 }
 
@@ -100,24 +85,55 @@ struct Search<F, P> {
     /// Set when the time is over.
     over: Arc<AtomicBool>,
     tried: u64,
+    /// Whether candidates must load from a file. False for an input built in code that no file can express.
+    must_round_trip: bool,
 }
 
 impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search<F, P> {
-    /// Takes away what can go, and says whether that is all there is.
-    fn search(&mut self) -> bool {
+    fn new(
+        scenario: &Scenario,
+        jobs: Option<u16>,
+        over: &Arc<AtomicBool>,
+        fails: F,
+        progress: P,
+    ) -> Self {
+        let (best, must_round_trip) = (scenario.clone(), scenario.round_trips());
+        Self { best, fails, progress, jobs, over: over.clone(), tried: 0, must_round_trip }
+    }
+
+    /// Simplifies until nothing changes or the budget is spent.
+    fn run(mut self) -> Shrunk {
         while !self.is_over() {
             let before = self.best.clone();
             self.steps();
             self.each(herds);
             self.each(members);
-            self.each(weaker);
+            self.each_step(weaker);
             self.each(settings);
-            self.each(times);
+            self.each(shorter);
+            self.each_step(earlier);
             if self.best == before {
-                return !self.is_over();
+                break;
             }
         }
-        false
+        Shrunk { complete: !self.is_over(), tried: self.tried, scenario: self.best }
+    }
+
+    /// Drops what follows the failure, so that candidates that pass do not run to the original end.
+    fn cut_after(&mut self, failed_at: Duration) {
+        let mut cut = self.best.clone();
+        cut.steps.retain(|step| step.at <= failed_at || step.is_join());
+        cut.herds.retain(|herd| herd.start <= failed_at);
+        // A herd that is still starting keeps its pace.
+        let last =
+            cut.herds.iter().map(|herd| herd.start + herd.over).fold(failed_at, Duration::max);
+        let end = Duration::from_secs(last.as_secs() + 1).min(cut.duration);
+        for step in &mut cut.steps {
+            step.at = step.at.min(end);
+        }
+        if !self.accepts(&truncated(&cut, end)) {
+            self.accepts(&cut);
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -127,6 +143,9 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     /// Takes the candidate if it fails from any of its seeds, the earliest of them.
     fn accepts(&mut self, candidate: &Scenario) -> bool {
         if *candidate == self.best || self.is_over() {
+            return false;
+        }
+        if self.must_round_trip && !candidate.round_trips() {
             return false;
         }
         self.tried += 1;
@@ -159,7 +178,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
         let mut size = self.best.steps.len().div_ceil(2);
         while size > 0 {
             let mut from = 0;
-            while from < self.best.steps.len() {
+            while from < self.best.steps.len() && !self.is_over() {
                 let mut candidate = self.best.clone();
                 let to = (from + size).min(candidate.steps.len());
                 candidate.steps.drain(from..to);
@@ -174,11 +193,20 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     /// Tries simpler scenarios of a kind until none of them fails.
     fn each(&mut self, simpler: impl Fn(&Scenario) -> Vec<Scenario>) {
         let mut position = 0;
-        while let Some(candidate) = simpler(&self.best).into_iter().nth(position) {
-            // After a change the candidates are others, but those before this position still fail.
-            if !self.accepts(&candidate) {
-                position += 1;
+        while !self.is_over() {
+            // After a change the candidates are others, but those before this position were rejected.
+            let candidates = simpler(&self.best);
+            match candidates.iter().skip(position).position(|candidate| self.accepts(candidate)) {
+                Some(rejected) => position += rejected,
+                None => break,
             }
+        }
+    }
+
+    /// As [`each`](Self::each), one step at a time: the candidates of all steps would take quadratic memory.
+    fn each_step(&mut self, simpler: impl Fn(&Scenario, usize) -> Vec<Scenario>) {
+        for position in 0..self.best.steps.len() {
+            self.each(|scenario| simpler(scenario, position));
         }
     }
 }
@@ -250,25 +278,29 @@ fn members(scenario: &Scenario) -> Vec<Scenario> {
         let gone = |action: &mut Action| action.members_mut().iter().any(|member| member.0 > most);
         without.steps.retain_mut(|step| !gone(&mut step.action));
         without.clocks.members.retain(|clock| clock.member.0 <= most);
+        without.config.own.retain(|member, _| member.0 <= most);
         without.ending = without.ending.map(|ending| Ending { core: Vec::new(), ..ending });
         let mut renamed = Scenario { steps: scenario.steps.clone(), ..without.clone() };
         renamed.steps.iter_mut().for_each(|step| step.action.fold_members(most));
-        simpler.extend([without, renamed]);
-    }
-    simpler
-}
-
-/// The same faults, milder; the same requests, plainer.
-fn weaker(scenario: &Scenario) -> Vec<Scenario> {
-    let mut simpler = Vec::new();
-    for (position, step) in scenario.steps.iter().enumerate() {
-        for action in weaker_than(&step.action) {
-            let mut candidate = scenario.clone();
-            candidate.steps[position].action = action;
+        for mut candidate in [without, renamed] {
+            candidate.steps.retain(|step| match &step.action {
+                Action::Fault(fault) => fault.mistake(members).is_none(),
+                Action::Ask { .. } => true,
+            });
             simpler.push(candidate);
         }
     }
     simpler
+}
+
+/// One step with a milder fault or a plainer request.
+fn weaker(scenario: &Scenario, position: usize) -> Vec<Scenario> {
+    let with = |action| {
+        let mut candidate = scenario.clone();
+        candidate.steps[position].action = action;
+        candidate
+    };
+    weaker_than(&scenario.steps[position].action).into_iter().map(with).collect()
 }
 
 fn weaker_than(action: &Action) -> Vec<Action> {
@@ -470,23 +502,37 @@ fn lease_of(request: &mut Request) -> Option<&mut LeaseId> {
     }
 }
 
-/// An earlier end, shorter waits, and times in whole seconds.
-fn times(scenario: &Scenario) -> Vec<Scenario> {
+/// An earlier end, or an earlier start.
+fn shorter(scenario: &Scenario) -> Vec<Scenario> {
     let mut simpler = Vec::new();
     let last = scenario.steps.last().map_or(Duration::ZERO, |step| step.at);
     for duration in [scenario.duration / 2, scenario.duration * 9 / 10] {
         let duration = Duration::from_secs(duration.as_secs().max(last.as_secs() + 1));
         if duration < scenario.duration {
-            let mut candidate = Scenario { duration, ..scenario.clone() };
-            candidate.ending = candidate.ending.filter(|ending| ending.at < duration);
-            candidate.herds.retain(|herd| herd.start + herd.over <= duration);
-            for herd in &mut candidate.herds {
-                herd.until = herd.until.map(|until| until.min(duration));
-            }
-            simpler.push(candidate);
+            simpler.push(truncated(scenario, duration));
         }
     }
     simpler.extend(sooner(scenario));
+    simpler
+}
+
+/// The scenario with an earlier end, which must not precede its last step.
+fn truncated(scenario: &Scenario, duration: Duration) -> Scenario {
+    let mut candidate = Scenario { duration, ..scenario.clone() };
+    candidate.ending = candidate.ending.filter(|ending| ending.at < duration);
+    candidate.herds.retain(|herd| herd.start + herd.over <= duration);
+    for herd in &mut candidate.herds {
+        herd.until = herd.until.map(|until| until.min(duration));
+    }
+    candidate.expects.retain(|expect| match expect.what {
+        Expectation::At { at, .. } | Expectation::Expired { to: at, .. } => at <= duration,
+    });
+    candidate
+}
+
+/// One step with a shorter wait before it, at a whole second, or with a shorter pause.
+fn earlier(scenario: &Scenario, position: usize) -> Vec<Scenario> {
+    let mut simpler = Vec::new();
     let round = |at: Duration| Duration::from_secs(at.as_secs());
     let shift = |from: usize, by: Duration| {
         let mut candidate = scenario.clone();
@@ -495,29 +541,27 @@ fn times(scenario: &Scenario) -> Vec<Scenario> {
         }
         candidate
     };
-    let mut before = Duration::ZERO;
-    for (position, step) in scenario.steps.iter().enumerate() {
-        let gap = step.at - before;
-        for by in [gap, gap / 2] {
-            if by >= Duration::from_millis(1) {
-                let by = Duration::from_millis(u64::try_from(by.as_millis()).unwrap_or(u64::MAX));
-                simpler.push(shift(position, by));
+    let step = &scenario.steps[position];
+    let before = scenario.steps[..position].last().map_or(Duration::ZERO, |step| step.at);
+    let gap = step.at - before;
+    for by in [gap, gap / 2] {
+        if by >= Duration::from_millis(1) {
+            let by = Duration::from_millis(u64::try_from(by.as_millis()).unwrap_or(u64::MAX));
+            simpler.push(shift(position, by));
+        }
+    }
+    if round(step.at) > before && round(step.at) < step.at {
+        simpler.push(shift(position, step.at - round(step.at)));
+    }
+    if let Action::Fault(Fault::Pause { member, span: Span(span) }) = step.action {
+        for shorter in [round(span / 2), round(span)] {
+            if !shorter.is_zero() && shorter < span {
+                let mut candidate = scenario.clone();
+                let pause = Fault::Pause { member, span: Span(shorter) };
+                candidate.steps[position].action = Action::Fault(pause);
+                simpler.push(candidate);
             }
         }
-        if round(step.at) > before && round(step.at) < step.at {
-            simpler.push(shift(position, step.at - round(step.at)));
-        }
-        if let Action::Fault(Fault::Pause { member, span: Span(span) }) = step.action {
-            for shorter in [round(span / 2), round(span)] {
-                if !shorter.is_zero() && shorter < span {
-                    let mut candidate = scenario.clone();
-                    let pause = Fault::Pause { member, span: Span(shorter) };
-                    candidate.steps[position].action = Action::Fault(pause);
-                    simpler.push(candidate);
-                }
-            }
-        }
-        before = step.at;
     }
     simpler
 }
@@ -547,8 +591,6 @@ fn sooner(scenario: &Scenario) -> Option<Scenario> {
 
 /// From so many seeds a candidate is tried: from one the search gets stuck at several times the size.
 const SEEDS: u64 = 16;
-/// So often it is looked whether the time is over.
-const LOOK: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {
@@ -635,5 +677,20 @@ mod tests {
         let shrunk = shrink_by(&scenario, &budget(Duration::from_millis(1)), never, |_| {});
         assert!(!shrunk.complete && shrunk.tried <= 1, "{}", shrunk.tried);
         assert_eq!(shrunk.scenario, scenario);
+    }
+
+    #[test]
+    fn candidates_are_built_once_per_pass_and_not_after_the_deadline() {
+        let (over, built) = (Arc::default(), std::cell::Cell::new(0));
+        let mut search = Search::new(&generate(3), Some(1), &over, |_, _| false, |_| {});
+        let simpler = |scenario: &Scenario| {
+            built.set(built.get() + 1);
+            settings(scenario)
+        };
+        search.each(simpler);
+        assert!(search.tried > 1);
+        over.store(true, Ordering::Relaxed);
+        search.each(simpler);
+        assert_eq!(built.get(), 1);
     }
 }

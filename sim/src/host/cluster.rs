@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::ready;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use lessor::driver::{Handle, LogEvent};
@@ -70,10 +69,10 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn run(mut self, give_up: &AtomicBool) -> Self {
+    pub(super) async fn run(mut self) -> Self {
         let changed = self.shared.changed.clone();
         self.shared.world().advance();
-        while !self.shared.world().has_ended() && !give_up.load(Ordering::Relaxed) {
+        while !self.shared.world().has_ended() && !self.shared.check_cancelled() {
             loop {
                 let action = self.shared.world().poll_action();
                 let Some(action) = action else { break };
@@ -409,6 +408,10 @@ impl Drop for Sending {
 async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Output = T>) -> T {
     let (mut task, mut wait) = (pin!(task), None);
     poll_fn(|cx| {
+        // madsim returns only once no task is runnable, so a busy host has to be parked.
+        if shared.check_cancelled() {
+            return Poll::Pending;
+        }
         if wait.is_none() {
             let span = shared.world().processor_wait(member);
             wait = (!span.is_zero()).then(|| Box::pin(shared.time.sleep(span)));

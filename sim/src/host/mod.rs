@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -149,7 +149,7 @@ impl Testbed {
             let inside = world.clone();
             let run = || {
                 runtime.block_on(async move {
-                    Cluster::new(Shared::new(inside), parts).run(&give_up).await
+                    Cluster::new(Shared::new(inside, give_up), parts).run().await
                 })
             };
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
@@ -246,18 +246,30 @@ struct Shared {
     files: Arc<Mutex<BTreeMap<MemberId, Weak<Database>>>>,
     /// What changes the group of each member on Raft, while it runs.
     groups: Arc<Mutex<BTreeMap<MemberId, Group>>>,
+    /// [`Options::give_up`].
+    cancelled: Arc<AtomicBool>,
 }
 
 impl Shared {
     /// To be called inside the simulation, of which it keeps the time.
-    fn new(world: Arc<Mutex<World>>) -> Self {
+    fn new(world: Arc<Mutex<World>>, cancelled: Arc<AtomicBool>) -> Self {
         Self {
             world,
             changed: Arc::new(Notify::new()),
             time: TimeHandle::current(),
             files: Arc::default(),
             groups: Arc::default(),
+            cancelled,
         }
+    }
+
+    /// Whether the caller has cancelled the replay. If so, wakes the main task to end it.
+    fn check_cancelled(&self) -> bool {
+        let cancelled = self.cancelled.load(Ordering::Relaxed);
+        if cancelled {
+            self.changed.notify_one();
+        }
+        cancelled
     }
 
     /// The world, which knows the time.
@@ -284,7 +296,7 @@ impl Shared {
         // A step of the clock wakes nobody.
         loop {
             // A timer that is due again and again would never let go.
-            if self.world().has_ended() {
+            if self.check_cancelled() || self.world().has_ended() {
                 std::future::pending::<()>().await;
             }
             let left = clock(&self.world()).until(self.now(), deadline);

@@ -189,6 +189,12 @@ impl Report {
         }
     }
 
+    /// When the first violation or unmet expectation occurred; without one, the end of the run.
+    pub(crate) fn failed_at(&self) -> Duration {
+        let violation = self.violations.first().map(|violation| violation.at);
+        violation.or(self.unmet.first().map(|unmet| unmet.at)).unwrap_or(self.virtual_time)
+    }
+
     /// What the scenario orders and what had no effect, where that is allowed.
     pub fn misses(&self) -> impl Iterator<Item = &str> {
         self.without_effect.iter().filter(|_| self.may_miss).map(String::as_str)

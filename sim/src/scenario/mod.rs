@@ -278,6 +278,12 @@ impl Scenario {
         check::parse(label.as_ref(), text)
     }
 
+    /// Whether its file loads as the same scenario, apart from name and story.
+    pub(crate) fn round_trips(&self) -> bool {
+        let (name, story) = (self.name.clone(), self.story.clone());
+        Self::parse("", &self.to_toml()).is_ok_and(|loaded| Self { name, story, ..loaded } == *self)
+    }
+
     /// Whether there are commands of the host.
     pub(crate) fn has_host_commands(&self) -> bool {
         self.steps.iter().any(|step| step.action.is_host_command())
@@ -387,6 +393,11 @@ impl Action {
 }
 
 impl Step {
+    /// Whether it adds a member. Such a step affects the run from its start: that member is no founder.
+    pub(crate) fn is_join(&self) -> bool {
+        matches!(self.action, Action::Fault(Fault::Join { .. }))
+    }
+
     /// Where it stands, for messages: a step that was drawn is in no file.
     #[must_use]
     pub fn location(&self) -> String {

@@ -20,7 +20,8 @@ pub(super) fn to_toml(scenario: &Scenario) -> String {
     // Not by `lines`, which would drop a last line that is empty.
     for line in scenario.story.split('\n').filter(|_| !scenario.story.is_empty()) {
         text.push_str(if line.is_empty() { "#" } else { "# " });
-        text.push_str(line);
+        // A story may quote a panic message, and TOML forbids control characters in comments.
+        text.push_str(&line.replace(|c: char| c.is_ascii_control() && c != '\t', "\u{fffd}"));
         text.push('\n');
     }
     let head = Fields::default()

@@ -27,4 +27,6 @@ mod rooms;
 #[cfg(madsim)]
 mod scenarios;
 #[cfg(madsim)]
+mod shrink;
+#[cfg(madsim)]
 mod why;
