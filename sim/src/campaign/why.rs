@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::pool;
@@ -57,8 +57,7 @@ pub fn why(
 ) -> Vec<Moment> {
     let goal = fingerprint(first);
     let (violation, unmet) = (first.violations.first(), first.unmet.first());
-    let failed_at = violation.map(|violation| violation.at).or(unmet.map(|unmet| unmet.at));
-    let failed_at = failed_at.unwrap_or(first.virtual_time);
+    let failed_at = first.failed_at();
     let at_the_end = failed_at >= scenario.duration;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
     let mut scenario = scenario.clone();
@@ -67,8 +66,9 @@ pub fn why(
         Some(_) | None => scenario.expects.clear(),
     }
     let scenario = &scenario;
+    let running = || !interrupted.load(Ordering::Relaxed);
     let look = |moments: &[Duration]| {
-        pool::map(jobs, moments, interrupted, |_, at| {
+        let measured = pool::map(jobs, &coarse_to_fine(moments), interrupted, |_, at| {
             let at = *at;
             let fails = |seed: &u64| {
                 let future = future(testbed, scenario, at, *seed);
@@ -78,7 +78,7 @@ pub fn why(
                 fingerprint(&testbed.replay_with(&future, &options)) == goal
             };
             let count = |seeds: RangeInclusive<u32>| {
-                let failed = seeds.map(u64::from).filter(fails).count();
+                let failed = seeds.map(u64::from).take_while(|_| running()).filter(fails).count();
                 u32::try_from(failed).unwrap_or(FUTURES)
             };
             let (mut futures, mut failed) = (FIRST, count(1..=FIRST));
@@ -86,10 +86,13 @@ pub fn why(
                 (futures, failed) = (FUTURES, failed + count(FIRST + 1..=FUTURES));
             }
             done();
-            Moment { at, futures, failed }
-        })
+            // Cancelled futures would count as passing.
+            running().then_some(Moment { at, futures, failed })
+        });
+        measured.into_iter().flatten().collect::<Vec<_>>()
     };
     let mut moments = look(&moments(scenario, failed_at));
+    moments.sort_by_key(|moment| moment.at);
     for _ in 0..LOOKS {
         let Some((before, after)) = steepest(&moments) else { break };
         let step = (after.at - before.at) / (CLOSER + 1);
@@ -112,6 +115,20 @@ pub fn steepest(moments: &[Moment]) -> Option<(Moment, Moment)> {
     rises.rev().max_by_key(|(before, after)| after.share() - before.share())
 }
 
+/// The steepest rise that decides the failure: by at least 25 points, to at least half of the futures.
+pub(crate) fn decisive(moments: &[Moment]) -> Option<(Moment, Moment)> {
+    let pairs = moments.windows(2).map(|pair| (pair[0], pair[1]));
+    let rises = pairs.filter(|(before, after)| after.share() >= (before.share() + 25).max(50));
+    rises.rev().max_by_key(|(before, after)| after.share() - before.share())
+}
+
+/// Orders moments so that a search that is cut short still covers the whole run, starting with the last one.
+fn coarse_to_fine(moments: &[Duration]) -> Vec<Duration> {
+    let mut numbered: Vec<_> = moments.iter().rev().enumerate().collect();
+    numbered.sort_by_key(|(number, _)| number.reverse_bits());
+    numbered.into_iter().map(|(_, at)| *at).collect()
+}
+
 /// The moments to look at: when something is ordered, and others between.
 fn moments(scenario: &Scenario, until: Duration) -> Vec<Duration> {
     let steps = scenario.steps.iter().map(|step| step.at).filter(|at| *at < until);
@@ -130,9 +147,11 @@ fn future(testbed: &Testbed, scenario: &Scenario, at: Duration, seed: u64) -> Sc
     let mut future = scenario.clone();
     future.may_miss = true;
     let expects = |step: &Step| matches!(step.action, Action::Ask { answer: Some(_), .. });
-    future.steps.retain(|step| step.at <= at || expects(step));
+    // Other joins would change the founders, and with them the past.
+    future.steps.retain(|step| step.at <= at || expects(step) || step.is_join());
     future.herds.retain(|herd| herd.start <= at);
-    let drawn = testbed.scenario(seed).steps.into_iter().filter(|step| step.at > at);
+    let drawn =
+        testbed.scenario(seed).steps.into_iter().filter(|step| step.at > at && !step.is_join());
     future.steps.extend(drawn.filter_map(|step| of_group(step, scenario)));
     future.on_log(scenario.log_name.clone())
 }
@@ -174,5 +193,31 @@ mod tests {
         assert!(
             few.len() > 30 && steps.iter().all(|step| few.contains(&step.at) || step.at >= until)
         );
+    }
+
+    #[test]
+    fn only_a_large_rise_to_a_majority_is_decisive() {
+        for (before, after, expected) in
+            [(0, 4, false), (0, 49, false), (90, 100, false), (25, 50, true), (0, 98, true)]
+        {
+            let moments =
+                [before, after].map(|failed| Moment { at: Duration::ZERO, futures: 100, failed });
+            assert_eq!(decisive(&moments).is_some(), expected, "{before} to {after} %");
+        }
+    }
+
+    #[test]
+    fn a_future_has_the_founders_of_its_run() {
+        let testbed = Testbed::new().with_log("raft").expect("it is built in");
+        let text = "schema = 1\nmembers = 3\nduration = \"5m\"\n[log]\nname = \"raft\"\n\
+            [[step]]\nat = \"9s\"\njoin = { member = 3 }\n";
+        let scenario = Scenario::parse("join.toml", text).expect("it is valid");
+        for seed in 1..=FUTURES.into() {
+            assert!(
+                future(&testbed, &scenario, Duration::ZERO, seed)
+                    .founders()
+                    .eq(scenario.founders())
+            );
+        }
     }
 }

@@ -2,21 +2,23 @@
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
 
 use crate::campaign::batch::Replayed;
+use crate::campaign::deadline;
 use crate::campaign::seeds::fingerprint;
-use crate::campaign::why::{FUTURES, Moment, steepest, why};
+use crate::campaign::why::{FUTURES, Moment, decisive, why};
 use crate::model::text;
 use crate::record::picture::picture;
 use crate::record::report::Report;
 use crate::record::trace::Line;
 
 use super::Tool;
-use super::input::draw_or_load;
+use super::input::{draw_or_load, time};
 use super::interrupt::Interrupt;
 use super::output::{BAD_INPUT, INTERRUPTED, Target, complain, print};
 use super::progress::Progress;
@@ -26,6 +28,9 @@ pub(crate) struct WhyArgs {
     /// A seed or a scenario file that fails; a shrunk one is fastest
     #[arg(value_name = "SEED|FILE")]
     what: PathBuf,
+    /// Stops after this time, such as 90, 1.5s or 10m, with the moments measured so far
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time)]
+    time: Duration,
     /// How many moments to try at a time [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
@@ -52,7 +57,11 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         Err(code) => return code,
     };
     let interrupt = Interrupt::listen("stopping with the moments tried so far");
-    complain(&format!("looking for the moment that decided {}", scenario.name));
+    complain(&format!(
+        "looking for the moment that decided {}, for at most {} s",
+        scenario.name,
+        args.time.as_secs_f64()
+    ));
     let first = Replayed::once(&tool.testbed, &args.what, &scenario);
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
@@ -64,11 +73,20 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     }
     let progress = Progress::begin("moments", None, &interrupt);
     let done = || progress.done();
-    let moments = why(&tool.testbed, &scenario, &first.report, args.jobs, &interrupt.flag(), done);
+    let time = args.time.saturating_sub(first.wall);
+    let (moments, complete) = deadline::within(time, &interrupt.flag(), |cancelled| {
+        let moments = why(&tool.testbed, &scenario, &first.report, args.jobs, cancelled, done);
+        (moments, !cancelled.load(Ordering::Relaxed))
+    });
     drop(progress);
+    if !complete && !interrupt.is_asked() {
+        complain(
+            "time is up, so the curve is incomplete; shrink the scenario first, or raise --time",
+        );
+    }
     let code = if interrupt.is_asked() { INTERRUPTED } else { first.verdict().code() };
     let closely = tool.testbed.replay_closely(&scenario);
-    let decided = steepest(&moments);
+    let decided = decisive(&moments);
     let events = tool.testbed.events(&scenario, &closely);
     let lines = decided.map(|decided| lines(&closely, &events, decided)).unwrap_or_default();
     let document = json!({
@@ -76,6 +94,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         "name": scenario.name,
         "seed": scenario.seed,
         "fails": goal,
+        "complete": complete,
         "finding": first.report.findings().next(),
         "moments": moments.iter().map(|moment| json!({
             "at_ns": nanos(*moment),
@@ -133,7 +152,9 @@ fn in_words(
         );
     }
     match decided {
-        None => text.push_str("\nno moment decides it: it is equally likely from the start\n"),
+        None => text.push_str(
+            "\nnone of the measured moments decides it: the share never jumps to half or more\n",
+        ),
         Some((before, after)) => {
             let _ = writeln!(
                 text,
@@ -153,6 +174,9 @@ fn in_words(
 
 /// The events of a run, with the curve in their header.
 fn with_curve(events: &str, moments: &serde_json::Value) -> String {
+    if moments[0].is_null() {
+        return events.to_owned();
+    }
     let (header, rest) = events.split_once('\n').unwrap_or((events, ""));
     let mut header: serde_json::Value = serde_json::from_str(header).expect("we have written it");
     header["why"] = json!({ "moments": moments });
@@ -187,7 +211,7 @@ const WIDTH: u32 = 40;
 
 pub(crate) const WHY_HELP: &str = "\
 It keeps the run up to a moment and generates the rest from up to 64 other seeds. The failure was decided where the
-share of these futures that fail rises most.
+share of these futures that fail rises most, if it rises by at least 25 points and to at least 50 %.
 
 Examples:
   cargo sim why 14

@@ -1,7 +1,7 @@
 //! When a failure was decided: by a store that forgets everything when it is opened again.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use lessor::backend::MemoryBackend;
@@ -50,4 +50,20 @@ fn a_future_is_the_run_until_it_forks_and_another_one_then() {
     assert_eq!(before(&one), before(&other));
     assert_ne!(one.hash(), other.hash());
     assert_eq!(one.hash(), fork(1).hash(), "a future is determined");
+}
+
+#[test]
+fn a_moment_that_is_cancelled_is_not_reported() {
+    let text =
+        "schema = 1\nstore = \"memory\"\nduration = \"2s\"\n[[expect]]\nat = \"1s\"\nleases = 9\n";
+    let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");
+    let (cancel, replays) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
+    let (flag, opened) = (cancel.clone(), replays.clone());
+    let testbed = Testbed::new().backend("memory", move |_| {
+        flag.store(opened.fetch_add(1, Ordering::Relaxed) > 0, Ordering::Relaxed);
+        Ok(MemoryBackend::default())
+    });
+    let first = testbed.replay(&scenario);
+    assert_eq!(why(&testbed, &scenario, &first, Some(1), &cancel, || {}), []);
+    assert_eq!(replays.load(Ordering::Relaxed), 2);
 }
