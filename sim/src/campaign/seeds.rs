@@ -105,7 +105,7 @@ impl CampaignId {
 }
 
 /// What tells this generator from another one.
-fn generator(testbed: &Testbed) -> String {
+pub(crate) fn generator(testbed: &Testbed) -> String {
     let mut hasher = twox_hash::xxhash3_128::Hasher::new();
     for seed in 0..SAMPLE {
         hasher.write(testbed.scenario(seed).to_toml().as_bytes());

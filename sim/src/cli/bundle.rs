@@ -14,8 +14,9 @@ use crate::record::picture::picture;
 use crate::record::report::Report;
 
 use super::Tool;
-use super::input::draw_or_load;
+use super::input::{as_seed, draw_or_load};
 use super::output::{BAD_INPUT, complain};
+use super::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct BundleArgs {
@@ -65,7 +66,9 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     let events = tool.testbed.events(&scenario, &report);
     let about = About::of(tool, &report);
     // The lines of a file are part of a trace, so it goes in as it is.
-    let text = if is_one(&args.what) {
+    let text = if as_seed(&args.what).is_some() {
+        None
+    } else if is_one(&args.what) {
         read(&args.what).ok().map(|(_, text)| text)
     } else {
         fs::read_to_string(&args.what).ok()
@@ -83,7 +86,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         about.verdict,
         about.hash,
         tool.called.command,
-        path.display(),
+        quote_path(&path),
     ));
     0
 }
@@ -146,9 +149,15 @@ fn pack(scenario: &str, report: &Report, events: &str, about: &About) -> Result<
     Ok(bytes.into_inner())
 }
 
-/// Whether this names a bundle.
+/// Whether this names a bundle: by its extension or, as `--output` takes any name, by the ZIP signature.
 pub(super) fn is_one(path: &Path) -> bool {
+    let has_signature = || {
+        let mut start = [0; 4];
+        let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
+        read.is_ok() && start == *b"PK\x03\x04"
+    };
     path.extension().is_some_and(|extension| extension == "zip")
+        || path.is_file() && has_signature()
 }
 
 /// What a bundle says of itself, and the text of its scenario.
@@ -210,7 +219,7 @@ const MOST_BYTES: u64 = 16 << 20;
 pub(crate) const BUNDLE_HELP: &str = "\
 Examples:
   cargo sim bundle 17                                  writes seed-17.zip
-  cargo sim bundle scenarios/stale-primary.toml -o x.zip
+  cargo sim bundle seed-17.toml -o x.zip
   cargo sim replay x.zip                               replays it, and says whether the run is the same
 
 It contains about.json (hash, verdict, version, commit), scenario.toml, trace.txt, events.jsonl, timeline.html.

@@ -27,6 +27,7 @@ use super::output::{
     print, to_paste,
 };
 use super::progress::Progress;
+use super::shell::quote_path;
 use super::{Called, Tool};
 
 #[derive(Args)]
@@ -196,9 +197,9 @@ fn news(called: &Called, outcome: &Outcome) -> String {
 /// What a replay of it is called by: its seed, or the file that was kept of a scenario that no seed stands for.
 pub(super) fn name_of(called: &Called, outcome: &Outcome) -> String {
     if outcome.guided {
-        folder(outcome).join(SCENARIO).display().to_string()
+        quote_path(folder(outcome).join(SCENARIO))
     } else {
-        [&[outcome.seed.to_string()], &*called.arguments].concat().join(" ")
+        called.seed(outcome.seed)
     }
 }
 
@@ -265,13 +266,13 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         }
         let (command, name) = (&tool.called.command, name_of(&tool.called, first));
         let kept = format!("{FAILURES}/{fingerprint}/seed-{}", first.seed);
-        let scenario = format!("{kept}/{SCENARIO}");
+        let scenario = quote_path(format!("{kept}/{SCENARIO}"));
         text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
         if !first.guided {
             let again = format!("{command} replay {scenario}");
             text.push_str(&to_paste("the same, if the generator has changed", &again));
         }
-        let steps = next_steps(command, &name, &scenario);
+        let steps = next_steps(tool, &name, &scenario);
         let _ = writeln!(text, "  # see it: {kept}/{PICTURE}\n{steps}");
     }
     for what in tally.vacuous() {

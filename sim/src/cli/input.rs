@@ -19,16 +19,19 @@ pub(crate) fn shard(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
+/// The nearest folder `scenarios`, here or above.
+pub(crate) fn default_folder() -> Option<PathBuf> {
+    let here = std::env::current_dir().unwrap_or_default();
+    let folder =
+        here.ancestors().map(|folder| folder.join("scenarios")).find(|folder| folder.is_dir())?;
+    Some(folder.strip_prefix(&here).map(Path::to_path_buf).unwrap_or(folder))
+}
+
 /// The scenario files among and below these paths, in order; by default those of the folder
 /// `scenarios` here or above.
 pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
-    let here = std::env::current_dir().unwrap_or_default();
-    let default: Vec<_> = here.ancestors().map(|folder| folder.join("scenarios")).collect();
-    let default = default.into_iter().find(|folder| folder.is_dir());
-    let roots = match (paths, default) {
-        ([], Some(folder)) => {
-            vec![folder.strip_prefix(&here).map(Path::to_path_buf).unwrap_or(folder)]
-        }
+    let roots = match (paths, default_folder()) {
+        ([], Some(folder)) => vec![folder],
         ([], None) => {
             complain(
                 "no folder `scenarios` here or in a parent folder; name a scenario file or a folder",
@@ -146,6 +149,11 @@ pub(crate) fn seed(text: &str) -> Result<u64, String> {
          hexadecimal digits"
             .into()
     })
+}
+
+/// The seed that an argument names, if it is no path.
+pub(crate) fn as_seed(what: &Path) -> Option<u64> {
+    seed(what.to_str()?).ok()
 }
 
 /// Whether somebody may have meant a seed by this.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::campaign::seeds::{Ended, MergeError, SCHEMA, Tally};
+use crate::campaign::seeds::{Ended, MergeError, SCHEMA, Tally, generator};
 
 use super::Tool;
 use super::fuzz::show;
@@ -33,13 +33,21 @@ pub(crate) fn run(tool: &Tool, args: &MergeArgs) -> u8 {
                 complain("a shard was interrupted, so the campaign is incomplete");
             }
             let code = if interrupted { INTERRUPTED } else { whole.verdict().code() };
-            show(tool, &whole, target, code)
+            show(&on_log_of(tool, &whole), &whole, target, code)
         }
         Err(what) => {
             complain(&what);
             BAD_INPUT
         }
     }
+}
+
+/// The tool on the log that the campaign ran on, so that traces and reproduce commands match its seeds.
+fn on_log_of(tool: &Tool, tally: &Tally) -> Tool {
+    let given = || tool.testbed.clone();
+    let others = tool.testbed.log_names().into_iter().filter_map(|log| given().with_log(&log).ok());
+    let matches = |testbed: &_| generator(testbed) == tally.campaign.generator;
+    Tool::of(std::iter::once(given()).chain(others).find(matches).unwrap_or_else(given))
 }
 
 /// The whole of what is in these files, or why it is none.

@@ -1,9 +1,10 @@
 //! The command line: a verb a file.
 
 use std::io::Write as _;
+use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::host::Testbed;
 
@@ -38,12 +39,14 @@ mod properties;
 mod recording;
 mod replay;
 mod run;
+mod shell;
 mod shrink;
 mod why;
 
 /// Replays seeded scenarios of promotion, demotion, crash and recovery against the lease engine.
 ///
-/// Without a command it replays all scenarios, as `run` does.
+/// Without a command it replays all scenarios, as `run` does. If there is no folder `scenarios`, it replays a few
+/// generated ones.
 #[derive(Parser)]
 #[command(
     version,
@@ -114,9 +117,35 @@ struct Called {
     arguments: Vec<String>,
 }
 
+impl Called {
+    /// The quoted arguments that name a seed or a file.
+    fn source(&self, what: &Path) -> String {
+        input::as_seed(what).map_or_else(|| shell::quote_path(what), |seed| self.seed(seed))
+    }
+
+    /// The arguments that name the scenario of a seed.
+    fn seed(&self, seed: u64) -> String {
+        [&[seed.to_string()], &*self.arguments].concat().join(" ")
+    }
+}
+
+impl Cli {
+    /// Treats `replay --log LEVEL` as `--tracing LEVEL`, unless the testbed has a log of that name.
+    fn resolve_log_level(&mut self, testbed: &Testbed) {
+        if let (Some(Verb::Replay(args)), Some(name)) = (&mut self.verb, &self.log)
+            && let Ok(level) = log::Level::from_str(name, false)
+            && !testbed.log_names().contains(name)
+        {
+            args.tracing.get_or_insert(level);
+            self.log = None;
+        }
+    }
+}
+
 impl Tool {
     fn of(testbed: Testbed) -> Self {
-        let called = || std::env::args().next().unwrap_or_else(|| "lessor-sim".to_owned());
+        let program = std::env::args_os().next().unwrap_or_else(|| "lessor-sim".into());
+        let called = || shell::quote(&program.to_string_lossy());
         let command = testbed.command().map_or_else(called, ToOwned::to_owned);
         let arguments = testbed.arguments().to_vec();
         Self { testbed, called: Called { command, arguments } }
@@ -167,10 +196,11 @@ pub fn main(testbed: Testbed) -> ExitCode {
 /// Does what the arguments say, and gives the exit code.
 fn run(tool: Tool) -> u8 {
     let matches = tool.command_line().try_get_matches();
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let mut cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(text) => return help(&text),
     };
+    cli.resolve_log_level(&tool.testbed);
     let chooses_log = cli.log.is_some();
     let tool = match cli.log {
         Some(name) => tool.with_log(&name),
@@ -181,7 +211,7 @@ fn run(tool: Tool) -> u8 {
         Err(code) => return *code,
     };
     let code = match cli.verb {
-        None => run::run(tool, &cli.run),
+        None => run::run_default(tool, &cli.run),
         Some(Verb::Run(args)) => run::run(tool, &args),
         Some(Verb::Replay(args)) => replay::run(tool, &args),
         Some(Verb::Fuzz(args)) => fuzz::run(tool, &args),
@@ -221,11 +251,11 @@ const COMMAND: &str = "cargo sim";
 const HELP: &str = "\
 Examples:
   cargo sim                                            all scenarios
-  cargo sim run scenarios/stale-primary.toml           one of them
-  cargo sim run --json -                               the results as JSON
-  cargo sim replay scenarios/stale-primary.toml        its trace, event by event
+  cargo sim --json -                                   the results as JSON
   cargo sim fuzz --seeds 2000                          scenarios generated from seeds
-  cargo sim replay 17                                  one of those
+  cargo sim replay 17                                  one of those, event by event
+  cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
+  cargo sim run seed-17.toml                           one scenario file
   cargo sim determinism                                does a seed always give the same trace?
   cargo sim shrink 17                                  a shorter scenario with the same failure
 

@@ -10,6 +10,9 @@ use anstyle::{AnsiColor, Style};
 
 use crate::record::report::Verdict;
 
+use super::Tool;
+use super::shell::quote;
+
 /// Whether something could not be written to the standard output.
 static CUT_SHORT: AtomicBool = AtomicBool::new(false);
 
@@ -167,15 +170,22 @@ pub(crate) fn to_paste(does: &str, command: &str) -> String {
 
 /// What can be done with a run that failed. `kept` is its scenario in a file that git does not know, so that each
 /// commit has it. `git bisect run` skips a commit that does not build or does not understand the scenario.
-pub(crate) fn next_steps(command: &str, what: &str, kept: &str) -> String {
-    let bisect = format!(
-        "git bisect run sh -c '{command} replay {kept} >/dev/null; case $? in [013]) exit $?; esac; exit 125'"
-    );
+/// `what` and `kept` are quoted already.
+pub(crate) fn next_steps(tool: &Tool, what: &str, kept: &str) -> String {
+    let command = &tool.called.command;
+    // Bisecting needs a wrapper that rebuilds: a bare program is the same at every commit.
+    let bisect = tool.testbed.command().map(|_| {
+        let script = format!(
+            "{command} replay {kept} >/dev/null; case $? in [013]) exit $?; esac; exit 125"
+        );
+        let bisect = format!("git bisect run sh -c {}", quote(&script));
+        to_paste("find the commit that introduced it, after git bisect start BAD GOOD", &bisect)
+    });
     [
         to_paste("shrink it", &format!("{command} shrink {what}")),
         to_paste("find the moment that decided it", &format!("{command} why {what}")),
         to_paste("share it", &format!("{command} bundle {what}")),
-        to_paste("find the commit that introduced it, after git bisect start BAD GOOD", &bisect),
+        bisect.unwrap_or_default(),
     ]
     .concat()
 }

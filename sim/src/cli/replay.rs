@@ -27,6 +27,7 @@ use super::pager::print_paged;
 use super::progress::Progress;
 use super::recording;
 use super::run::record;
+use super::shell::quote_path;
 use super::{Tool, bundle};
 
 #[derive(Args)]
@@ -71,7 +72,8 @@ pub(crate) struct ReplayArgs {
     /// Stops at this moment of virtual time, such as 12.5s, and does not judge the end
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "scenario")]
     pub(super) until: Option<Duration>,
-    /// Prints the log of the code under test to standard error, with virtual time and member
+    /// Prints the log of the code under test to standard error, with virtual time and member; `--log LEVEL` does the
+    /// same
     #[arg(long, value_name = "LEVEL", conflicts_with = "scenario")]
     pub(super) tracing: Option<Level>,
     /// Writes the trace and the verdict as JSON to a file, or to standard output (`-`) instead of the text
@@ -146,15 +148,16 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
 
 /// What can be done with a run that failed. It is kept in a file of another name than the one that it came from.
 fn next(tool: &Tool, args: &ReplayArgs, name: &str) -> String {
-    let (command, path) = (&tool.called.command, args.what.display().to_string());
+    let command = &tool.called.command;
+    let source = tool.called.source(&args.what);
     let seed = args.seed.map(|seed| format!("--seed {seed}"));
-    let given = if self::seed(&path).is_ok() { &tool.called.arguments[..] } else { &[] };
-    let what = [&[path], given, seed.as_slice()].concat().join(" ");
+    let what = [&[source], seed.as_slice()].concat().join(" ");
     let again = if args.what.extension().is_some() { "-again" } else { "" };
-    let kept = format!("{name}{again}.toml");
-    let steps = next_steps(command, if seed.is_some() { &kept } else { &what }, &kept);
+    let kept = quote_path(format!("{name}{again}.toml"));
+    let page = quote_path(format!("{name}.html"));
+    let steps = next_steps(tool, if seed.is_some() { &kept } else { &what }, &kept);
     let (see, keep) = (
-        to_paste("see it", &format!("{command} replay {what} --html {name}.html")),
+        to_paste("see it", &format!("{command} replay {what} --html {page}")),
         to_paste("keep it", &format!("{command} replay {what} --scenario > {kept}")),
     );
     format!("{see}{keep}{steps}")
@@ -334,9 +337,9 @@ fn lease(text: &str) -> Result<LeaseId, String> {
 
 pub(crate) const REPLAY_HELP: &str = "\
 Examples:
-  cargo sim replay scenarios/stale-primary.toml
-  cargo sim replay scenarios/stale-primary.toml --seed 7
-  cargo sim replay scenarios/stale-primary.toml --json - | jq -r '.trace[]'
+  cargo sim replay 17
+  cargo sim replay 17 --seed 7
+  cargo sim replay 17 --json - | jq -r '.trace[]'
   cargo sim replay 17 --lease 7                        everything about a lease, and the members
   cargo sim replay 17 --member 2                       everything a member does, down to its disk
   cargo sim replay 17 --grep 'lease 7'                 the events that contain a text
@@ -346,6 +349,7 @@ Examples:
   cargo sim replay 17 --html 17.html                   a picture of the run, for a browser
   cargo sim replay 17 --events 17.jsonl                its events as data (docs/EVENTS.md)
   cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
+  cargo sim replay seed-17.toml                        a scenario file
   cargo sim replay flight --html flight.html           what a real engine recorded (docs/EMBEDDING.md)
 
 If a property is broken, the trace has every event of the lease concerned.

@@ -15,12 +15,13 @@ use crate::scenario::Scenario;
 
 use super::Tool;
 use super::fuzz::{PICTURE, SCENARIO, keep};
-use super::input::{find, load};
+use super::input::{as_seed, default_folder, draw_or_load, find};
 use super::interrupt::Interrupt;
 use super::output::{
     INTERRUPTED, LAST_LINES, Target, complain, count, next_steps, painted, print, to_paste,
 };
 use super::progress::Progress;
+use super::shell::quote_path;
 use crate::record::trace::folded;
 
 #[derive(Args, Default)]
@@ -36,17 +37,41 @@ pub(crate) struct RunArgs {
     jobs: Option<u16>,
 }
 
-/// Replays scenarios, and gives the exit code.
+/// What runs without a command: as [`run`], but falls back to generated scenarios outside a checkout.
+pub(crate) fn run_default(tool: &Tool, args: &RunArgs) -> u8 {
+    if !args.paths.is_empty() || default_folder().is_some() {
+        return run(tool, args);
+    }
+    complain(&format!(
+        "no folder `scenarios` here or in a parent folder, so using seeds 0 to {}; for more, run `{} fuzz`",
+        DEFAULT_SEEDS - 1,
+        tool.called.command,
+    ));
+    let seeds: Vec<_> = (0..DEFAULT_SEEDS).map(|seed| seed.to_string().into()).collect();
+    replay(tool, args, &seeds)
+}
+
+/// Replays scenario files, and gives the exit code.
 pub(crate) fn run(tool: &Tool, args: &RunArgs) -> u8 {
-    let (paths, target) = match (find(&args.paths), Target::open(args.json.as_deref())) {
-        (Ok(paths), Ok(target)) => (paths, target),
-        (Err(code), _) | (_, Err(code)) => return code,
+    let as_file =
+        |path: PathBuf| if as_seed(&path).is_some() { Path::new(".").join(path) } else { path };
+    match find(&args.paths) {
+        Ok(paths) => replay(tool, args, &paths.into_iter().map(as_file).collect::<Vec<_>>()),
+        Err(code) => code,
+    }
+}
+
+/// Replays seeds or files, and gives the exit code.
+fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
+    let target = match Target::open(args.json.as_deref()) {
+        Ok(target) => target,
+        Err(code) => return code,
     };
     let jobs = args.jobs.map_or_else(cores, usize::from).min(paths.len());
     let some = count(paths.len(), "scenario", "scenarios");
     let interrupt = Interrupt::listen("waiting for the replays in progress");
     complain(&format!("replaying {some}, each twice, {jobs} at a time"));
-    let scenarios = match load_all(tool, &paths, &interrupt) {
+    let scenarios = match load_all(tool, paths, &interrupt) {
         Ok(scenarios) => scenarios,
         Err(code) => return code,
     };
@@ -96,7 +121,7 @@ fn load_all(
         if interrupt.is_asked() {
             return Err(INTERRUPTED);
         }
-        match load(tool, path) {
+        match draw_or_load(tool, path) {
             Ok(scenario) => scenarios.push((path.clone(), scenario)),
             Err(wrong) => code = code.max(wrong),
         }
@@ -114,7 +139,11 @@ fn news(tool: &Tool, replayed: &Replayed) -> String {
 
 fn command(tool: &Tool, replayed: &Replayed) -> String {
     let command = &tool.called.command;
-    format!("{command} replay {} --seed {}", replayed.path.display(), replayed.report.seed)
+    format!(
+        "{command} replay {} --seed {}",
+        tool.called.source(&replayed.path),
+        replayed.report.seed
+    )
 }
 
 fn summary(
@@ -154,7 +183,7 @@ fn summary(
         for finding in one.findings() {
             let _ = writeln!(text, "  {finding}");
         }
-        let (command, path) = (&tool.called.command, one.path.display().to_string());
+        let path = tool.called.source(&one.path);
         let (mut kept, mut picture) = (path.clone(), String::new());
         if let Some((_, scenario)) = scenarios.iter().find(|(path, _)| *path == one.path) {
             let report = tool.testbed.replay_closely(scenario);
@@ -164,11 +193,11 @@ fn summary(
             }
             let folder = Path::new(KEPT).join(&report.name);
             if keep(&folder, scenario, &report, &events) {
-                kept = folder.join(SCENARIO).display().to_string();
+                kept = quote_path(folder.join(SCENARIO));
                 picture = format!("  # see it: {}\n", folder.join(PICTURE).display());
             }
         }
-        let (again, steps) = (self::command(tool, one), next_steps(command, &path, &kept));
+        let (again, steps) = (command(tool, one), next_steps(tool, &path, &kept));
         let _ = write!(text, "{}{picture}{steps}", to_paste("reproduce it", &again));
     }
     let mut judgements = Judgements::default();
@@ -184,6 +213,8 @@ fn summary(
     text
 }
 
+/// How many seeds are replayed when there are no scenario files.
+const DEFAULT_SEEDS: u64 = 12;
 /// Has a folder for each scenario that has failed.
 const KEPT: &str = "target/sim/runs";
 

@@ -16,6 +16,7 @@ use super::input::{draw_or_load, time};
 use super::interrupt::Interrupt;
 use super::output::{BAD_INPUT, INTERRUPTED, Target, complain, count, next_steps, print, to_paste};
 use super::progress::Progress;
+use super::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct ShrinkArgs {
@@ -123,7 +124,7 @@ fn finish(
         (false, false) => "time is up",
     };
     let members = count(found.members.into(), "member", "members");
-    let (command, output) = (&tool.called.command, output.display().to_string());
+    let (command, output) = (&tool.called.command, quote_path(output));
     print(&format!(
         "{}\n{goal}: {from} → {to}, {members}, {} s; {} candidates, {how}\n  {finding}\n\
          {}  # see it: {}\n{}",
@@ -132,7 +133,7 @@ fn finish(
         shrunk.tried,
         to_paste("reproduce it", &format!("{command} replay {output}")),
         looks.display(),
-        next_steps(command, &output, &output),
+        next_steps(tool, &output, &output),
     ));
     code
 }

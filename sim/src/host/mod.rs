@@ -38,9 +38,9 @@ mod seat;
 mod tap;
 mod testbed;
 
-/// The chapter about it, whose code is compiled by this.
+/// Compiles the examples of TESTBED.md, the package's README. Cargo adjusts its path when it packages the crate.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/TESTBED.md")]
+#[doc = include_str!(concat!("../../", env!("CARGO_PKG_README")))]
 struct Chapter;
 
 pub use redb::StorageBackend;

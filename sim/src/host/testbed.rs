@@ -207,6 +207,10 @@ impl Testbed {
         Ok(self)
     }
 
+    pub(crate) fn log_names(&self) -> Vec<String> {
+        names(&self.logs)
+    }
+
     /// What follows a seed on the command line of another process that is to replay the same.
     pub(crate) fn arguments(&self) -> &[String] {
         &self.arguments

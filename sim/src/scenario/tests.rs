@@ -125,20 +125,6 @@ fn a_story_keeps_its_empty_lines() {
 }
 
 #[test]
-fn every_scenario_of_the_repository_survives_the_way_through_a_file() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let entries = fs::read_dir(folder).expect("the folder is there");
-    let paths = entries.map(|entry| entry.expect("it can be read").path());
-    let mut count = 0;
-    for path in paths.filter(|path| path.extension().is_some_and(|kind| kind == "toml")) {
-        let first = Scenario::load(&path).unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(Scenario::parse(&path, &first.to_toml()).expect("it is well-formed"), first);
-        count += 1;
-    }
-    assert!(count > 0);
-}
-
-#[test]
 fn what_is_not_of_the_format_is_met_with_what_is() {
     let cases = [
         (

@@ -8,6 +8,8 @@ use lessor_sim::judge::Property;
 fn sim(arguments: &[&str]) -> Output {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim is in the workspace");
     let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
+    // As `cargo sim` sets it.
+    command.env("CARGO_PKG_NAME", "lessor-sim");
     command.current_dir(root).args(arguments).output().expect("the simulator runs")
 }
 

@@ -18,6 +18,8 @@ fn root() -> &'static Path {
 
 fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
+    // As `cargo sim` sets it.
+    command.env("CARGO_PKG_NAME", "lessor-sim");
     command.current_dir(root()).args(arguments);
     command
 }

@@ -12,6 +12,8 @@ mod first_hour;
 mod guard;
 #[cfg(madsim)]
 mod guided;
+#[cfg(madsim)]
+mod installed;
 mod laws;
 #[cfg(madsim)]
 mod own_host;

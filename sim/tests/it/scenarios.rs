@@ -74,6 +74,15 @@ fn every_snapshot_has_its_scenario_and_every_scenario_its_story() {
     }
 }
 
+#[test]
+fn every_scenario_round_trips_through_a_file() {
+    assert!(!scenarios().is_empty());
+    for path in scenarios() {
+        let first = load(&path);
+        assert_eq!(Scenario::parse(&path, &first.to_toml()).expect("it is well-formed"), first);
+    }
+}
+
 /// What campaigns have found, shrunk, with the fix beside it.
 #[test]
 fn nothing_that_was_found_comes_back() {
