@@ -53,6 +53,8 @@ pub struct Oracle {
     log: Vec<Entry>,
     /// Whether nobody tells what the log has committed.
     logless: bool,
+    /// Whether members run on a custom host that has not used the tap so far.
+    tapless: bool,
     /// Whether hosts work on no more requests at a time than `Config::queue` says.
     has_queue: bool,
     /// Whether the log is that of a member that is alone: an entry is agreed on once the member has it in its
@@ -86,6 +88,7 @@ impl Oracle {
             violations: Vec::new(),
             log: Vec::new(),
             logless: false,
+            tapless: false,
             has_queue: true,
             local: false,
             synced_by_log: false,
@@ -292,6 +295,11 @@ impl Oracle {
         self.logless = true;
     }
 
+    /// Members run on a custom host, which need not show their inputs and outputs.
+    pub(crate) fn tap_is_optional(&mut self) {
+        self.tapless = true;
+    }
+
     /// The host of some member is not the product's driver.
     pub(crate) fn has_own_hosts(&mut self) {
         self.has_queue = false;
@@ -327,6 +335,8 @@ impl Oracle {
 
     /// The log has committed the next entry.
     fn committed(&mut self, now: Duration, entry: &Entry) {
+        // An entry of a local log counts once it is durable, which only the tap shows.
+        self.logless |= self.local && self.tapless && entry.proposal.is_some();
         self.log.push(entry.clone());
         if !self.local {
             self.agreed(now, entry);
@@ -404,6 +414,15 @@ impl Oracle {
 
     fn judge(&mut self, now: Duration, member: MemberId, clock: Instant, fact: &Fact<'_>) {
         if self.logless && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
+            return;
+        }
+        // These are checked against renews, expired batches and promotions, which only the tap shows.
+        if self.tapless
+            && matches!(
+                fact,
+                Fact::Guard { .. } | Fact::Heard { .. } | Fact::Missed | Fact::Ended { .. }
+            )
+        {
             return;
         }
         let (state, renewed_and_gone, latest) = match self.members.get(&member) {

@@ -24,6 +24,9 @@ impl Watch {
         if scenario.log_name == PartName::LOCAL {
             oracle.log_is_local();
         }
+        if scenario.host != PartName::DRIVER {
+            oracle.tap_is_optional();
+        }
         if scenario.log_is_in_store() {
             oracle.log_makes_durable();
         }

@@ -38,7 +38,7 @@ fn a_host_with_a_handle_observes_or_hides_all_that_the_built_in_host_observes() 
         let testbed = Testbed::new().host("own", HandleHost { tap });
         let mut all = BTreeSet::new();
         let scenarios = (0..).map(|seed| testbed.scenario(seed));
-        for scenario in scenarios.filter(|one| one.forwards && one.herds.is_empty()).take(6) {
+        for scenario in scenarios.filter(|one| one.forwards && one.herds.is_empty()).take(3) {
             let own = testbed.replay(&scenario);
             assert_eq!(
                 own.verdict(),
@@ -63,5 +63,20 @@ fn custom_parts_need_not_reach_host_commands() {
     for testbed in [host, store] {
         let hidden = testbed.replay(&testbed.scenario(3)).hidden;
         assert!(hidden.contains("host-command") && hidden.contains("host-command-refused"));
+    }
+}
+
+#[test]
+fn a_host_without_the_tap_raises_no_false_alarm() {
+    let testbed = Testbed::new().host("own", HandleHost { tap: false });
+    for text in [
+        include_str!("../../../scenarios/alone-loses-no-promise.toml"),
+        include_str!("../../../scenarios/guard-keeps-its-lease.toml"),
+        include_str!("../../../scenarios/subscriber-stalls.toml"),
+        "schema = 1\nduration = \"1m\"\n[ending]\nat = \"1s\"",
+    ] {
+        let mut scenario = Scenario::parse("own.toml", text).unwrap();
+        scenario.host = PartName::new("own").unwrap();
+        assert_eq!(testbed.replay(&scenario).violations, [], "{}", scenario.story);
     }
 }

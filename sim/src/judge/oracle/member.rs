@@ -82,6 +82,7 @@ impl Oracle {
         clock: Instant,
         input: &MemberInput,
     ) {
+        self.tapless = false;
         self.watched(member).pass(clock);
         self.watched(member).timer = *input == MemberInput::Timeout;
         if let Some(twin) = &mut self.watched(member).twin {
