@@ -4,6 +4,8 @@ mod bank;
 #[cfg(madsim)]
 mod command_line;
 #[cfg(madsim)]
+mod compatibility;
+#[cfg(madsim)]
 mod custom_coverage;
 #[cfg(madsim)]
 mod events;

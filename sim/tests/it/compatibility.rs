@@ -1,0 +1,190 @@
+//! Files written by release a143d00 still open, with their whole content.
+//!
+//! No comparison depends on current trace hashes, message texts or generated scenarios.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use lessor::driver::FlightRecorder;
+use lessor::recording::{Reader, Record};
+use lessor_sim::record::lanes::{View, lanes};
+use lessor_sim::record::picture::picture;
+use serde_json::{Value, json};
+
+#[test]
+fn scenarios_load() {
+    for name in ["scenario.toml", "scenario-raft.toml"] {
+        assert_same_scenario(&sim(&["replay", name, "--scenario"]), &text(name));
+    }
+}
+
+#[test]
+fn a_campaign_merges() {
+    let merged = sim(&["merge", "campaign.json", "--json", "-"]);
+    assert_includes(&parse(&merged), &parse(&text("campaign.json")), "campaign");
+}
+
+#[test]
+fn a_bundle_replays() {
+    let mut archive = zip::ZipArchive::new(File::open(fixture("bundle.zip")).unwrap()).unwrap();
+    let about: Value = serde_json::from_reader(archive.by_name("about.json").unwrap()).unwrap();
+    // The header of the events has the same scenario, as the release parsed it.
+    let header = parse(text("events.jsonl").lines().next().unwrap());
+    assert_same_scenario(
+        &sim(&["replay", "bundle.zip", "--scenario"]),
+        header["scenario"].as_str().unwrap(),
+    );
+    let replayed = parse(&sim(&["replay", "bundle.zip", "--json", "-"]));
+    for field in ["name", "seed", "verdict", "findings"] {
+        assert_eq!(replayed[field], about[field], "{field}");
+    }
+    // A run that differs is reported with the hash and version from the bundle.
+    let other = sim(&["replay", "bundle.zip", "--seed", "7"]);
+    for field in ["hash", "version"] {
+        assert!(other.contains(about[field].as_str().unwrap()), "{field}: {other}");
+    }
+}
+
+#[test]
+fn a_flight_recording_decodes() {
+    let expected = text("flight.jsonl").lines().map(parse).collect();
+    assert_includes(&flight_records().into(), &expected, "flight");
+}
+
+/// Later files start from a saved member. Only its outputs show whether its private state was restored.
+#[test]
+fn a_flight_recording_replays_from_each_file() {
+    let files = FlightRecorder::files(fixture("flight")).unwrap();
+    let mut compared = 0;
+    for path in files.iter().chain([&fixture("flight")]) {
+        let replayed = parse(&sim(&["replay", path.to_str().unwrap(), "--json", "-"]));
+        assert_eq!(replayed["verdict"], "clean", "{path:?}");
+        compared += replayed["judged"]["S12"].as_u64().unwrap();
+    }
+    assert!(compared > 100, "{compared} outputs were compared");
+}
+
+#[test]
+fn an_events_file_is_drawn() {
+    let events = text("events.jsonl");
+    assert_eq!(events_in(&picture(&events)), events);
+    let drawn = lanes(&events, View { columns: 100, from: None, to: None });
+    let time_left = "9999888887777666655554444999998888777766665555444443333222211110000";
+    assert_eq!(drawn.matches(time_left).count(), 2, "for the member and the client: {drawn}");
+}
+
+#[test]
+fn new_events_have_all_released_fields() {
+    let fields = |events: &str| {
+        let mut fields = BTreeSet::new();
+        for event in events.lines().map(parse) {
+            let kind = event.get("k").unwrap_or(&event["schema"]);
+            fields.extend(event.as_object().unwrap().keys().map(|key| format!("{kind}.{key}")));
+        }
+        fields
+    };
+    let current = sim(&["replay", "bundle.zip", "--events", "-"]);
+    assert_eq!(&fields(&text("events.jsonl")) - &fields(&current), BTreeSet::new());
+}
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/a143d00").join(name)
+}
+
+fn text(name: &str) -> String {
+    fs::read_to_string(fixture(name)).unwrap()
+}
+
+fn parse(json: &str) -> Value {
+    serde_json::from_str(json).unwrap()
+}
+
+fn sim(arguments: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
+    let output = command.current_dir(fixture("")).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn assert_same_scenario(actual: &str, expected: &str) {
+    assert_eq!(actual.parse::<toml::Table>().unwrap(), expected.parse().unwrap());
+    assert!(
+        expected.lines().filter(|line| line.starts_with('#')).all(|line| actual.contains(line))
+    );
+}
+
+/// Equality, except that objects in `actual` may have gained fields.
+fn assert_includes(actual: &Value, expected: &Value, path: &str) {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
+            for (key, expected) in expected {
+                let actual = actual.get(key).unwrap_or_else(|| panic!("{path}.{key} is missing"));
+                assert_includes(actual, expected, &format!("{path}.{key}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(expected)) => {
+            assert_eq!(actual.len(), expected.len(), "length of {path}");
+            for (index, (actual, expected)) in actual.iter().zip(expected).enumerate() {
+                assert_includes(actual, expected, &format!("{path}[{index}]"));
+            }
+        }
+        _ => assert_eq!(actual, expected, "{path}"),
+    }
+}
+
+fn flight_records() -> Vec<Value> {
+    let mut records = Vec::new();
+    for path in FlightRecorder::files(fixture("flight")).unwrap() {
+        let bytes = fs::read(&path).unwrap();
+        let mut reader = Reader::new(&bytes).unwrap();
+        records.extend(reader.by_ref().map(|record| match record {
+            Record::Start(start) => json!({
+                "version": start.version,
+                "begin": start.begin,
+                "unix_time": start.unix_time,
+                "now": start.now,
+                "config": start.config,
+                "state": start.member.state(),
+                "term": start.member.term(),
+                "timeout": start.member.poll_timeout(),
+            }),
+            Record::Input { now, input } => json!({ "now": now, "input": input }),
+            Record::Outputs { count, checksum } => json!({ "count": count, "checksum": checksum }),
+        }));
+        assert_eq!(reader.unread(), 0, "{path:?}");
+    }
+    records
+}
+
+/// The events embedded in a page, decoded as `unpack` in its script does.
+fn events_in(page: &str) -> String {
+    fn varint(bytes: &mut &[u8]) -> usize {
+        let byte = usize::from(*bytes.split_off_first().unwrap());
+        if byte < 128 { byte } else { byte - 128 + 128 * varint(bytes) }
+    }
+    let data = page.split_once("id=\"data\"").unwrap().1.split(['>', '<']).nth(1).unwrap();
+    let (gzip, mut packed) = (BASE64_STANDARD.decode(data).unwrap(), Vec::new());
+    flate2::read::GzDecoder::new(&gzip[..]).read_to_end(&mut packed).unwrap();
+    let bytes = &mut &packed[..];
+    let length = varint(bytes);
+    let shapes: Vec<_> =
+        str::from_utf8(bytes.split_off(..length).unwrap()).unwrap().lines().collect();
+    let order: Vec<_> = (0..varint(bytes)).map(|_| shapes[varint(bytes)]).collect();
+    let mut lines: Vec<_> = order.iter().map(|shape| format!("{shape}\n")).collect();
+    for shape in shapes {
+        for placeholder in shape.matches('\u{1}') {
+            let mut value = 0;
+            for (line, _) in lines.iter_mut().zip(&order).filter(|(_, of)| **of == shape) {
+                let zigzag = varint(bytes);
+                value =
+                    if zigzag % 2 == 1 { value - zigzag.div_ceil(2) } else { value + zigzag / 2 };
+                *line = line.replacen(placeholder, &value.to_string(), 1);
+            }
+        }
+    }
+    lines.concat()
+}
