@@ -252,11 +252,11 @@ impl Cluster {
         let (waiting, mut given_up) = oneshot::channel::<()>();
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).insert(call, waiting);
         madsim::task::spawn(async move {
-            let clock = LesseeClock { shared: shared.clone(), lessee };
+            let clock = LesseeClock::new(shared.clone(), lessee);
             let kept = match handle {
                 Some(handle) => tokio::select! {
                     biased;
-                    kept = handle.keep_alive_on(clock, lease) => Some(kept),
+                    kept = handle.keep_alive_on(clock.clone(), lease) => Some(kept),
                     _ = &mut given_up => return,
                 },
                 None => None,
@@ -267,7 +267,7 @@ impl Cluster {
                     shared.tell(|world| world.kept(call));
                     let why = tokio::select! {
                         biased;
-                        why = guard.lost() => why,
+                        why = clock.unobserved(guard.lost()) => why,
                         _ = given_up => return,
                     };
                     shared.tell(|world| world.lost(lessee, call, &why));

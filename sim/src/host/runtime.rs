@@ -1,6 +1,9 @@
 //! The clocks of members and lessees as runtimes.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lessor::driver::Runtime;
 use lessor::{Instant, MemberId};
@@ -58,13 +61,37 @@ impl Runtime for SimRuntime {
 }
 
 /// Time as a lessee has it, on a clock of its own.
+#[derive(Clone)]
 pub(super) struct LesseeClock {
-    pub(super) shared: Shared,
-    pub(super) lessee: usize,
+    shared: Shared,
+    lessee: usize,
+    muted: Arc<AtomicBool>,
+}
+
+impl LesseeClock {
+    pub(super) fn new(shared: Shared, lessee: usize) -> Self {
+        Self { shared, lessee, muted: Arc::default() }
+    }
+
+    /// Runs a future without reporting its clock reads. S18 dates each renew by the last reported read, so only
+    /// those of the renewing task may count.
+    pub(super) async fn unobserved<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            self.muted.store(true, Ordering::Relaxed);
+            let polled = future.as_mut().poll(cx);
+            self.muted.store(false, Ordering::Relaxed);
+            polled
+        })
+        .await
+    }
 }
 
 impl Runtime for LesseeClock {
     fn now(&self) -> Instant {
+        if self.muted.load(Ordering::Relaxed) {
+            return self.shared.world().lessee_clock(self.lessee).read(self.shared.now());
+        }
         self.shared.world().guard_looks(self.lessee)
     }
 
