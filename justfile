@@ -101,9 +101,19 @@ miri:
     MIRIFLAGS=-Zmiri-env-forward=PROPTEST_CASES PROPTEST_CASES=8 \
         cargo +nightly miri test --locked --package lessor --no-default-features --lib
 
-# kills, stops and cuts off three real processes a thousand times (docs/CLUSTER.md)
-torture rounds="1000":
-    TORTURE_ROUNDS={{ rounds }} cargo test --package lessor-raft --test it -- processes_that --nocapture
+# random faults at three real processes under load (docs/CLUSTER.md)
+torture rounds="200":
+    TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
+
+# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on the release a143d00.
+# the faults that operators meet, at full size, with times and memory (docs/CLUSTER.md)
+trials name="":
+    TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
+
+# a rolling upgrade from a build of the release a143d00
+upgrade:
+    member=$(hosts/raft/released member); LESSOR_RAFT_RELEASED=$member \
+        cargo test --release --package lessor-raft --test it -- processes::upgrade --nocapture
 
 # the benchmarks of the core and the driver (docs/BENCHMARKS.md)
 bench *ARGS:

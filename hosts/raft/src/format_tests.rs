@@ -10,14 +10,12 @@ use flate2::read::GzDecoder;
 use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::LogEvent;
 use lessor::{LogIndex, MemberId};
-use protobuf::Message as _;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use crate::questions::{Question, Reply};
-use crate::stores::Stores;
-use crate::tcp::Hello;
-use crate::{peer, store};
+use crate::codec::{self, to_postcard, to_protobuf};
+use crate::storage::disk as store;
+use crate::transport::handshake::Hello;
+use crate::transport::rpc::{Call, Reply};
+use crate::{Status, peer};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
@@ -31,19 +29,13 @@ fn open(name: &str) -> (tempfile::NamedTempFile, RedbBackend) {
 }
 
 /// Each line of a wire fixture is a kind, the bytes in hex, and their meaning.
-fn frames(name: &str) -> Vec<(String, Vec<u8>, String)> {
+pub(crate) fn frames(name: &str) -> Vec<(String, Vec<u8>, String)> {
     let frame = |line: &str| {
         let [kind, hex, meaning] = line.splitn(3, ' ').collect::<Vec<_>>().try_into().unwrap();
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
         (kind.into(), (0..hex.len()).step_by(2).map(byte).collect(), meaning.into())
     };
     fs::read_to_string(fixture(name)).unwrap().lines().map(frame).collect()
-}
-
-fn round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> T {
-    let value = postcard::from_bytes(bytes).unwrap();
-    assert_eq!(postcard::to_stdvec(&value).unwrap(), bytes);
-    value
 }
 
 #[test]
@@ -57,7 +49,7 @@ fn logs_of_format_1_load_whole() {
         let meta =
             (saved.member, saved.base, &saved.hard_state, voters.at, &voters.members, stores);
         writeln!(text, "{:?}\n{meta:?}", backend.load().unwrap()).unwrap();
-        let events = peer::rest(saved, LogIndex(1)).unwrap();
+        let events = peer::unapplied(saved, LogIndex(1)).unwrap();
         let [LogEvent::Committed(entries)] = &events[..] else { panic!("{events:?}") };
         entries.iter().for_each(|entry| writeln!(text, "{entry:?}").unwrap());
     }
@@ -68,7 +60,7 @@ fn logs_of_format_1_load_whole() {
 fn a_snapshot_that_format_1_saved_but_did_not_apply_loads_whole() {
     let (_file, backend) = open("a143d00/joining.redb.gz");
     let saved = store::load(&backend.database()).unwrap().unwrap();
-    let events = peer::rest(saved, LogIndex(0)).unwrap();
+    let events = peer::unapplied(saved, LogIndex(0)).unwrap();
     let [LogEvent::Installed(state)] = &events[..] else { panic!("{events:?}") };
     assert_eq!((state.applied, &state.host[..]), (LogIndex(4), &b"host"[..]));
     assert_eq!(
@@ -94,30 +86,86 @@ fn a_log_of_a_newer_format_is_refused() {
 #[test]
 fn protocol_4_keeps_its_bytes_and_their_meaning() {
     for (kind, bytes, expected) in frames("a143d00/wire.txt") {
-        let meaning = match kind.as_str() {
-            "hello" => {
-                let hello = Hello::of_nobody("leases", MemberId(2));
-                assert_eq!(postcard::to_stdvec(&hello).unwrap(), bytes);
-                continue;
-            }
-            "call" => match round_trip::<(u64, Question)>(&bytes).1 {
-                Question::Request(request) => format!("{request:?}"),
-                Question::Status => "status".to_owned(),
-                Question::GivenUp => "cancel".to_owned(),
-            },
-            "reply" => match round_trip::<(u64, Reply)>(&bytes).1 {
-                Reply::Answer(answer) => format!("{answer:?}"),
-                Reply::Status(status) => serde_json::to_string(&status).unwrap(),
-            },
-            _ => {
-                let (stores, rest): (Stores, _) = postcard::take_from_bytes(&bytes).unwrap();
-                let message = raft::eraftpb::Message::parse_from_bytes(rest).unwrap();
-                let mut again = postcard::to_stdvec(&stores).unwrap();
-                message.write_to_vec(&mut again).unwrap();
-                assert_eq!(again, bytes);
-                format!("{} {message:?}", serde_json::to_string(&stores).unwrap())
-            }
-        };
-        assert_eq!(meaning.trim_end(), expected);
+        if kind == "hello" {
+            let hello = Hello::of_admin(codec::OLDEST_PROTOCOL, "leases", MemberId(2));
+            assert_eq!(hello.encode(), [&b"lessor-raft\0"[..], &bytes].concat());
+        } else {
+            assert_eq!(transcode(&kind, &bytes), Some((bytes, expected)));
+        }
     }
+}
+
+#[test]
+fn protocol_5_keeps_its_bytes_and_their_meaning() {
+    for (kind, bytes, expected) in frames("protocol-5.txt") {
+        assert_eq!(transcode(&kind, &bytes), Some((bytes, expected)));
+    }
+}
+
+#[test]
+fn a_log_of_format_2_loads_whole() {
+    let (_file, backend) = open("log-2.redb.gz");
+    let saved = store::load(&backend.database()).unwrap().unwrap();
+    let addresses: Vec<_> = saved.entries.iter().map(codec::decode_address).collect();
+    let store::Saved {
+        member,
+        refused,
+        base,
+        entries,
+        hard_state,
+        voters,
+        stores,
+        directory,
+        installing,
+        ..
+    } = saved;
+    let text = format!(
+        "{member} {refused:?} {base:?} {hard_state:?}\n{voters:?}\n{stores:?}\n{directory:?}\n{installing:?}\n{entries:?}\n{addresses:?}\n"
+    );
+    assert_eq!(text, fs::read_to_string(fixture("log-2.txt")).unwrap());
+}
+
+/// Decodes a frame. Returns it encoded again, and its meaning.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the fixture of protocol 4 has its own words for some"
+)]
+pub(crate) fn transcode(kind: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
+    Some(match kind {
+        "call" => {
+            let (id, call) = Call::decode(bytes)?;
+            let meaning = match &call {
+                Call::Request(request) => format!("{request:?}"),
+                call => format!("{call:?}").to_lowercase(),
+            };
+            (call.encode(id), meaning)
+        }
+        "reply" => {
+            let (id, reply) = Reply::decode(bytes)?;
+            let bytes = reply.encode(id);
+            let meaning = match reply {
+                Reply::Response(response) => format!("{response:?}"),
+                Reply::Status(status) => serde_json::to_string(&status.map(Status::from)).unwrap(),
+                reply => format!("{reply:?}"),
+            };
+            (bytes, meaning.replace(",\"state\":null", ""))
+        }
+        _ => {
+            let codec::Envelope { stores, protocol, control, message } = codec::decode(bytes)?;
+            let bytes = match (protocol, &control) {
+                (4, None) => {
+                    [to_postcard(&stores), message.as_ref().map(to_protobuf).unwrap_or_default()]
+                        .concat()
+                }
+                _ => codec::encode(&stores, control.as_ref(), message.as_ref()),
+            };
+            let control = control.map(|control| format!("{control:?}")).unwrap_or_default();
+            let meaning = format!(
+                "{} {control}{:?}",
+                serde_json::to_string(&stores).unwrap(),
+                message.unwrap_or_default()
+            );
+            (bytes, meaning.trim_end().to_owned())
+        }
+    })
 }

@@ -44,6 +44,23 @@ pub struct Status {
     pub applied: LogIndex,
     /// All members, if it leads; else empty.
     pub members: Vec<GroupMember>,
+    /// Its own membership, as far as it knows. `None` from a member of protocol 4.
+    pub state: Option<MemberState>,
+}
+
+/// The stages in the life of a member, in order. Those that bootstrap a group start as voters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum MemberState {
+    /// It waits for [`Group::add`] and its first snapshot.
+    Joining,
+    /// It receives the log, and does not count for a quorum.
+    Learner,
+    /// It counts for a quorum, and can lead.
+    Voter,
+    /// It was removed, and its ID cannot be added again. It refuses requests; stop it and delete its store.
+    Removed,
 }
 
 /// A member, as the leader sees it.
@@ -54,7 +71,7 @@ pub struct GroupMember {
     pub member: MemberId,
     /// Whether it counts for a majority. One that joins does so when it has caught up.
     pub votes: bool,
-    /// Whether the leader has heard from it within the shortest election timeout.
+    /// Whether it has responded to the leader within the shortest election timeout.
     pub is_heard: bool,
     /// How many entries of the log it does not have, as far as the leader knows.
     pub behind: u64,
@@ -84,6 +101,11 @@ pub enum GroupError {
     /// The member has stopped.
     #[error("this member has stopped")]
     Stopped,
+    /// The member to add was removed, before or during the call.
+    #[error(
+        "member {0} was removed and its ID cannot be reused; join with a new ID and an empty store"
+    )]
+    Removed(MemberId),
 }
 
 fn name(leader: &Option<MemberId>) -> String {
@@ -91,19 +113,21 @@ fn name(leader: &Option<MemberId>) -> String {
 }
 
 impl Group {
-    /// Adds a member, and returns when it has the whole state and votes. Start it first, with
+    /// Adds a member, and returns when it has caught up and votes. Start it first, with
     /// [`Config::joins`](crate::Config::joins), and with a number that no member of this group ever had.
     ///
-    /// This waits for as long as the member cannot be reached.
+    /// This waits for as long as the member cannot be reached. If the call is dropped, the member may remain a
+    /// learner, which is promoted when it catches up; [`remove`](Self::remove) it to undo that.
     ///
     /// # Errors
     ///
-    /// [`GroupError::NotLeader`], [`GroupError::Zero`] or [`GroupError::Stopped`].
+    /// [`GroupError::NotLeader`], [`GroupError::Removed`], [`GroupError::Zero`] or [`GroupError::Stopped`].
     pub async fn add(&self, member: MemberId) -> Result<(), GroupError> {
         self.change(member, true).await
     }
 
-    /// Removes a member for good, whether it runs or not.
+    /// Removes a member for good, whether it runs or not. A voter is removed only if a quorum of the others responds
+    /// after this call and has caught up.
     ///
     /// # Errors
     ///

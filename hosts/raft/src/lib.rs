@@ -21,32 +21,44 @@
 //! The consensus is [`raft`], the Raft of TiKV. [`RaftLog`] puts it under the driver of the lease engine, over any
 //! [`Transport`]; `cargo sim fuzz --log raft` runs the same code in the simulator.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+mod admin;
+mod codec;
+mod config;
+mod directory;
+mod error;
 #[cfg(test)]
 mod format_tests;
+#[cfg(test)]
+mod fuzz_tests;
 mod group;
+mod identity;
 mod log;
-mod memory;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod open;
 mod peer;
-mod questions;
-mod store;
-mod stores;
-mod tcp;
-#[cfg(test)]
-mod tests;
-#[cfg(feature = "tls")]
-mod tls;
+mod recovery;
+mod storage;
+mod transport;
 
-pub use self::group::{Group, GroupError, GroupMember, Status};
-pub use self::log::{RaftLog, Transport};
-pub use self::open::{Config, OpenError, leave_group, open, open_with_group};
-pub use self::peer::Settings;
-pub use self::questions::status;
-pub use self::tcp::{Security, Tcp};
+pub use self::admin::{Admin, AdminError, status};
+pub use self::config::{Config, Settings};
+pub use self::error::{OpenError, RaftError, Remedy};
+pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
+pub use self::log::RaftLog;
+pub use self::open::{open, open_with_group};
+pub use self::recovery::{compact, leave_group, restore};
+pub use self::transport::Transport;
+pub use self::transport::handshake::Security;
+pub use self::transport::tcp::Tcp;
 #[cfg(feature = "tls")]
-pub use self::tls::{Tls, TlsError};
+pub use self::transport::tls::{Tls, TlsError};
 
 /// The version of redb whose types appear in this crate's API.
 pub use redb;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

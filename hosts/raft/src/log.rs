@@ -1,66 +1,63 @@
-//! The log of a member of a group, for the driver of the lease engine.
+//! The I/O around a [`Peer`], as the log of the lease engine's driver.
 
-use std::future::{Future, pending};
-use std::pin::Pin;
+use std::collections::VecDeque;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lessor::driver::{Log, LogError, LogEvent, Runtime};
-use lessor::{Confirmation, Instant, LogIndex, MemberId, Proposal, StateAt};
+use lessor::{Confirmation, Instant, LogIndex, MemberId, Proposal, Role, StateAt};
 use redb::Database;
 use tokio::sync::mpsc;
 
+use crate::config::Limits;
 use crate::group::{Ask, Change, Group};
-use crate::peer::{Output, Peer, Settings};
-use crate::store::{Saved, Store};
+use crate::peer::{Output, Peer, Tick};
+use crate::storage::disk::{Saved, Store};
+use crate::storage::snapshot::{Job, JobResult, Spools};
+use crate::{RaftError, Settings, Transport};
 
-/// Carries messages between the members of a group. It may lose, repeat and reorder them.
-pub trait Transport: Send + 'static {
-    /// Sends a message, without waiting for anything.
-    fn send(&mut self, to: MemberId, message: Vec<u8>);
-
-    /// Returns the next message and its sender. Dropping the future must lose none.
-    fn recv(&mut self) -> impl Future<Output = (MemberId, Vec<u8>)> + Send;
-
-    /// Whether a large message to this member is still on its way. The log does not send a whole state again
-    /// meanwhile. By default it is not.
-    fn is_sending(&self, to: MemberId) -> bool {
-        let _ = to;
-        false
-    }
-}
-
-/// A replicated [`Log`], on raft-rs. It has no task of its own: it works when its member calls it or awaits its next
-/// event.
+/// A replicated [`Log`], on raft-rs. It has no task of its own: it works while its member awaits its next event.
+///
+/// It acknowledges a snapshot, and appends more than a few megabytes, only as [`Log::applied`] reports progress.
 pub struct RaftLog<R, T> {
     runtime: R,
     transport: T,
     store: Store,
+    spools: Spools,
     settings: Settings,
+    limits: Limits,
     tick: Duration,
     next_tick: Instant,
     /// Until it starts.
     saved: Option<Saved>,
+    /// From its start until it fails.
     peer: Option<Peer>,
     saving: Option<Saving>,
-    /// Why this member must not go on, while that is noted in its store.
-    refused: Option<(Saving, LogError)>,
+    /// Why this member must not go on, while that is written to its store.
+    barring: Option<(Saving, RaftError)>,
+    jobs: VecDeque<Job>,
+    job: Option<BoxFuture<'static, JobResult>>,
     asks: mpsc::UnboundedReceiver<Ask>,
-    /// Changes of the group that are not made yet.
-    changes: Vec<Change>,
+    /// Membership changes in progress, with their arrival.
+    changes: Vec<(Tick, Change)>,
     group: Group,
     #[cfg(feature = "metrics")]
     metrics: crate::metrics::Metrics,
 }
 
-type Saving = Pin<Box<dyn Future<Output = Result<(), LogError>> + Send>>;
+type Saving = BoxFuture<'static, Result<(), RaftError>>;
+
+/// After so many inputs without an event, the driver gets a turn for its timers and callers.
+const INPUTS_PER_TURN: u32 = 32;
 
 impl<R: Runtime, T: Transport> RaftLog<R, T> {
     /// Reads the log of a member from the redb file with its leases. This blocks.
     ///
     /// # Errors
     ///
-    /// Why the log cannot be read: it is damaged, or that of another member. A member has a number above zero.
+    /// A [`RaftError`]: the log is corrupt or that of a different member, or the settings are invalid.
     pub fn open(
         runtime: R,
         transport: T,
@@ -68,9 +65,11 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         settings: Settings,
         tick: Duration,
     ) -> Result<Self, LogError> {
-        let is_zero = |member: &MemberId| member.0 == 0;
-        if is_zero(&settings.member) || settings.founders.iter().any(is_zero) {
-            return Err("no member can have the number 0; count from 1".into());
+        if settings.member.0 == 0 || settings.founders.contains(&MemberId(0)) {
+            return Err(RaftError::ZeroId.into());
+        }
+        if settings.election_ticks < 2 {
+            return Err(RaftError::ElectionTicks(settings.election_ticks).into());
         }
         let store = Store::new(database, settings.member);
         let saved = store.load()?;
@@ -80,19 +79,33 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             runtime,
             transport,
             store,
+            spools: Spools::default(),
             settings,
+            limits: Limits::DEFAULT,
             tick,
             next_tick,
             saved,
             peer: None,
             saving: None,
-            refused: None,
-            #[cfg(feature = "metrics")]
-            metrics: crate::metrics::Metrics::new(),
+            barring: None,
+            jobs: VecDeque::new(),
+            job: None,
             asks,
             changes: Vec::new(),
             group: Group { asks: sender },
+            #[cfg(feature = "metrics")]
+            metrics: crate::metrics::Metrics::new(),
         })
+    }
+
+    /// Sets [`Config::max_log_bytes`](crate::Config::max_log_bytes), before the log starts.
+    #[must_use]
+    pub fn with_max_log_bytes(self, bytes: u64) -> Self {
+        Self { limits: Limits { log: bytes }, ..self }
+    }
+
+    pub(crate) fn with_spools(self, spools: Spools) -> Self {
+        Self { spools, ..self }
     }
 
     /// The group of this member, whose membership can change while the log runs.
@@ -101,119 +114,194 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         self.group.clone()
     }
 
-    /// Tells the peer something, if it runs.
-    fn tell(&mut self, what: impl FnOnce(&mut Peer)) {
+    fn with_peer(&mut self, call: impl FnOnce(&mut Peer)) {
         if let Some(peer) = &mut self.peer {
-            what(peer);
+            call(peer);
         }
+    }
+
+    async fn next_event(&mut self) -> Result<LogEvent, LogError> {
+        loop {
+            for _ in 0..INPUTS_PER_TURN {
+                if let Some((writing, _)) = &mut self.barring {
+                    // Even if that fails, the reason matters more.
+                    let _ = writing.await;
+                    return Err(self.barring.take().expect("checked above").1.into());
+                }
+                while let Some(output) =
+                    self.peer.as_mut().ok_or("the log is not running")?.poll_output()?
+                {
+                    if let Some(event) = self.execute(output) {
+                        return Ok(event);
+                    }
+                }
+                self.next_input().await?;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn execute(&mut self, output: Output) -> Option<LogEvent> {
+        match output {
+            Output::Event(event) => {
+                if let LogEvent::Role(role) = event {
+                    self.transport.set_leader(if let Role::Follower { leader } = role {
+                        leader
+                    } else {
+                        None
+                    });
+                }
+                return Some(event);
+            }
+            Output::Send(to, message) => self.transport.send(to, message),
+            Output::SendBulk(to, message) => self.transport.send_bulk(to, message),
+            Output::Address(member, address) => self.transport.set_address(member, address),
+            Output::Disconnect(member) => self.transport.disconnect(member),
+            Output::Job(job) => self.jobs.push_back(*job),
+            Output::Save(batch) => {
+                let store = self.store.clone();
+                self.saving = Some(Box::pin(self.runtime.run_blocking(move || store.save(&batch))));
+            }
+        }
+        None
+    }
+
+    /// Waits for one input and hands it to the peer. Messages come last, so that they starve nothing.
+    async fn next_input(&mut self) -> Result<(), RaftError> {
+        if self.job.is_none()
+            && let Some(job) = self.jobs.pop_front()
+        {
+            let spools = self.spools.clone();
+            self.job = Some(Box::pin(self.runtime.run_blocking(move || spools.run(job))));
+        }
+        // By the clock: a busy task never gets to wait for its timer.
+        if self.runtime.now() >= self.next_tick {
+            self.handle_tick();
+            return Ok(());
+        }
+        let peer = self.peer.as_mut().expect("the log is running");
+        tokio::select! {
+            biased;
+            result = completion(&mut self.saving) => result.map(|()| peer.handle_saved())?,
+            result = completion(&mut self.job) => peer.handle_job(result),
+            // A caller may have stopped waiting for its reply.
+            Some(ask) = self.asks.recv() => match ask {
+                Ask::Change(change) => {
+                    let since = peer.now();
+                    self.changes.extend(poll_change(peer, since, change));
+                }
+                Ask::Members(reply) => drop(reply.send(peer.members())),
+                Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
+            },
+            (from, message) = self.transport.recv() => if let Err(error) = peer.handle_message(from, &message) {
+                let (store, why) = (self.store.clone(), error.to_string());
+                self.barring = Some((Box::pin(self.runtime.run_blocking(move || store.bar(&why))), error));
+            },
+            () = self.runtime.sleep_until(self.next_tick) => {}
+        }
+        Ok(())
+    }
+
+    fn handle_tick(&mut self) {
+        self.next_tick = self.runtime.now() + self.tick;
+        let peer = self.peer.as_mut().expect("the log is running");
+        while let Some(member) = self.transport.poll_unreachable() {
+            peer.handle_unreachable(member);
+        }
+        peer.handle_tick(&|to| self.transport.is_sending(to));
+        let changes = std::mem::take(&mut self.changes).into_iter();
+        self.changes =
+            changes.filter_map(|(since, change)| poll_change(peer, since, change)).collect();
+        #[cfg(feature = "metrics")]
+        self.metrics.show(&peer.status(), peer.stats());
+    }
+
+    /// Hands the leadership over, within an election timeout. It saves nothing, since the store may have failed. So it
+    /// casts no vote, which a group that survives this member does not need.
+    async fn hand_over(&mut self) -> Result<(), RaftError> {
+        self.with_peer(Peer::resign);
+        while let Some(peer) =
+            self.peer.as_mut().filter(|peer| peer.leads() && self.barring.is_none())
+        {
+            match peer.poll_output()? {
+                Some(Output::Save(_) | Output::Job(_)) => {}
+                Some(output) => drop(self.execute(output)),
+                None => self.next_input().await?,
+            }
+        }
+        Ok(())
     }
 }
 
 impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
-        self.peer = Some(Peer::new(self.settings.clone(), self.saved.take(), applied)?);
+        let (settings, spools) = (self.settings.clone(), self.spools.clone());
+        let mut peer = Peer::new(settings, self.limits, spools, self.saved.take(), applied)?;
+        peer.set_address(self.transport.advertised_address());
+        self.peer = Some(peer);
         Ok(())
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        self.tell(|peer| peer.propose(&proposal));
+        self.with_peer(|peer| peer.propose(&proposal));
     }
 
     fn confirm(&mut self, confirmation: Confirmation) {
-        self.tell(|peer| peer.confirm(confirmation));
+        self.with_peer(|peer| peer.confirm(confirmation));
     }
 
     fn applied(&mut self, applied: LogIndex) {
-        self.tell(|peer| peer.applied(applied));
+        self.with_peer(|peer| peer.handle_applied(applied));
     }
 
     fn campaign(&mut self) {
-        self.tell(Peer::campaign);
+        self.with_peer(Peer::campaign);
     }
 
     fn resign(&mut self) {
-        self.tell(Peer::resign);
+        self.with_peer(Peer::resign);
     }
 
     fn state(&mut self, state: StateAt) {
-        self.tell(|peer| peer.state(&state));
+        self.with_peer(|peer| peer.handle_state(state));
     }
 
     async fn next(&mut self) -> Result<LogEvent, LogError> {
-        loop {
-            if let Some((noting, _)) = &mut self.refused {
-                let noted = noting.await;
-                let (_, why) = self.refused.take().expect("it was there");
-                return Err(noted.err().unwrap_or(why));
-            }
-            let peer = self.peer.as_mut().ok_or("the log was not started")?;
-            match peer.poll_output()? {
-                Some(Output::Event(event)) => return Ok(event),
-                Some(Output::Send(to, message)) => {
-                    self.transport.send(to, message);
-                    continue;
-                }
-                Some(Output::Save(batch)) => {
-                    let store = self.store.clone();
-                    let save = self.runtime.run_blocking(move || store.save(&batch));
-                    self.saving = Some(Box::pin(save));
-                }
-                None => {}
-            }
-            let saving = async {
-                match &mut self.saving {
-                    Some(saving) => saving.await,
-                    None => pending().await,
-                }
-            };
-            tokio::select! {
-                biased;
-                result = saving => {
-                    self.saving = None;
-                    result?;
-                    peer.saved();
-                }
-                (from, message) = self.transport.recv() => if let Err(error) = peer.receive(from, &message) {
-                    let (store, why) = (self.store.clone(), error.to_string());
-                    let note = self.runtime.run_blocking(move || store.refuse(&why));
-                    self.refused = Some((Box::pin(note), error));
-                },
-                // This log has a sender itself, so there is always one. Whoever asked may have gone.
-                Some(ask) = self.asks.recv() => match ask {
-                    Ask::Change(change) => self.changes.extend(go_on(peer, change)),
-                    Ask::Members(reply) => drop(reply.send(peer.members())),
-                    Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
-                },
-                () = self.runtime.sleep_until(self.next_tick) => {
-                    self.next_tick = self.runtime.now() + self.tick;
-                    peer.keep_states(|to| self.transport.is_sending(to));
-                    peer.tick();
-                    let changes = std::mem::take(&mut self.changes).into_iter();
-                    self.changes = changes.filter_map(|change| go_on(peer, change)).collect();
-                    #[cfg(feature = "metrics")]
-                    self.metrics.show(&peer.status());
-                }
-            }
-        }
+        self.next_event().await.inspect_err(|_| self.peer = None)
     }
 
     async fn close(&mut self) {
-        let noting = self.refused.take().map(|(noting, _)| noting);
-        for writing in self.saving.take().into_iter().chain(noting) {
-            // Nobody was told that it is saved.
+        // If it fails, the others hold an election.
+        let _ = self.hand_over().await;
+        let barring = self.barring.take().map(|(writing, _)| writing);
+        for writing in self.saving.take().into_iter().chain(barring) {
+            // No peer was told that it is saved.
             let _ = writing.await;
         }
     }
 }
 
-/// Takes the next step towards a change of the group. Returns the change if there are more to take.
-fn go_on(peer: &mut Peer, change: Change) -> Option<Change> {
-    match peer.change(change.member, change.belongs) {
-        Ok(false) if !change.reply.is_closed() => Some(change),
-        // Whoever asked may have gone.
-        outcome => {
-            let _ = change.reply.send(outcome.map(drop));
-            None
-        }
+/// The result of the work in a slot, which is then empty. Pending while there is none.
+async fn completion<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
+    let Some(work) = slot else { return pending().await };
+    let result = work.await;
+    *slot = None;
+    result
+}
+
+/// Takes the next step of a membership change. Returns the change if it is still in progress.
+fn poll_change(peer: &mut Peer, since: Tick, change: Change) -> Option<(Tick, Change)> {
+    if change.reply.is_closed() {
+        return None;
     }
+    let outcome = if change.belongs {
+        peer.poll_add(change.member)
+    } else {
+        peer.poll_remove(change.member, since)
+    };
+    if outcome == Ok(false) {
+        return Some((since, change));
+    }
+    let _ = change.reply.send(outcome.map(drop));
+    None
 }

@@ -5,6 +5,7 @@ use lessor::MemberId;
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
 use crate::Status;
+use crate::peer::Stats;
 
 pub(crate) struct Metrics {
     /// The leader that was seen last.
@@ -14,6 +15,11 @@ pub(crate) struct Metrics {
     term: Gauge,
     committed: Gauge,
     applied: Gauge,
+    /// What the counters below have been told.
+    shown: Stats,
+    disk_stalls: Counter,
+    snapshots_sent: Counter,
+    log_bytes: Gauge,
 }
 
 impl Metrics {
@@ -27,6 +33,12 @@ impl Metrics {
         describe_gauge!(TERM, "The latest term that this member has seen");
         describe_gauge!(COMMITTED, "The last entry that this member knows to be committed");
         describe_gauge!(APPLIED, "The last entry that the store of this member has");
+        describe_counter!(
+            DISK_STALLS,
+            "Saves of the log that took longer than an election timeout"
+        );
+        describe_counter!(SNAPSHOTS_SENT, "Snapshot transfers that this member has started");
+        describe_gauge!(LOG_BYTES, "The size of the uncompacted log");
         Self {
             leader: None,
             changes: counter!(CHANGES),
@@ -34,10 +46,18 @@ impl Metrics {
             term: gauge!(TERM),
             committed: gauge!(COMMITTED),
             applied: gauge!(APPLIED),
+            shown: Stats::default(),
+            disk_stalls: counter!(DISK_STALLS),
+            snapshots_sent: counter!(SNAPSHOTS_SENT),
+            log_bytes: gauge!(LOG_BYTES),
         }
     }
 
-    pub(crate) fn show(&mut self, status: &Status) {
+    pub(crate) fn show(&mut self, status: &Status, stats: Stats) {
+        let shown = std::mem::replace(&mut self.shown, stats);
+        self.disk_stalls.increment(stats.disk_stalls - shown.disk_stalls);
+        self.snapshots_sent.increment(stats.snapshots_sent - shown.snapshots_sent);
+        self.log_bytes.set(stats.log_bytes as f64);
         if status.leader.is_some() && status.leader != self.leader {
             self.leader = status.leader;
             self.changes.increment(1);
@@ -54,6 +74,9 @@ const HAS_LEADER: &str = "lessor_raft_has_leader";
 const TERM: &str = "lessor_raft_term";
 const COMMITTED: &str = "lessor_raft_committed";
 const APPLIED: &str = "lessor_raft_applied";
+const DISK_STALLS: &str = "lessor_raft_disk_stalls_total";
+const SNAPSHOTS_SENT: &str = "lessor_raft_snapshots_sent_total";
+const LOG_BYTES: &str = "lessor_raft_log_bytes";
 
 #[cfg(test)]
 mod tests {
@@ -71,14 +94,18 @@ mod tests {
             for (term, leader) in
                 [(1, Some(1)), (1, Some(1)), (2, None), (2, Some(2)), (3, Some(1))]
             {
-                metrics.show(&Status {
-                    member: MemberId(2),
-                    leader: leader.map(MemberId),
-                    term: Term(term),
-                    committed: LogIndex(9),
-                    applied: LogIndex(8),
-                    members: Vec::new(),
-                });
+                metrics.show(
+                    &Status {
+                        member: MemberId(2),
+                        leader: leader.map(MemberId),
+                        term: Term(term),
+                        committed: LogIndex(9),
+                        applied: LogIndex(8),
+                        members: Vec::new(),
+                        state: None,
+                    },
+                    Stats { disk_stalls: term, snapshots_sent: 1, log_bytes: 512 },
+                );
             }
         });
         let mut found: Vec<_> = seen.snapshot().into_vec();
@@ -91,8 +118,11 @@ mod tests {
             [
                 (APPLIED, &gauge(8.0)),
                 (COMMITTED, &gauge(9.0)),
+                (DISK_STALLS, &DebugValue::Counter(3)),
                 (HAS_LEADER, &gauge(1.0)),
                 (CHANGES, &DebugValue::Counter(3)),
+                (LOG_BYTES, &gauge(512.0)),
+                (SNAPSHOTS_SENT, &DebugValue::Counter(1)),
                 (TERM, &gauge(3.0)),
             ]
         );

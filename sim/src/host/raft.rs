@@ -28,6 +28,8 @@ pub(super) fn open(mut seat: LogSeat) -> Result<RaftLog<SimRuntime, Network>, Ho
         None => RedbBackend::with_storage(seat.disk())?.database(),
     };
     let log = RaftLog::open(seat.runtime(), seat.network(), database, settings, TICK)?;
+    // The lower limits split messages and snapshots, and fill the windows.
+    let log = log.with_max_log_bytes((256 << 10) << (seat.random() % 8));
     lock(&seat.shared.groups).insert(seat.member(), log.group());
     Ok(log)
 }

@@ -43,6 +43,10 @@ impl Builder {
     }
 
     /// Writes one module per input, and a `mod.rs` that declares them.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "cargo configures build scripts through the environment"
+    )]
     pub fn generate(&self) {
         let out = PathBuf::from(env::var_os("OUT_DIR").expect("OUT_DIR is not set")).join("protos");
         fs::create_dir_all(&out).expect("cannot create $OUT_DIR/protos");

@@ -2,12 +2,13 @@
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::{CallError, Handle};
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
-use lessor_raft::{Config, OpenError, open_with_group};
+use lessor_raft::{Config, OpenError, Remedy, open_with_group};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -32,13 +33,9 @@ impl Group {
 
     /// A group none of which runs yet.
     pub(crate) fn prepare(members: u64) -> Self {
-        // Held together, so that each is another one; free when they are dropped.
-        let ports: Vec<_> =
-            (0..members).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let address = |port: &TcpListener| port.local_addr().unwrap().to_string();
-        let addresses = (1..).map(MemberId).zip(ports.iter().map(address)).collect();
-        let handles = ports.iter().map(|_| None).collect();
-        let memberships = ports.iter().map(|_| None).collect();
+        let addresses = (1..=members).map(|id| (MemberId(id), free_address())).collect();
+        let handles = (0..members).map(|_| None).collect();
+        let memberships = (0..members).map(|_| None).collect();
         Self { folder: tempfile::tempdir().unwrap(), addresses, handles, memberships }
     }
 
@@ -78,13 +75,16 @@ impl Group {
         }
     }
 
-    /// Waits until the engine of a member has ended by itself, and says why.
+    /// Waits until the engine of a member has ended and must be replaced, and says why.
     pub(crate) async fn why_ended(&mut self, member: u64) -> String {
         let handle = self.handles[position(member)].take().expect("it was opened");
         let ended = timeout(Duration::from_secs(10), async {
             loop {
                 match handle.lookup(lease(1)).await {
-                    Err(CallError::Failed(error)) => return error.to_string(),
+                    Err(CallError::Failed(error)) => {
+                        assert_eq!(Remedy::of(&error), Remedy::Replace, "{error}");
+                        return error.to_string();
+                    }
                     Ok(_) | Err(_) => sleep(Duration::from_millis(20)).await,
                 }
             }
@@ -111,6 +111,15 @@ impl Group {
         });
         served.await.expect("a majority serves")
     }
+}
+
+/// A loopback address below the ephemeral ports, so that no outgoing connection takes it while its member is down.
+pub(crate) fn free_address() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let port =
+        || 10_000 + (std::process::id() % 40 * 500 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
+    let is_free = |address: &String| TcpListener::bind(address).is_ok();
+    std::iter::repeat_with(|| format!("127.0.0.1:{}", port())).find(is_free).unwrap()
 }
 
 fn position(member: u64) -> usize {

@@ -4,7 +4,6 @@ mod forwarding;
 mod group;
 mod members;
 mod processes;
-mod proxy;
 mod released;
 mod strangers;
 mod suite;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::backend::RedbBackend;
 use lessor::driver::CallError;
 use lessor::{MemberId, Request, Response, Ttl};
-use lessor_raft::GroupError;
+use lessor_raft::{GroupError, MemberState};
 use tokio::time::{sleep, timeout};
 
 use crate::group::{Group, lease};
@@ -81,7 +81,7 @@ async fn the_store_of_a_single_engine_founds_a_group_alone_and_keeps_its_leases(
     engine.stop().await.unwrap();
 
     let error = group.open(1).await.unwrap_err().to_string();
-    assert!(error.contains("found the group with this member alone"), "{error}");
+    assert!(error.contains("bootstrap the group with this member alone"), "{error}");
 
     group.addresses.truncate(1);
     group.open(1).await.unwrap();
@@ -191,7 +191,6 @@ async fn a_change_that_would_stop_the_group_is_refused() {
 
     group.kill(away).await;
     assert_eq!(group.membership(away).members().await, Err(GroupError::Stopped));
-    sleep(Duration::from_millis(1_500)).await;
     let refused = group.membership(leader).remove(MemberId(other)).await;
     assert_eq!(refused, Err(GroupError::NoMajority(MemberId(other))));
 }
@@ -206,10 +205,7 @@ async fn a_failed_snapshot_is_retried_and_the_leader_keeps_serving() {
         config.store = |store| store.host_tables(Values);
         group.open_as(member, config).await.unwrap();
     }
-    // More than a learner may lag when it is promoted.
-    for id in 1..=200 {
-        group.ask(grant(id)).await;
-    }
+    group.ask(grant(1)).await;
     let add = || group.membership(1).add(MemberId(2));
     timeout(Duration::from_secs(1), add()).await.expect_err("the host cannot take a snapshot yet");
     group.ask(put("key", "value")).await;
@@ -242,4 +238,68 @@ async fn a_member_that_is_not_a_voter_responds_to_every_call() {
     group.membership(1).add(MemberId(2)).await.unwrap();
     group.membership(1).remove(MemberId(2)).await.unwrap();
     call_everything(&group).await;
+}
+
+async fn reaches(group: &Group, member: u64, state: MemberState) {
+    let reached = async {
+        while group.membership(member).status().await.unwrap().state != Some(state) {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(20), reached)
+        .await
+        .unwrap_or_else(|_| panic!("member {member} is not {state:?}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_removed_while_down_learns_it_and_remembers() {
+    let mut group = Group::found(3).await;
+    let (leader, _) = group.ask(grant(1)).await;
+    let removed = leader % 3 + 1;
+    reaches(&group, removed, MemberState::Voter).await;
+    group.kill(removed).await;
+    group.membership(leader).remove(MemberId(removed)).await.unwrap();
+    group.open(removed).await.unwrap();
+    reaches(&group, removed, MemberState::Removed).await;
+    for handle in group.handles.iter_mut().filter_map(Option::take) {
+        handle.stop().await.unwrap();
+    }
+    group.open(removed).await.unwrap();
+    reaches(&group, removed, MemberState::Removed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_changes_each_get_a_result() {
+    let group = Group::found(3).await;
+    let (leader, _) = group.ask(grant(1)).await;
+    let (membership, absent) = (group.membership(leader), MemberId(9));
+    let results = tokio::join!(biased; membership.add(absent), membership.add(absent), membership.remove(absent));
+    let removed = Err(GroupError::Removed(absent));
+    assert_eq!(results, (removed, removed, Ok(())));
+
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let [one, other] = others.map(|id| membership.remove(MemberId(id)));
+    assert_eq!(tokio::join!(biased; one, other), (Ok(()), Ok(())));
+    for member in others {
+        reaches(&group, member, MemberState::Removed).await;
+    }
+    group.ask(grant(2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_request_limit_is_settable_and_reports_the_size() {
+    let mut group = Group::prepare(1);
+    let mut config = group.config(1);
+    config.max_request_bytes = 100;
+    group.open_as(1, config).await.unwrap();
+    group.ask(grant(1)).await;
+    let handle = group.handles[0].as_ref().unwrap();
+    let attach = |len| Request::Attach { id: lease(1), items: vec!["k".repeat(len).into()] };
+    handle.request(attach(99)).await.unwrap();
+    assert_eq!(
+        handle.request(attach(100)).await.unwrap_err().refusal(),
+        Some(lessor::Error::EmptyItem)
+    );
+    let error = handle.check_size(&attach(100)).unwrap_err();
+    assert_eq!((error.size, error.limit), (101, 100));
 }

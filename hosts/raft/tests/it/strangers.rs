@@ -29,11 +29,11 @@ async fn strangers_are_refused_and_the_group_goes_on() {
 
     assert_eq!(say(&group, b"GET / HTTP/1.1\r\n\r\n").await, "", "it announces a gigabyte");
     let refused = say(&group, b"\x05\0\0\0hello").await;
-    assert_eq!(refused, "the greeting is not from a member of a lease group; check the address");
+    assert_eq!(refused, "the handshake is not that of lessor-raft; check the address");
     let newer = say(&group, b"\x0d\0\0\0lessor-raft\0\x09").await;
-    assert_eq!(newer, "the protocol version is 9, not 4; use the same version of lessor-raft");
+    assert_eq!(newer, "protocol 9 is not supported, only 4 to 5; upgrade the older side");
     let cut = say(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
-    assert_eq!(cut, "the greeting is damaged");
+    assert_eq!(cut, "malformed handshake");
 
     // More than a member takes at once. If they had to time out first, a member would wait behind them for 6 s. Only
     // the last thousand stay open here, since many systems let a process open no more; the member has hung up before.
@@ -67,7 +67,9 @@ async fn a_member_of_another_group_or_with_a_wrong_number_cannot_join() {
     // And its store is that of member 2 for good.
     let mut third = group.config(3);
     third.path = group.store(2);
-    let error = lessor_raft::open(third).await.expect_err("it is another member's").to_string();
+    let error = lessor_raft::open(third).await.expect_err("it is another member's");
+    assert_eq!(error.remedy(), lessor_raft::Remedy::Reconfigure);
+    let error = error.to_string();
     assert!(error.contains("the store belongs to member 2, not 3; open it as member 2"), "{error}");
 }
 
@@ -146,6 +148,6 @@ async fn a_list_of_members_that_contradicts_itself_or_the_others_is_refused() {
     group.addresses = all;
     group.open(3).await.unwrap();
     let why = group.why_ended(3).await;
-    assert!(why.contains("was founded with another list of members"), "{why}");
+    assert!(why.contains("was bootstrapped with a different list of members"), "{why}");
     group.ask(Request::Renew { id: lease(1) }).await;
 }

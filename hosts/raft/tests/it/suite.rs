@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::MemberId;
-use lessor::driver::TokioRuntime;
+use futures_util::FutureExt as _;
+use lessor::driver::{Log, LogEvent, TokioRuntime};
 use lessor::testing::log_suite;
+use lessor::{LogIndex, MemberId, Role};
 use lessor_raft::{RaftLog, Settings, Transport};
 use redb::Database;
 use redb::backends::InMemoryBackend;
@@ -57,4 +58,37 @@ async fn the_log_of_a_group_keeps_the_contract() {
         let judge = judge.unwrap_or_else(|breach| panic!("{members} members: {breach}"));
         assert!(judge.committed() > 50, "{} proposals of {members} members", judge.committed());
     }
+}
+
+/// Always has another message, each of which takes a millisecond.
+struct Flood(u32);
+
+impl Transport for Flood {
+    fn send(&mut self, _: MemberId, _: Vec<u8>) {}
+
+    async fn recv(&mut self) -> Message {
+        self.0 = self.0.checked_sub(1).expect("no election during the flood");
+        // The clock moves on the first poll; a second one would let the log wait for its timer.
+        let _ = tokio::time::advance(Duration::from_millis(1)).now_or_never();
+        (MemberId(2), Vec::new())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn incoming_messages_do_not_starve_ticks() {
+    let member = MemberId(1);
+    let settings = Settings {
+        member,
+        founders: vec![member],
+        group: 1,
+        election_ticks: 10,
+        keep: 20,
+        seed: 1,
+    };
+    let database = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
+    let mut log =
+        RaftLog::open(TokioRuntime::new(), Flood(20_000_000), Arc::new(database), settings, TICK)
+            .unwrap();
+    log.start(LogIndex(0)).unwrap();
+    while !matches!(log.next().await.unwrap(), LogEvent::Role(Role::Leader { .. })) {}
 }

@@ -2,13 +2,19 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::{Request, Ttl};
-use lessor_raft::{Config, Security, Tls};
+use lessor_raft::{Admin, Config, Security, Tls};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::version::TLS12;
+use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error, RootCertStore};
 
 use crate::group::{Group, lease};
 
@@ -90,4 +96,37 @@ fn a_file_that_is_no_certificate_is_refused_with_its_name() {
     fs::remove_file(authority.file("member.key")).unwrap();
     let refused = authority.load().unwrap_err().to_string();
     assert!(refused.contains("member.key: cannot be read"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn administration_needs_a_certificate_and_tls_1_3() {
+    let (ours, mut group) = (Authority::new(), Group::prepare(1));
+    group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
+    let (member, address) = &group.addresses[0];
+    for (security, is_allowed) in [
+        (Security::None, false),
+        (Authority::new().sign("operator"), false),
+        (ours.sign("operator"), true),
+    ] {
+        let backup = Admin::new(&security, "leases", *member, address).backup(group.store(9)).await;
+        assert_eq!(
+            (backup.is_ok(), group.store(9).exists()),
+            (is_allowed, is_allowed),
+            "{backup:?}"
+        );
+    }
+
+    #[expect(deprecated, reason = "the provider that members use")]
+    let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let client = client
+        .with_protocol_versions(&[&TLS12])
+        .unwrap()
+        .with_root_certificates(RootCertStore::empty());
+    let connector = TlsConnector::from(Arc::new(client.with_no_client_auth()));
+    let stream = TcpStream::connect(address).await.unwrap();
+    let error = connector.connect("127.0.0.1".try_into().unwrap(), stream).await.unwrap_err();
+    assert_eq!(
+        error.downcast::<Error>().unwrap(),
+        Error::AlertReceived(AlertDescription::ProtocolVersion)
+    );
 }

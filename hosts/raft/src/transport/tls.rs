@@ -4,15 +4,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio::net::TcpStream;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::tcp::Bare;
+use super::platform::Stream;
 
 /// The certificate of a member, for TLS 1.3 between the members of a group.
 ///
@@ -60,8 +60,9 @@ impl Tls {
         let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unread(key, &error))?;
         #[expect(deprecated, reason = "aws-lc takes eight times as long to build")]
         let provider = Arc::new(ring::default_provider());
+        // The default versions would include 1.2 if any crate in the build enables it.
         let client = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&[&TLS13])
             .map_err(|error| unusable(certificate, &error))?
             .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), secret.clone_key())
@@ -70,7 +71,7 @@ impl Tls {
             .build()
             .map_err(|error| unusable(authorities, &error))?;
         let server = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&[&TLS13])
             .map_err(|error| unusable(certificate, &error))?
             .with_client_cert_verifier(members)
             .with_single_cert(chain, secret)
@@ -79,7 +80,7 @@ impl Tls {
     }
 
     /// Opens a connection to the member at an address.
-    pub(crate) async fn connect(&self, stream: TcpStream, address: &str) -> io::Result<Bare> {
+    pub(crate) async fn connect(&self, stream: Stream, address: &str) -> io::Result<Stream> {
         let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
@@ -88,7 +89,7 @@ impl Tls {
     }
 
     /// Takes a connection of a member.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Bare> {
+    pub(crate) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
         Ok(Box::new(TlsAcceptor::from(self.server.clone()).accept(stream).await?))
     }
 }

@@ -2,7 +2,7 @@
 //! between any two steps and lose what was not saved, and members come and go. Whatever happens, there is one
 //! history and at most one leader a term; and when it is over, everybody gets to the end of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use lessor::driver::LogEvent;
@@ -13,15 +13,32 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use redb::Database;
 use redb::backends::InMemoryBackend;
 
+use super::{Output, Peer};
 use crate::Settings;
-use crate::peer::{Output, Peer};
-use crate::store::{Batch, Store};
+use crate::codec::{self, Control};
+use crate::config::Limits;
+use crate::storage::disk::{Batch, Saved, Store};
+use crate::storage::snapshot::{Job, Spools};
+
+/// With limits so low that windows fill, and a snapshot has several chunks.
+fn open(settings: &Settings, saved: Option<Saved>, applied: u64) -> Peer {
+    let limits = Limits { log: 4 << 10 };
+    Peer::new(settings.clone(), limits, Spools::default(), saved, LogIndex(applied)).unwrap()
+}
+
+fn snapshot_at(applied: LogIndex) -> StateAt {
+    let host = (applied.0..applied.0 + 10).flat_map(u64::to_le_bytes).collect();
+    StateAt { applied, host, ..StateAt::default() }
+}
 
 struct Machine {
     settings: Settings,
     store: Store,
     peer: Peer,
     saving: Option<Box<Batch>>,
+    jobs: VecDeque<Job>,
+    /// A save takes so many ticks in `run`.
+    fsync: u64,
     /// Up to where its leases on the disk have the log.
     durable: u64,
 }
@@ -32,13 +49,13 @@ struct World {
     network: Vec<(u64, u64, Vec<u8>)>,
     /// Who neither sends nor hears anything.
     cut_off: Option<u64>,
+    /// So many more snapshot chunks arrive with a flipped bit.
+    corruptions: u32,
     judge: LogJudge,
     /// The last entry that was committed anywhere.
     end: LogIndex,
     proposals: u64,
     changes: u32,
-    /// Whose removal was asked for.
-    removed: BTreeSet<u64>,
     /// Who has refused to go on, and why.
     ended: BTreeMap<u64, String>,
 }
@@ -50,11 +67,11 @@ impl World {
             machines: BTreeMap::new(),
             network: Vec::new(),
             cut_off: None,
+            corruptions: 0,
             judge: LogJudge::new(),
             end: LogIndex(0),
             proposals: 0,
             changes: 0,
-            removed: BTreeSet::new(),
             ended: BTreeMap::new(),
         };
         for member in 1..=3 {
@@ -74,8 +91,16 @@ impl World {
         let member = MemberId(member);
         let settings = Settings { member, founders, group: 1, election_ticks: 10, keep: 8, seed };
         let store = Store::new(Arc::new(database), member);
-        let peer = Peer::new(settings.clone(), None, LogIndex(0)).unwrap();
-        let machine = Machine { settings, store, peer, saving: None, durable: 0 };
+        let peer = open(&settings, None, 0);
+        let machine = Machine {
+            settings,
+            store,
+            peer,
+            saving: None,
+            jobs: VecDeque::new(),
+            fsync: 0,
+            durable: 0,
+        };
         self.machines.insert(member.0, machine);
         self.work(member.0);
     }
@@ -86,8 +111,8 @@ impl World {
         machine.saving = None;
         self.judge.start(MemberId(member), LogIndex(machine.durable));
         let saved = machine.store.load().unwrap();
-        let peer = Peer::new(machine.settings.clone(), saved, LogIndex(machine.durable));
-        machine.peer = peer.unwrap();
+        machine.peer = open(&machine.settings, saved, machine.durable);
+        machine.jobs.clear();
         self.work(member);
     }
 
@@ -96,7 +121,11 @@ impl World {
         let machine = self.machines.get_mut(&member).unwrap();
         while let Some(output) = machine.peer.poll_output().unwrap() {
             match output {
-                Output::Send(to, message) => self.network.push((member, to.0, message)),
+                Output::Send(to, message) | Output::SendBulk(to, message) => {
+                    self.network.push((member, to.0, message))
+                }
+                Output::Job(job) => machine.jobs.push_back(*job),
+                Output::Address(..) | Output::Disconnect(_) => {}
                 Output::Save(batch) => machine.saving = Some(batch),
                 Output::Event(event) => {
                     let before = self.judge.applied(MemberId(member));
@@ -108,9 +137,12 @@ impl World {
                             assert_eq!(applied.0, before.0 + entries.len() as u64, "{member}");
                             self.end = self.end.max(applied);
                         }
-                        LogEvent::Installed(_) => assert!(applied > before, "{member}"),
+                        LogEvent::Installed(state) => {
+                            assert!(applied > before, "{member}");
+                            assert_eq!(state, snapshot_at(applied));
+                        }
                         LogEvent::StateWanted => {
-                            machine.peer.state(&StateAt { applied, ..StateAt::default() });
+                            machine.peer.handle_state(snapshot_at(applied));
                         }
                         LogEvent::Role(_) | LogEvent::Confirmed { .. } => {}
                     }
@@ -128,7 +160,10 @@ impl World {
         self.with(member, |machine| {
             if let Some(batch) = machine.saving.take() {
                 machine.store.save(&batch).unwrap();
-                machine.peer.saved();
+                machine.peer.handle_saved();
+            }
+            while let Some(job) = machine.jobs.pop_front() {
+                machine.peer.handle_job(Spools::default().run(job));
             }
         });
     }
@@ -137,8 +172,11 @@ impl World {
     fn persist(&mut self, member: u64, up_to: u64) {
         let applied = self.judge.applied(MemberId(member)).0;
         self.with(member, |machine| {
-            machine.durable += up_to % (applied - machine.durable + 1);
-            machine.peer.applied(LogIndex(machine.durable));
+            // A snapshot is committed as a whole.
+            let is_installing = machine.peer.receiver.is_installing();
+            let lag = applied - machine.durable;
+            machine.durable += if is_installing { lag } else { up_to % (lag + 1) };
+            machine.peer.handle_applied(LogIndex(machine.durable));
         });
     }
 
@@ -157,31 +195,38 @@ impl World {
     }
 
     fn deliver(&mut self, position: usize) {
-        let (from, to, message) = self.network.swap_remove(position);
+        let (from, to, mut message) = self.network.remove(position);
+        if self.corruptions > 0
+            && let Some(Control::Chunk(chunk)) = codec::decode(&message).unwrap().control
+            && chunk.offset > 0
+        {
+            self.corruptions -= 1;
+            *message.last_mut().unwrap() ^= 1;
+        }
         let is_there = |member| self.cut_off != Some(member) && !self.ended.contains_key(&member);
         if !is_there(from) || !is_there(to) {
             return;
         }
         let mut refusal = None;
-        self.with(to, |machine| refusal = machine.peer.receive(MemberId(from), &message).err());
+        self.with(to, |machine| {
+            refusal = machine.peer.handle_message(MemberId(from), &message).err()
+        });
         self.ended.extend(refusal.map(|error| (to, error.to_string())));
     }
 
-    /// Adds a member, or removes one. Numbers do not come again.
+    /// Adds a member, or removes one.
     fn change(&mut self, member: u64) {
         let (newest, adds) = (*self.machines.keys().last().unwrap(), self.below(2) == 0);
         let other = if adds { newest } else { 1 + self.below(newest) };
         if adds && newest < 9 && self.below(4) == 0 {
             self.start(newest + 1, Vec::new());
         }
-        if !adds {
-            self.removed.insert(other);
-        } else if self.removed.contains(&other) {
-            return;
-        }
         let mut changed = false;
         self.with(member, |machine| {
-            changed = machine.peer.change(MemberId(other), adds).is_ok_and(|is_done| !is_done);
+            let (peer, other) = (&mut machine.peer, MemberId(other));
+            let since = peer.now().saturating_sub(10);
+            changed = (if adds { peer.poll_add(other) } else { peer.poll_remove(other, since) })
+                == Ok(false);
         });
         self.changes += u32::from(changed);
     }
@@ -207,7 +252,9 @@ impl World {
             650..680 => self.change(member),
             680..686 => self.restart(member),
             686..687 => self.cut_off = Some(member).filter(|_| self.cut_off.is_none()),
-            _ => self.with(member, |machine| machine.peer.tick()),
+            687..689 => self.with(member, |machine| machine.peer.campaign()),
+            689 => self.with(member, |machine| machine.peer.resign()),
+            _ => self.with(member, |machine| machine.peer.handle_tick(&|_| false)),
         }
     }
 
@@ -218,17 +265,24 @@ impl World {
     }
 
     fn go_on(&mut self) {
-        for _ in 0..200 {
+        self.run(200);
+    }
+
+    fn run(&mut self, ticks: u64) {
+        for _ in 0..ticks {
             let members: Vec<u64> = self.machines.keys().copied().collect();
             for member in &members {
-                self.with(*member, |machine| machine.peer.tick());
+                self.with(*member, |machine| machine.peer.handle_tick(&|_| false));
             }
             for _ in 0..20 {
                 while !self.network.is_empty() {
-                    self.deliver(self.network.len() - 1);
+                    self.deliver(0);
                 }
                 for member in &members {
-                    self.save(*member);
+                    let Machine { peer, fsync, .. } = &self.machines[member];
+                    if peer.persistence.save_age(peer.now) >= *fsync {
+                        self.save(*member);
+                    }
                     self.persist(*member, 1);
                 }
             }
@@ -320,10 +374,10 @@ fn founders_with_another_list_and_members_of_another_group_are_refused() {
     world.start(4, (1..=4).map(MemberId).collect());
     let settings = &mut world.machines.get_mut(&4).unwrap().settings;
     settings.group = 2;
-    let peer = Peer::new(settings.clone(), None, LogIndex(0)).unwrap();
+    let peer = open(settings, None, 0);
     world.machines.get_mut(&4).unwrap().peer = peer;
     world.go_on();
-    assert!(world.ended[&4].contains("another list of members"), "{:?}", world.ended);
+    assert!(world.ended[&4].contains("different list of members"), "{:?}", world.ended);
     assert_eq!(world.ended.len(), 2);
 }
 
@@ -344,4 +398,113 @@ fn what_is_proposed_while_nobody_takes_over_is_committed_after_that() {
     world.propose(leader);
     world.heal();
     assert_eq!((world.group().0, world.end), (leader, LogIndex(end.0 + 1)));
+}
+
+impl World {
+    fn machine(&mut self, member: u64) -> &mut Machine {
+        self.machines.get_mut(&member).unwrap()
+    }
+
+    /// A group, its leader, and a follower that needs a snapshot.
+    fn with_lagging_follower() -> (Self, u64, u64) {
+        let (mut world, leader, follower) = Self::settled(1);
+        world.cut_off = Some(follower);
+        for _ in 0..40 {
+            world.propose(leader);
+            world.run(1);
+        }
+        world.cut_off = None;
+        (world, leader, follower)
+    }
+
+    /// A settled group, its leader, and a follower.
+    fn settled(seed: u64) -> (Self, u64, u64) {
+        let mut world = Self::new(seed);
+        world.run(60);
+        let leader = world.group().0;
+        (world, leader, leader % 3 + 1)
+    }
+}
+
+#[test]
+fn a_leader_whose_fsync_hangs_is_replaced_within_two_election_timeouts() {
+    let (mut world, leader, _) = World::settled(1);
+    world.machine(leader).fsync = u64::MAX;
+    world.propose(leader);
+    world.run(20);
+    let successor = world.machine(leader).peer.status().leader.unwrap();
+    assert!(successor.0 != leader && world.judge.leads(successor).is_some());
+    assert_eq!(world.machine(leader).peer.stats().disk_stalls, 1);
+}
+
+#[test]
+fn a_group_of_slow_disks_keeps_its_leader_and_can_elect_one() {
+    for seed in 0..20 {
+        let (mut world, leader, _) = World::settled(seed);
+        let term = world.judge.leads(MemberId(leader));
+        for member in 1..=3 {
+            world.machine(member).fsync = 20 + world.below(20);
+        }
+        for _ in 0..100 {
+            world.propose(leader);
+            world.run(3);
+        }
+        assert_eq!(world.judge.leads(MemberId(leader)), term, "seed {seed}");
+        world.cut_off = Some(leader);
+        world.run(1_500);
+        assert!((1..=3).any(|member| world.judge.leads(MemberId(member)) > term), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_an_installation_is_recovered() {
+    for steps in 0..4 {
+        let (mut world, leader, follower) = World::with_lagging_follower();
+        // It runs jobs but saves nothing, so it stops before the first durable step.
+        world.machine(follower).fsync = u64::MAX;
+        for _ in 0..30 {
+            world.run(1);
+            while let Some(job) = world.machine(follower).jobs.pop_front() {
+                world.with(follower, |machine| machine.peer.handle_job(Spools::default().run(job)));
+            }
+        }
+        assert!(world.machine(follower).peer.receiver.is_installing());
+        for step in 0..steps {
+            if step == 1 {
+                world.persist(follower, 0);
+            } else {
+                world.save(follower);
+            }
+        }
+        world.restart(follower);
+        world.machine(follower).fsync = 0;
+        world.propose(leader);
+        world.run(50);
+        assert_eq!(world.judge.applied(MemberId(follower)), world.end, "after {steps} steps");
+        assert_eq!(world.machine(leader).peer.stats().snapshots_sent, 1);
+    }
+}
+
+#[test]
+fn a_corrupt_chunk_is_sent_again() {
+    let (mut world, leader, follower) = World::with_lagging_follower();
+    world.corruptions = 3;
+    world.run(30);
+    assert_eq!((world.corruptions, world.judge.applied(MemberId(follower))), (0, world.end));
+    assert_eq!(world.machine(leader).peer.stats().snapshots_sent, 1);
+}
+
+#[test]
+fn a_stalled_follower_gets_no_more_than_a_window() {
+    let (mut world, leader, follower) = World::settled(1);
+    world.machine(follower).fsync = u64::MAX;
+    for _ in 0..100 {
+        world.propose(leader);
+        world.run(1);
+    }
+    let Peer { node, limits, .. } = &world.machines[&follower].peer;
+    assert!(node.store().bytes_after(node.raft.raft_log.persisted) < 2 * limits.window());
+    assert!(
+        world.machines[&leader].peer.stats().log_bytes <= limits.pinned_log() + limits.window()
+    );
 }

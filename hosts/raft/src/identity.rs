@@ -3,12 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 
-use crate::store::LOST;
-
-/// What a member knows of the stores of its group. It comes with each message.
+/// What a member knows of the stores of its group. Stored, and sent with each message, in this layout.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Stores {
     /// That of the list with which the group was founded; 0 if this member joins it and has heard from nobody yet.
@@ -40,36 +37,15 @@ impl Store {
 
 /// Why a member is not listened to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stranger {
+pub(crate) enum Mismatch {
     /// Its group was founded with other members.
     OtherGroup,
     /// It knows another store of this member.
     DeniesThisStore,
-    /// It has another store than it had, or knows another store of somebody else.
+    /// It has another store than it had, or knows another store of a third member.
     OtherStore,
     /// It has sent this before it was opened again.
     Earlier,
-}
-
-impl Stranger {
-    /// What is wrong with `from` in the eyes of `own`, or the other way round, and what to do.
-    pub(crate) fn in_words(self, from: MemberId, own: MemberId) -> String {
-        match self {
-            Self::OtherGroup => format!(
-                "member {from} belongs to a group that was founded with another list of members; give all the same \
-                 list, and an empty store to members that are new"
-            ),
-            Self::DeniesThisStore => format!(
-                "member {from} knows another store of member {own} than this one, which is new, an old copy, \
-                 or of another group; {LOST}"
-            ),
-            Self::Earlier => format!("member {from} was opened again since it has sent this"),
-            Self::OtherStore => format!(
-                "member {from} has another store than before, or knows another one of somebody else, so it is not \
-                 listened to; replace it by a member with a new number (docs/CLUSTER.md)"
-            ),
-        }
-    }
 }
 
 impl Stores {
@@ -80,14 +56,14 @@ impl Stores {
     }
 
     /// Compares this with what another member knows, and takes over what is new. Returns whether something was.
-    pub(crate) fn learn(&mut self, own: u64, from: u64, other: &Self) -> Result<bool, Stranger> {
+    pub(crate) fn learn(&mut self, own: u64, from: u64, other: &Self) -> Result<bool, Mismatch> {
         if self.group != other.group && self.group != 0 && other.group != 0 {
-            return Err(Stranger::OtherGroup);
+            return Err(Mismatch::OtherGroup);
         }
         if let (Some(store), Some(known)) = (other.by_member.get(&own), self.by_member.get(&own))
             && (store.opened > known.opened || store.is_another(known))
         {
-            return Err(Stranger::DeniesThisStore);
+            return Err(Mismatch::DeniesThisStore);
         }
         let knows_better = other.has_entries && !self.has_entries;
         let mut news = Vec::new();
@@ -98,9 +74,9 @@ impl Stores {
             };
             let is_another = store.is_another(&known);
             if is_another && !knows_better {
-                return Err(Stranger::OtherStore);
+                return Err(Mismatch::OtherStore);
             } else if store.opened < known.opened && member == from {
-                return Err(Stranger::Earlier);
+                return Err(Mismatch::Earlier);
             } else if is_another || store.opened > known.opened {
                 news.push((member, store));
             }
@@ -131,11 +107,11 @@ mod tests {
         assert_eq!(first.learn(1, 2, &stores(7, true, &[(2, [20, 1, 20])])), Ok(false));
         let before = first.clone();
         let mut refuses = |of| first.learn(1, 2, &of).unwrap_err();
-        assert_eq!(refuses(stores(7, false, &[(2, [21, 1, 21])])), Stranger::OtherStore);
+        assert_eq!(refuses(stores(7, false, &[(2, [21, 1, 21])])), Mismatch::OtherStore);
         // However often it is opened.
-        assert_eq!(refuses(stores(7, false, &[(2, [21, 9, 29])])), Stranger::OtherStore);
-        assert_eq!(refuses(stores(7, true, &[(1, [11, 1, 11])])), Stranger::DeniesThisStore);
-        assert_eq!(refuses(stores(8, true, &[(4, [40, 1, 40])])), Stranger::OtherGroup);
+        assert_eq!(refuses(stores(7, false, &[(2, [21, 9, 29])])), Mismatch::OtherStore);
+        assert_eq!(refuses(stores(7, true, &[(1, [11, 1, 11])])), Mismatch::DeniesThisStore);
+        assert_eq!(refuses(stores(8, true, &[(4, [40, 1, 40])])), Mismatch::OtherGroup);
         assert_eq!(first, before);
     }
 
@@ -145,13 +121,13 @@ mod tests {
         assert_eq!(first.learn(1, 2, &stores(7, true, &[(2, [20, 2, 21])])), Ok(true));
         // The copy was made when the store was opened for the first time.
         let copy = stores(7, true, &[(2, [20, 2, 22])]);
-        assert_eq!(first.learn(1, 2, &copy), Err(Stranger::OtherStore));
+        assert_eq!(first.learn(1, 2, &copy), Err(Mismatch::OtherStore));
         // A message that comes late is no reason for a warning.
         let late = stores(7, true, &[(2, [20, 1, 20])]);
-        assert_eq!(first.learn(1, 2, &late), Err(Stranger::Earlier));
+        assert_eq!(first.learn(1, 2, &late), Err(Mismatch::Earlier));
         assert_eq!(first.learn(1, 3, &late), Ok(false));
         let knows_more = stores(7, true, &[(1, [10, 2, 11])]);
-        assert_eq!(first.learn(1, 2, &knows_more), Err(Stranger::DeniesThisStore));
+        assert_eq!(first.learn(1, 2, &knows_more), Err(Mismatch::DeniesThisStore));
     }
 
     #[test]
@@ -162,6 +138,6 @@ mod tests {
         assert_eq!(joins.learn(4, 1, &others), Ok(true));
         assert_eq!((joins.group, joins.by_member[&2]), (7, others.by_member[&2]));
         let refused = joins.learn(4, 2, &stores(7, false, &[(2, [21, 1, 21])]));
-        assert_eq!(refused, Err(Stranger::OtherStore));
+        assert_eq!(refused, Err(Mismatch::OtherStore));
     }
 }

@@ -1,0 +1,208 @@
+//! Administers a running member over its peer port.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use lessor::backend::Backend;
+use lessor::driver::{LogError, Runtime, TokioRuntime};
+use lessor::{LogIndex, MemberId, Request, RequestError};
+
+use crate::codec::{OLDEST_PROTOCOL, PROTOCOL};
+use crate::storage::backup::NewFile;
+use crate::storage::disk;
+use crate::transport::handshake::{Endpoint, Hello};
+use crate::transport::platform::TokioPlatform;
+use crate::transport::rpc::client::{Client, RpcError};
+use crate::transport::rpc::{Call, Reply};
+use crate::{GroupError, Security, Status};
+
+/// A client of one member. It authenticates as a peer does: with `Security::Tls` it needs a certificate of the group.
+///
+/// Each call opens a connection on the current tokio runtime, and fails after 3 s without a sign of the member. A call
+/// that the member works on has no timeout.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    security: Security,
+    group: String,
+    member: MemberId,
+    address: String,
+}
+
+/// Why a call of an [`Admin`] failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// The connection failed. The call may have taken effect, and can be repeated.
+    #[error(transparent)]
+    Connection(#[from] io::Error),
+    /// The member refused a membership change.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// The leadership did not move.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The backup could not be taken or written. No file was created.
+    #[error("backup failed: {0}")]
+    Backup(LogError),
+}
+
+/// Asks the member at an address for its status, as [`Admin::status`] does.
+///
+/// # Errors
+///
+/// Why it does not respond.
+pub async fn status(
+    security: &Security,
+    group: &str,
+    member: MemberId,
+    address: &str,
+) -> io::Result<Status> {
+    Admin::new(security, group, member, address).status().await
+}
+
+impl Admin {
+    /// A client of the member with this ID and address, in the group of this name.
+    #[must_use]
+    pub fn new(security: &Security, group: &str, member: MemberId, address: &str) -> Self {
+        Self {
+            security: security.clone(),
+            group: group.to_owned(),
+            member,
+            address: address.to_owned(),
+        }
+    }
+
+    /// The status of the member.
+    ///
+    /// # Errors
+    ///
+    /// Why it does not respond.
+    pub async fn status(&self) -> io::Result<Status> {
+        let Reply::Status(status) = call(&self.connect(OLDEST_PROTOCOL), Call::Status).await?
+        else {
+            return Err(unexpected());
+        };
+        status
+            .map(Status::from)
+            .ok_or_else(|| io::Error::other("the member is starting or stopping"))
+    }
+
+    /// Calls [`Group::add`](crate::Group::add) at the member, which must lead.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Group`] or [`AdminError::Connection`].
+    pub async fn add(&self, member: MemberId) -> Result<(), AdminError> {
+        self.change(Call::Add(member)).await
+    }
+
+    /// Calls [`Group::remove`](crate::Group::remove) at the member, which must lead.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Group`] or [`AdminError::Connection`].
+    pub async fn remove(&self, member: MemberId) -> Result<(), AdminError> {
+        self.change(Call::Remove(member)).await
+    }
+
+    /// Makes the member the leader.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Request`] or [`AdminError::Connection`].
+    pub async fn promote(&self) -> Result<(), AdminError> {
+        self.request(Request::Promote).await
+    }
+
+    /// Makes the member hand its leadership over, if it leads.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Request`] or [`AdminError::Connection`].
+    pub async fn demote(&self) -> Result<(), AdminError> {
+        self.request(Request::Demote).await
+    }
+
+    /// Writes a consistent copy of the member's leases and host tables to a new file, verifies it, and returns its log
+    /// index. A backup of the leader has every change that was acknowledged before the call.
+    ///
+    /// The member first copies its store within its own directory. Its writes wait for that; renews do not.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Backup`], also if the file exists, or [`AdminError::Connection`].
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<LogIndex, AdminError> {
+        let (runtime, client, path) = (TokioRuntime::new(), self.connect(PROTOCOL), path.as_ref());
+        let failed =
+            |error: LogError| AdminError::Backup(format!("{}: {error}", path.display()).into());
+        let name = path.to_owned();
+        let mut copy =
+            runtime.run_blocking(move || Ok(NewFile::create(&name)?)).await.map_err(failed)?;
+        let mut offset = 0;
+        loop {
+            let Reply::Backup(chunk) = call(&client, Call::Backup { offset }).await? else {
+                return Err(unexpected().into());
+            };
+            let chunk = chunk.map_err(|why| {
+                AdminError::Backup(format!("member {}: {why}", self.member).into())
+            })?;
+            let data = chunk
+                .verify()
+                .ok_or_else(|| io::Error::other("checksum mismatch in a backup chunk"))?;
+            if data.is_empty() {
+                break;
+            }
+            offset += data.len() as u64;
+            let append = move || Ok(copy.file().write_all(&data).map(|()| copy)?);
+            copy = runtime.run_blocking(append).await.map_err(failed)?;
+        }
+        runtime.run_blocking(move || finish_backup(copy)).await.map_err(failed)
+    }
+
+    async fn change(&self, change: Call) -> Result<(), AdminError> {
+        let Reply::Changed(result) = call(&self.connect(PROTOCOL), change).await? else {
+            return Err(unexpected().into());
+        };
+        Ok(result.map_err(GroupError::from)?)
+    }
+
+    async fn request(&self, request: Request) -> Result<(), AdminError> {
+        let client = self.connect(OLDEST_PROTOCOL);
+        let Reply::Response(result) = call(&client, Call::Request(request)).await? else {
+            return Err(unexpected().into());
+        };
+        Ok(result.map(drop)?)
+    }
+
+    fn connect(&self, protocol: u16) -> Client {
+        let platform = Arc::new(TokioPlatform::current());
+        let endpoint = Endpoint { platform: platform.clone(), security: self.security.clone() };
+        let (hello, address) =
+            (Hello::of_admin(protocol, &self.group, self.member), self.address.clone());
+        Client::new(&*platform, async move { endpoint.connect(&address, &hello).await })
+    }
+}
+
+/// Without its log, the backup has no uncommitted entry and cannot pass for the member.
+fn finish_backup(copy: NewFile) -> Result<LogIndex, LogError> {
+    let mut store = copy.open()?;
+    disk::delete(&store.database())?;
+    let applied = store.load()?.applied;
+    drop(store);
+    copy.persist()?;
+    Ok(applied)
+}
+
+async fn call(client: &Client, call: Call) -> io::Result<Reply> {
+    client.call(call).await.map_err(|error| match error {
+        RpcError::NotSent(error) => error,
+        RpcError::NoReply => {
+            io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was lost before the reply")
+        }
+    })
+}
+
+fn unexpected() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the reply does not match the call")
+}

@@ -1,0 +1,218 @@
+//! The encoding of messages between peers, and of log entries.
+//!
+//! A message of protocol 4 is the sender's [`Stores`] in postcard, then a protobuf message of raft-rs or nothing.
+//! Protocol 5 puts a header between the two, as protobuf field 100, which protocol 4 skips as unknown. So both can
+//! share a group, over any transport.
+
+use bytes::Bytes;
+use lessor::{Entry, LogIndex, Term};
+use protobuf::Message as _;
+use raft::eraftpb::{self, ConfState, EntryType, Message, MessageType, SnapshotMetadata};
+use serde::{Deserialize, Serialize};
+
+use crate::RaftError;
+use crate::directory::Directory;
+use crate::identity::Stores;
+
+pub(crate) const PROTOCOL: u16 = 5;
+/// The oldest protocol that is still spoken.
+pub(crate) const OLDEST_PROTOCOL: u16 = 4;
+/// Field 100, length-delimited.
+const HEADER_TAG: &[u8] = &[0xa2, 0x06];
+
+#[derive(Debug)]
+pub(crate) struct Envelope {
+    pub(crate) stores: Stores,
+    pub(crate) protocol: u16,
+    pub(crate) control: Option<Control>,
+    pub(crate) message: Option<Message>,
+}
+
+/// What protocol 5 adds to the messages of raft-rs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Control {
+    Gossip { address: Option<String>, directory: Directory },
+    Chunk(Chunk),
+    ChunkAck(ChunkAck),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct SnapshotHeader {
+    /// The sender's term and its number for the transfer. Later transfers compare higher.
+    pub(crate) id: (u64, u64),
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) voters: Vec<u64>,
+    pub(crate) learners: Vec<u64>,
+    pub(crate) len: u64,
+    pub(crate) leases_len: u64,
+}
+
+/// Part of a snapshot. Without data it asks whether all before `offset` has arrived.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    pub(crate) header: SnapshotHeader,
+    /// How often the sender has gone back, so that it does so once per loss.
+    pub(crate) attempt: u64,
+    pub(crate) offset: u64,
+    pub(crate) data: Checksummed,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ChunkAck {
+    pub(crate) id: (u64, u64),
+    /// The receiver has everything before this.
+    pub(crate) offset: u64,
+    /// In this attempt, the data at `offset` was lost or corrupt.
+    pub(crate) gap_in: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Checksummed {
+    crc32: u32,
+    bytes: Bytes,
+}
+
+impl Checksummed {
+    pub(crate) fn new(bytes: impl Into<Bytes>) -> Self {
+        let bytes = bytes.into();
+        Self { crc32: crc32fast::hash(&bytes), bytes }
+    }
+
+    pub(crate) fn verify(self) -> Option<Bytes> {
+        (crc32fast::hash(&self.bytes) == self.crc32).then_some(self.bytes)
+    }
+}
+
+impl SnapshotHeader {
+    pub(crate) fn metadata(&self) -> SnapshotMetadata {
+        let mut metadata = SnapshotMetadata::default();
+        (metadata.index, metadata.term) = (self.index, self.term);
+        metadata.set_conf_state(ConfState::from((self.voters.clone(), self.learners.clone())));
+        metadata
+    }
+
+    /// The snapshot as raft-rs and protocol 4 send it.
+    pub(crate) fn message(&self, from: u64, to: u64, data: Bytes) -> Message {
+        let msg_type = MessageType::MsgSnapshot;
+        let mut message = Message { msg_type, from, to, term: self.id.0, ..Message::default() };
+        message.mut_snapshot().set_metadata(self.metadata());
+        message.mut_snapshot().data = data;
+        message
+    }
+}
+
+impl Chunk {
+    /// A snapshot of protocol 4, as its only chunk.
+    pub(crate) fn of_message(mut message: Message) -> Self {
+        let mut snapshot = message.take_snapshot();
+        let mut metadata = snapshot.take_metadata();
+        let ConfState { voters, learners, .. } = metadata.take_conf_state();
+        let (index, term, len) = (metadata.index, metadata.term, snapshot.data.len() as u64);
+        let id = (message.term, index);
+        let header = SnapshotHeader { id, index, term, voters, learners, len, leases_len: len };
+        Self { header, attempt: 0, offset: 0, data: Checksummed::new(snapshot.data) }
+    }
+}
+
+pub(crate) fn encode(
+    stores: &Stores,
+    control: Option<&Control>,
+    message: Option<&Message>,
+) -> Vec<u8> {
+    let header = to_postcard(&(PROTOCOL, control));
+    let mut bytes =
+        [&to_postcard(stores), HEADER_TAG, &to_postcard(&header.len()), &header].concat();
+    if let Some(message) = message {
+        message.write_to_vec(&mut bytes).expect("writing to a Vec cannot fail");
+    }
+    bytes
+}
+
+/// `None` if the bytes are malformed.
+pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
+    let (stores, mut rest) = postcard::take_from_bytes(bytes).ok()?;
+    let (mut protocol, mut control) = (OLDEST_PROTOCOL, None);
+    if let Some(tagged) = rest.strip_prefix(HEADER_TAG) {
+        let header: &[u8];
+        (header, rest) = postcard::take_from_bytes(tagged).ok()?;
+        (protocol, control) = postcard::from_bytes(header).ok()?;
+    }
+    let message = if rest.is_empty() { None } else { Some(decode_message(rest)?) };
+    Some(Envelope { stores, protocol, control, message })
+}
+
+fn decode_message(bytes: &[u8]) -> Option<Message> {
+    check_protobuf(bytes, &MESSAGE)?;
+    let message = Message::parse_from_bytes(bytes).ok()?;
+    let mut index = message.index;
+    for entry in &message.entries {
+        index = index.checked_add(1).filter(|next| *next == entry.index)?;
+        // Unknown fields are how the generated code reports an unknown entry type.
+        if entry.unknown_fields.iter().next().is_some() {
+            return None;
+        }
+        if entry.entry_type != EntryType::EntryNormal {
+            check_protobuf(&entry.data, &FLAT)?;
+        }
+    }
+    Some(message)
+}
+
+/// The fields of a protobuf message that are messages themselves.
+struct Schema(&'static [(u16, Schema)]);
+
+const FLAT: Schema = Schema(&[]);
+/// `entries`, and `snapshot.metadata.conf_state`.
+const MESSAGE: Schema = Schema(&[(7, FLAT), (9, Schema(&[(2, Schema(&[(1, FLAT)]))]))]);
+
+/// Accepts only varint and length-delimited fields, which are all that Raft uses. protobuf 2 skips an unknown group by
+/// unbounded recursion (RUSTSEC-2024-0437), so none may reach it. Both encodings have the same varints.
+fn check_protobuf(mut bytes: &[u8], schema: &Schema) -> Option<()> {
+    while !bytes.is_empty() {
+        let (tag, rest) = postcard::take_from_bytes::<u16>(bytes).ok()?;
+        let nested = schema.0.iter().find(|(field, _)| *field == tag >> 3);
+        bytes = match (tag & 7, nested) {
+            (0, None) => postcard::take_from_bytes::<u64>(rest).ok()?.1,
+            (2, _) => {
+                let (value, rest) = postcard::take_from_bytes::<&[u8]>(rest).ok()?;
+                if let Some((_, schema)) = nested {
+                    check_protobuf(value, schema)?;
+                }
+                rest
+            }
+            _ => return None,
+        };
+    }
+    Some(())
+}
+
+/// An entry as the lease engine sees it.
+pub(crate) fn decode_entry(entry: &eraftpb::Entry) -> Result<Entry, RaftError> {
+    let index = LogIndex(entry.index);
+    let unknown = || RaftError::Unsupported(format!("log entry {index}"));
+    let proposal = match entry.entry_type {
+        EntryType::EntryNormal if entry.data.is_empty() => None,
+        EntryType::EntryNormal => Some(postcard::from_bytes(&entry.data).map_err(|_| unknown())?),
+        EntryType::EntryConfChange => None,
+        EntryType::EntryConfChangeV2 => return Err(unknown()),
+    };
+    Ok(Entry { index, term: Term(entry.term), proposal })
+}
+
+/// The context of an entry that sets a member's address. It has no data, so protocol 4 applies it as a no-op.
+pub(crate) fn encode_address(member: u64, address: &str) -> Vec<u8> {
+    to_postcard(&(member, address))
+}
+
+pub(crate) fn decode_address(entry: &eraftpb::Entry) -> Option<(u64, String)> {
+    postcard::from_bytes(&entry.context).ok()
+}
+
+pub(crate) fn to_postcard(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("writing to a Vec cannot fail")
+}
+
+pub(crate) fn to_protobuf(message: &impl protobuf::Message) -> Vec<u8> {
+    message.write_to_bytes().expect("writing to a Vec cannot fail")
+}

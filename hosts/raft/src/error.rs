@@ -1,0 +1,199 @@
+//! Why a member cannot start or has ended, and what to do about it.
+
+use std::io;
+use std::path::PathBuf;
+
+use lessor::backend::BackendError;
+use lessor::driver::{DriverError, LogError};
+use lessor::{LogIndex, MemberId};
+
+/// Why a member cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OpenError {
+    /// The member is not in the list.
+    #[error("member {0} has no address in the list of members; add it")]
+    NotAMember(MemberId),
+    /// Two members have the same number.
+    #[error("member {0} is twice in the list of members; give each its own number")]
+    Twice(MemberId),
+    /// Two members have the same address.
+    #[error("members {} and {} have the same address {address}; give each its own", members.0, members.1)]
+    SameAddress {
+        /// Their numbers.
+        members: (MemberId, MemberId),
+        /// The address.
+        address: String,
+    },
+    /// The store cannot be used.
+    #[error(transparent)]
+    Backend(#[from] BackendError),
+    /// The log in the store cannot be used.
+    #[error("{}: {error}", path.display())]
+    Log {
+        /// The store.
+        path: PathBuf,
+        /// What is wrong, and what to do.
+        error: LogError,
+    },
+    /// The address cannot be bound.
+    #[error("cannot listen on {address}: {error}; is another member or program using it?")]
+    Listen {
+        /// The address.
+        address: String,
+        /// The error of the system.
+        #[source]
+        error: io::Error,
+    },
+    /// The engine cannot start.
+    #[error(transparent)]
+    Engine(#[from] DriverError),
+}
+
+/// A fatal condition of the Raft log. It is the error inside [`DriverError::Log`] and [`OpenError::Log`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RaftError {
+    /// The log could not be read or written.
+    #[error("cannot access the Raft log: {0}; check the disk and restart this member")]
+    Storage(#[source] redb::Error),
+    /// The log is not what was written.
+    #[error("corrupt Raft log ({0}); {REPLACE}")]
+    Corrupt(String),
+    /// The log lacks entries that this member has applied or acknowledged, as in an old copy of the store.
+    #[error(
+        "this member has applied or acknowledged index {expected}, but its log ends at {last}; {REPLACE}"
+    )]
+    Truncated {
+        /// An index that the log must have.
+        expected: LogIndex,
+        /// Its last index.
+        last: LogIndex,
+    },
+    /// The group knows this member with a different store.
+    #[error(
+        "store ID mismatch: member {peer} knows another store of member {member} than this one, which is empty, an old copy, or of a different group; {REPLACE}"
+    )]
+    StoreMismatch {
+        /// The member that objects.
+        peer: MemberId,
+        /// This member.
+        member: MemberId,
+    },
+    /// This member was bootstrapped with a different list of members than the named peer.
+    #[error(
+        "member {0} was bootstrapped with a different list of members; start this member with an empty store and the same list, or let it join"
+    )]
+    GroupMismatch(MemberId),
+    /// An earlier run barred the store from its group, for this reason.
+    #[error("{0}")]
+    Barred(String),
+    /// The store is that of a different member.
+    #[error("the store belongs to member {stored}, not {configured}; open it as member {stored}")]
+    WrongMember {
+        /// The member that wrote the store.
+        stored: MemberId,
+        /// The member that tried to open it.
+        configured: MemberId,
+    },
+    /// A member has the ID 0.
+    #[error("no member can have the number 0; count from 1")]
+    ZeroId,
+    /// [`Settings::election_ticks`](crate::Settings::election_ticks) is too low.
+    #[error("election_ticks is {0}; set it to at least 2")]
+    ElectionTicks(u32),
+    /// A store with leases was to join a group, or to bootstrap one with other members.
+    #[error(
+        "this store has leases that the other members lack; start with an empty store, or bootstrap the group with this member alone"
+    )]
+    NotEmpty,
+    /// A newer release wrote this.
+    #[error("this version cannot read {0}; use a newer lessor-raft")]
+    Unsupported(String),
+}
+
+/// With an empty store under its old ID, a member could vote twice in a term.
+const REPLACE: &str = "leave this member stopped and replace it under a new member ID";
+
+/// What brings a failed member back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Remedy {
+    /// Open it again, once the disk or the port is available.
+    Restart,
+    /// Its store must not return. Add a member with a new ID and remove this one.
+    Replace,
+    /// Correct its settings.
+    Reconfigure,
+    /// Run a newer release.
+    Upgrade,
+}
+
+impl Remedy {
+    /// The remedy for the error with which a member has ended, as in `CallError::Failed`.
+    #[must_use]
+    pub fn of(error: &DriverError) -> Self {
+        match error {
+            DriverError::Config(_) => Self::Reconfigure,
+            DriverError::Backend(error) => Self::of_backend(error),
+            DriverError::State(_) | DriverError::Digest { .. } => Self::Replace,
+            DriverError::Log(error) => Self::of_log(error),
+            DriverError::Aborted => Self::Restart,
+        }
+    }
+
+    fn of_log(error: &LogError) -> Self {
+        error.downcast_ref().map_or(Self::Restart, RaftError::remedy)
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
+    fn of_backend(error: &BackendError) -> Self {
+        match error {
+            BackendError::Damaged { .. } | BackendError::Replaced { .. } => Self::Replace,
+            BackendError::Foreign { .. } | BackendError::OfGroup { .. } => Self::Reconfigure,
+            BackendError::Newer { .. } => Self::Upgrade,
+            _ => Self::Restart,
+        }
+    }
+}
+
+impl RaftError {
+    /// What brings the member back.
+    #[must_use]
+    pub fn remedy(&self) -> Remedy {
+        match self {
+            Self::Storage(_) => Remedy::Restart,
+            Self::Corrupt(_)
+            | Self::Truncated { .. }
+            | Self::StoreMismatch { .. }
+            | Self::GroupMismatch(_)
+            | Self::Barred(_) => Remedy::Replace,
+            Self::WrongMember { .. } | Self::ZeroId | Self::ElectionTicks(_) | Self::NotEmpty => {
+                Remedy::Reconfigure
+            }
+            Self::Unsupported(_) => Remedy::Upgrade,
+        }
+    }
+
+    pub(crate) fn storage(error: redb::Error) -> Self {
+        if let redb::Error::Corrupted(what) = error {
+            Self::Corrupt(what)
+        } else {
+            Self::Storage(error)
+        }
+    }
+}
+
+impl OpenError {
+    /// What lets the member start.
+    #[must_use]
+    pub fn remedy(&self) -> Remedy {
+        match self {
+            Self::NotAMember(_) | Self::Twice(_) | Self::SameAddress { .. } => Remedy::Reconfigure,
+            Self::Backend(error) => Remedy::of_backend(error),
+            Self::Log { error, .. } => Remedy::of_log(error),
+            Self::Listen { .. } => Remedy::Restart,
+            Self::Engine(error) => Remedy::of(error),
+        }
+    }
+}

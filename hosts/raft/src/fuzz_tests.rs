@@ -1,0 +1,104 @@
+//! Mutation fuzzing of everything that decodes bytes from the peer port. `FUZZ_CASES` sets the number of inputs.
+
+use lessor::MemberId;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+use tokio::io::AsyncWriteExt;
+
+use crate::codec::{self, to_postcard};
+use crate::format_tests::{frames, transcode};
+use crate::identity::Stores;
+use crate::storage::snapshot;
+use crate::transport::frame::tests::pipe;
+use crate::transport::handshake::Hello;
+
+/// Frames of the fixtures with a few bytes changed, inserted, removed or spliced in from another one.
+#[expect(clippy::disallowed_methods, reason = "sets only how many seeds run")]
+fn mutants(prepare: fn(Vec<u8>) -> Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
+    let corpus =
+        ["a143d00/wire.txt", "protocol-5.txt"].into_iter().flat_map(frames).map(|frame| frame.1);
+    let hello = Hello::of_admin(codec::PROTOCOL, "leases", MemberId(2)).encode();
+    let corpus: Vec<_> = corpus.chain([hello]).map(prepare).collect();
+    let cases = std::env::var("FUZZ_CASES").map_or(30_000, |cases| cases.parse().unwrap());
+    (0..cases).map(move |seed| {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let mut below = |end: usize| random.next_u32() as usize % end;
+        let mut bytes = corpus[below(corpus.len())].clone();
+        for _ in 0..=below(3) {
+            let other = &corpus[below(corpus.len())];
+            let insert = match below(5) {
+                0 => Vec::new(),
+                1 => vec![0xff; below(11)],
+                2 => other[below(other.len())..].to_vec(),
+                _ => vec![u8::try_from(below(256)).unwrap()],
+            };
+            let at = below(bytes.len() + 1);
+            bytes.splice(at..bytes.len().min(at + below(3)), insert);
+        }
+        bytes
+    })
+}
+
+#[test]
+fn a_message_is_rejected_or_survives_a_round_trip() {
+    let (own, mut accepted) = (Hello::of_member("leases", MemberId(2), ""), 0);
+    for bytes in mutants(|frame| frame) {
+        for kind in ["call", "reply", "message"] {
+            let Some((again, meaning)) = transcode(kind, &bytes) else { continue };
+            assert_eq!(
+                transcode(kind, &again).map(|(_, meaning)| meaning),
+                Some(meaning),
+                "{kind} {bytes:02x?}"
+            );
+            accepted += 1;
+        }
+        // These must not panic.
+        let _ = own.check(&bytes);
+        let Some(message) = codec::decode(&bytes).and_then(|envelope| envelope.message) else {
+            continue;
+        };
+        let _ = snapshot::decode(1, &message.get_snapshot().data);
+        for entry in &message.entries {
+            let _ = (codec::decode_entry(entry), codec::decode_address(entry));
+        }
+    }
+    assert!(accepted > 1_000, "only {accepted} mutants got past the first checks");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_frames_read_from_a_stream_are_a_prefix_of_it() {
+    let framed = |frame: Vec<u8>| {
+        [u32::try_from(frame.len()).unwrap().to_le_bytes().to_vec(), frame].concat()
+    };
+    for bytes in mutants(framed) {
+        let (mut sender, mut reader) = pipe();
+        sender.write_all(&bytes).await.unwrap();
+        drop(sender);
+        let mut read = Vec::new();
+        while let Ok(frame) = reader.read(u32::MAX).await {
+            read.extend(framed(frame));
+        }
+        assert!(bytes.starts_with(&read), "{bytes:02x?}");
+    }
+}
+
+/// RUSTSEC-2024-0437: these overflow the stack in protobuf 2.
+#[test]
+fn nested_groups_are_rejected_at_every_level() {
+    let field = |number: u8, value: &[u8]| [vec![number << 3 | 2], to_postcard(&value)].concat();
+    // Field 31, start of a group.
+    let groups = [0xfb, 0x01].repeat(500_000);
+    // Type `EntryConfChange`, index 1.
+    let conf_change = [vec![0x08, 1, 0x18, 1], field(4, &groups)].concat();
+    let messages = [
+        field(7, &groups),
+        field(7, &conf_change),
+        field(9, &groups),
+        field(9, &field(2, &groups)),
+        field(9, &field(2, &field(1, &groups))),
+        groups,
+    ];
+    for message in messages {
+        assert!(codec::decode(&[to_postcard(&Stores::default()), message].concat()).is_none());
+    }
+}

@@ -1,0 +1,97 @@
+//! When a member campaigns, and when a leader's disk should cost it the leadership.
+
+use std::collections::VecDeque;
+
+use raft::{INVALID_ID, StateRole};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng;
+
+use super::{Node, Tick};
+
+/// Replaces the election timer of raft-rs, which uses the thread's RNG and so does not replay.
+pub(super) struct ElectionTimer {
+    random: ChaCha8Rng,
+    /// The timeout, and the term and state for which it was sampled.
+    sampled: Option<(Tick, (u64, StateRole))>,
+    /// Candidacies that timed out since a leader was last known.
+    failures: u32,
+}
+
+impl ElectionTimer {
+    pub(super) fn new(random: ChaCha8Rng) -> Self {
+        Self { random, sampled: None, failures: 0 }
+    }
+
+    /// Advances the timer of a member that does not lead. `fsync` is how long its last save took.
+    pub(super) fn handle_tick(&mut self, node: &mut Node, fsync: Tick, may_campaign: bool) {
+        let raft = &mut node.raft;
+        let (shortest, state) = (raft.election_timeout() as Tick, (raft.term, raft.state));
+        raft.election_elapsed = raft.election_elapsed.saturating_add(1);
+        if raft.leader_id != INVALID_ID {
+            self.reset();
+        }
+        self.sampled.take_if(|(_, sampled_for)| *sampled_for != state);
+        let (timeout, _) = *self.sampled.get_or_insert_with(|| {
+            let least = match raft.state {
+                // The group is down already, so a split vote is retried soon. But votes wait for fsync, and with a
+                // timeout below that no election would ever finish.
+                StateRole::Candidate => {
+                    ((shortest / 2) << self.failures.min(4)) + 2 * fsync.min(5 * shortest)
+                }
+                StateRole::PreCandidate => shortest / 2,
+                StateRole::Follower | StateRole::Leader => shortest,
+            };
+            (least + self.random.next_u64() % least.max(2), state)
+        });
+        if (raft.election_elapsed as Tick) < timeout {
+            return;
+        }
+        // Even if this member cannot campaign, its callers must not wait for a leader that has gone silent.
+        raft.leader_id = INVALID_ID;
+        if may_campaign {
+            self.failures += u32::from(raft.state == StateRole::Candidate);
+            (raft.election_elapsed, self.sampled) = (0, None);
+            let _ = node.campaign();
+        }
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+/// Compares the leader's disk with those of a quorum, on the same entries. If all disks are slow, none stands out, and
+/// the leader stays.
+#[derive(Default)]
+pub(super) struct StallDetector {
+    unsaved: VecDeque<Sample>,
+}
+
+struct Sample {
+    index: u64,
+    appended: Tick,
+    /// How long a quorum without the leader took to save it.
+    quorum_took: Option<Tick>,
+}
+
+impl StallDetector {
+    /// Returns whether the leader should hand over.
+    pub(super) fn handle_tick(&mut self, now: Tick, node: &Node) -> bool {
+        let log = &node.raft.raft_log;
+        if self.unsaved.back().is_none_or(|sample| sample.index < log.last_index()) {
+            self.unsaved.push_back(Sample {
+                index: log.last_index(),
+                appended: now,
+                quorum_took: None,
+            });
+        }
+        self.unsaved.retain(|sample| sample.index > log.persisted);
+        for sample in self.unsaved.iter_mut().filter(|sample| sample.index <= log.committed) {
+            sample.quorum_took.get_or_insert(now - sample.appended);
+        }
+        let timeout = node.raft.election_timeout() as Tick;
+        self.unsaved.iter().any(|sample| {
+            sample.quorum_took.is_some_and(|took| now - sample.appended >= timeout + 3 * took)
+        })
+    }
+}

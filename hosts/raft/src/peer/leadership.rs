@@ -1,0 +1,181 @@
+//! The state of a leader, and the role that the lease engine is told.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use lessor::driver::LogEvent;
+use lessor::{Confirmation, LogIndex, MemberId, Role, Term};
+use raft::INVALID_ID;
+use raft::eraftpb::{Entry, Message, MessageType};
+use tracing::{info, warn};
+
+use super::election::StallDetector;
+use super::outbox::Outbox;
+use super::replication::Replication;
+use super::{Node, Tick};
+use crate::storage::cache::entry_bytes;
+
+/// Lives while raft-rs leads one term.
+pub(super) struct Leader {
+    pub(super) term: u64,
+    pub(super) replication: Replication,
+    /// The last index of earlier terms, once the first entry of this one is committed. Only then does the leader know
+    /// what is committed, and serve.
+    pub(super) barrier: Option<LogIndex>,
+    /// The index of the last proposed address.
+    pub(super) address_index: u64,
+    stall: StallDetector,
+    /// The applied index, and since when entries have waited behind it.
+    applied: (u64, Tick),
+    /// Not appended yet, with their arrival.
+    proposals: VecDeque<(Tick, Entry)>,
+}
+
+impl Leader {
+    pub(super) fn new(node: &Node) -> Self {
+        Self {
+            term: node.raft.term,
+            replication: Replication::new(node),
+            barrier: None,
+            address_index: 0,
+            stall: StallDetector::default(),
+            applied: (0, 0),
+            proposals: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn propose(&mut self, now: Tick, mut data: Vec<u8>) {
+        // The log accounts for length, not capacity.
+        data.shrink_to_fit();
+        self.proposals.push_back((now, Entry { data: data.into(), ..Entry::default() }));
+    }
+
+    /// Appends waiting proposals in one batch, until they have used up `budget` bytes.
+    pub(super) fn append_proposals(&mut self, node: &mut Node, mut budget: u64) {
+        // raft-rs would drop them during a transfer, which may still fail.
+        if node.raft.lead_transferee.is_some() {
+            return;
+        }
+        let mut entries = Vec::new();
+        while budget > 0
+            && let Some((_, entry)) = self.proposals.pop_front()
+        {
+            budget = budget.saturating_sub(entry_bytes(&entry));
+            entries.push(entry);
+        }
+        if !entries.is_empty() {
+            let (msg_type, entries) = (MessageType::MsgPropose, entries.into());
+            let _ =
+                node.step(Message { msg_type, from: node.raft.id, entries, ..Message::default() });
+        }
+    }
+
+    pub(super) fn handle_tick(
+        &mut self,
+        now: Tick,
+        node: &mut Node,
+        applied: u64,
+        outbox: &mut Outbox,
+    ) {
+        let timeout = node.raft.election_timeout() as Tick;
+        // A log may lose proposals. Without this they would pile up while no quorum can write.
+        while self.proposals.pop_front_if(|(arrived, _)| now - *arrived > 30 * timeout).is_some() {}
+        for probe in self.replication.handle_tick(now, node) {
+            outbox.send(&probe);
+        }
+        if applied != self.applied.0 || applied >= node.raft.raft_log.applied {
+            self.applied = (applied, now);
+        } else if now - self.applied.1 == timeout / 2 {
+            // The disk may have hung under the lease store. Then this entry is not saved either, which shows below.
+            let _ = node.propose(Vec::new(), Vec::new());
+        }
+        if self.stall.handle_tick(now, node)
+            && node.raft.lead_transferee.is_none()
+            && let Some(successor) = self.replication.successor(now, node)
+        {
+            warn!(successor, "stepping down: fsync stalls here while a quorum keeps up");
+            node.transfer_leader(successor);
+        }
+    }
+}
+
+/// Tells the engine its role, and resolves its ReadIndex requests.
+#[derive(Default)]
+pub(super) struct RoleTracker {
+    told: Option<Role>,
+    handover: Option<Handover>,
+    reads: BTreeSet<Confirmation>,
+}
+
+/// The engine answers `demote` when it is told that it follows, so that is put off until a successor serves. It is safe:
+/// like any deposed leader, the engine gets no read confirmed and no proposal appended.
+struct Handover {
+    term: u64,
+    deadline: Tick,
+}
+
+impl RoleTracker {
+    pub(super) fn begin_handover(&mut self, term: u64, deadline: Tick) {
+        self.handover = Some(Handover { term, deadline });
+    }
+
+    pub(super) fn end_handover(&mut self) {
+        self.handover = None;
+    }
+
+    pub(super) fn is_handing_over(&self, term: u64) -> bool {
+        self.handover.as_ref().is_some_and(|handover| handover.term == term)
+    }
+
+    pub(super) fn begin_read(&mut self, confirmation: Confirmation) {
+        self.reads.insert(confirmation);
+    }
+
+    pub(super) fn confirm_read(
+        &mut self,
+        confirmation: Confirmation,
+        index: u64,
+        outbox: &mut Outbox,
+    ) {
+        if self.reads.remove(&confirmation) {
+            outbox.event(LogEvent::Confirmed { confirmation, committed: Some(LogIndex(index)) });
+        }
+    }
+
+    pub(super) fn update(
+        &mut self,
+        now: Tick,
+        node: &Node,
+        leader: Option<&Leader>,
+        outbox: &mut Outbox,
+    ) {
+        let is_over = |handover: &mut Handover| {
+            now >= handover.deadline || node.raft.raft_log.commit_info().1 > handover.term
+        };
+        self.handover.take_if(is_over);
+        let led = matches!(self.told, Some(Role::Leader { .. }));
+        if led && self.handover.is_some() {
+            return;
+        }
+        let role = role(node, leader);
+        if self.told.replace(role) != Some(role) {
+            if led && matches!(role, Role::Leader { .. }) {
+                outbox.event(LogEvent::Role(Role::Follower { leader: None }));
+            }
+            info!(term = node.raft.term, ?role, "role changed");
+            outbox.event(LogEvent::Role(role));
+        }
+        if matches!(role, Role::Follower { .. }) {
+            for confirmation in std::mem::take(&mut self.reads) {
+                outbox.event(LogEvent::Confirmed { confirmation, committed: None });
+            }
+        }
+    }
+}
+
+pub(super) fn role(node: &Node, leader: Option<&Leader>) -> Role {
+    if let Some(&Leader { term, barrier: Some(barrier), .. }) = leader {
+        return Role::Leader { term: Term(term), barrier };
+    }
+    let id = node.raft.leader_id;
+    Role::Follower { leader: (id != INVALID_ID && id != node.raft.id).then_some(MemberId(id)) }
+}

@@ -1,0 +1,231 @@
+//! The life cycle of members: joining, learner, voter, removed. docs/CLUSTER.md has the result of each operation.
+
+use std::collections::BTreeSet;
+
+use lessor::{LogIndex, MemberId, Role, Term};
+use protobuf::Message as _;
+use raft::INVALID_ID;
+use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use tracing::warn;
+
+use super::leadership::{Leader, role};
+use super::replication::matched;
+use super::{Output, Peer, Tick};
+use crate::codec::{self, Control};
+use crate::directory::Record;
+use crate::storage::disk::Voters;
+use crate::{GroupError, GroupMember, MemberState, RaftError, Status};
+
+impl Peer {
+    /// Takes a step towards a group in which `member` votes. Returns whether that is reached.
+    pub(crate) fn poll_add(&mut self, member: MemberId) -> Result<bool, GroupError> {
+        self.check_change(member)?;
+        if self.directory.is_removed(member.0) {
+            return Err(GroupError::Removed(member));
+        }
+        if !self.voters().has(member.0) {
+            self.propose_change(member.0, ConfChangeType::AddLearnerNode);
+        }
+        Ok(self.voters().votes(member.0) && self.is_settled())
+    }
+
+    /// Takes a step towards a group without `member`, as requested at `since`. Returns whether that is reached.
+    pub(crate) fn poll_remove(
+        &mut self,
+        member: MemberId,
+        since: Tick,
+    ) -> Result<bool, GroupError> {
+        let replication = &self.check_change(member)?.replication;
+        if !self.voters().has(member.0) {
+            return Ok(self.is_settled());
+        }
+        if member == self.settings.member {
+            return Err(GroupError::Leads);
+        }
+        if self.node.raft.has_pending_conf() {
+            return Ok(false);
+        }
+        // Only responses after the request count: a member may have died just before it.
+        let is_healthy = |id: u64| {
+            id == self.node.raft.id
+                || replication.responded(id) > Some(since) && replication.is_caught_up(self.now, id)
+        };
+        let remaining = self.voters().members.voters.iter().filter(|id| **id != member.0);
+        let healthy = remaining.clone().filter(|id| is_healthy(**id)).count();
+        if !self.voters().votes(member.0) || 2 * healthy > remaining.count() {
+            self.propose_change(member.0, ConfChangeType::RemoveNode);
+        } else if self.now - since > self.election_timeout() {
+            return Err(GroupError::NoMajority(member));
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn members(&self) -> Result<Vec<GroupMember>, GroupError> {
+        let replication = &self.serving_leader()?.replication;
+        let member = |id| GroupMember {
+            member: MemberId(id),
+            votes: self.voters().votes(id),
+            is_heard: id == self.node.raft.id || replication.is_responsive(self.now, id),
+            behind: self.node.store().last().saturating_sub(matched(&self.node, id)),
+        };
+        Ok(BTreeSet::from_iter(self.voters().all()).into_iter().map(member).collect())
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let own = self.node.raft.id;
+        let state = match (self.voters().has(own), self.voters().votes(own)) {
+            _ if self.directory.is_removed(own) => MemberState::Removed,
+            (true, true) => MemberState::Voter,
+            (true, false) => MemberState::Learner,
+            (false, _) => MemberState::Joining,
+        };
+        Status {
+            member: self.settings.member,
+            leader: self.known_leader(),
+            term: Term(self.node.raft.term),
+            committed: LogIndex(self.node.raft.raft_log.committed),
+            applied: self.applied,
+            members: self.members().unwrap_or_default(),
+            state: Some(state),
+        }
+    }
+
+    /// The leader promotes a learner that has caught up, and commits an address that has changed.
+    pub(super) fn maintain_members(&mut self) {
+        let Ok(leader) = self.serving_leader() else { return };
+        let mut learners = self.voters().members.learners.iter().copied();
+        let learner = learners.find(|id| leader.replication.is_caught_up(self.now, *id));
+        let moved = self.voters().all().find_map(|id| {
+            let address = self.contacts.address(id)?;
+            (self.directory.address(id) != Some(address))
+                .then(|| codec::encode_address(id, address))
+        });
+        if let (Some(context), Some(leader)) = (moved, &mut self.leader)
+            && leader.address_index <= self.node.raft.raft_log.applied
+            && self.node.propose(context, Vec::new()).is_ok()
+        {
+            leader.address_index = self.node.raft.raft_log.last_index();
+        }
+        if let Some(learner) = learner {
+            self.propose_change(learner, ConfChangeType::AddNode);
+        }
+    }
+
+    /// Followers exchange no Raft messages, so without this they would not know each other's stores.
+    pub(super) fn gossip(&mut self) {
+        let own = self.node.raft.id;
+        let mut targets: BTreeSet<u64> = self.contacts.take_gossip_targets().collect();
+        targets.extend(self.voters().all().filter(|id| *id != own));
+        let address = self.contacts.address(own).map(str::to_owned);
+        let gossip = Control::Gossip { address, directory: self.directory.clone() };
+        for to in targets {
+            self.outbox.send_control(to, &gossip);
+        }
+    }
+
+    pub(super) fn disconnect_removed(&mut self) {
+        for (id, _, record) in self.directory.iter() {
+            if *record == Record::Removed
+                && !self.voters().has(id)
+                && self.now - self.contacts.heard(id) >= 10 * self.election_timeout()
+            {
+                self.outbox.push(Output::Disconnect(MemberId(id)));
+            }
+        }
+    }
+
+    /// Applies a committed entry, if it is about membership.
+    pub(super) fn apply_membership(&mut self, entry: &Entry) -> Result<(), RaftError> {
+        if let Some((member, address)) = codec::decode_address(entry)
+            && self.voters().has(member)
+        {
+            self.update_directory(member, entry.index, &Record::Address(address));
+        }
+        if entry.entry_type != EntryType::EntryConfChange || entry.index <= self.voters().at {
+            return Ok(());
+        }
+        let corrupt =
+            |error: raft::Error| RaftError::Corrupt(format!("entry #{}: {error}", entry.index));
+        let change =
+            ConfChange::parse_from_bytes(&entry.data).map_err(|error| corrupt(error.into()))?;
+        let members = self.node.apply_conf_change(&change).map_err(corrupt)?;
+        let voters = Voters { at: entry.index, members };
+        self.persistence.write().voters = Some(voters.clone());
+        self.voters_batch = self.persistence.required();
+        self.node.mut_store().voters = voters;
+        match change.change_type {
+            ConfChangeType::AddLearnerNode => {
+                self.update_directory(change.node_id, entry.index, &Record::Added)
+            }
+            ConfChangeType::RemoveNode => {
+                self.update_directory(change.node_id, entry.index, &Record::Removed)
+            }
+            ConfChangeType::AddNode => {}
+        }
+        if self.leads() && !self.voters().has(self.node.raft.id) {
+            // raft-rs would panic without its own progress. It keeps voting: the others may not know of this yet.
+            self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
+            self.track_leadership();
+        }
+        if let Some(leader) = &mut self.leader {
+            leader.replication.handle_configuration(&self.node);
+        }
+        Ok(())
+    }
+
+    pub(super) fn update_directory(&mut self, member: u64, index: u64, record: &Record) {
+        if self.directory.update(member, index, record) {
+            self.persistence.write().directory = Some(self.directory.clone());
+            self.announce(member, record);
+        }
+    }
+
+    pub(super) fn announce(&mut self, member: u64, record: &Record) {
+        match (record, member == self.node.raft.id) {
+            (Record::Address(address), false) => {
+                self.outbox.push(Output::Address(MemberId(member), address.clone()))
+            }
+            (Record::Removed, true) => {
+                warn!(
+                    "removed from the group; stop this member once the others have a leader, and delete its store"
+                );
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn voters(&self) -> &Voters {
+        &self.node.store().voters
+    }
+
+    /// No change is in flight, and the last one is saved. Before that, a removed member must not be switched off: after a
+    /// crash this one could still need its vote.
+    fn is_settled(&self) -> bool {
+        !self.node.raft.has_pending_conf() && self.persistence.is_durable(self.voters_batch)
+    }
+
+    /// One change at a time; the next poll repeats one that is dropped.
+    fn propose_change(&mut self, node_id: u64, change_type: ConfChangeType) {
+        if !self.node.raft.has_pending_conf() {
+            let change = ConfChange { change_type, node_id, ..ConfChange::default() };
+            let _ = self.node.propose_conf_change(Vec::new(), change);
+        }
+    }
+
+    fn check_change(&self, member: MemberId) -> Result<&Leader, GroupError> {
+        let leader = self.serving_leader()?;
+        if member.0 == 0 { Err(GroupError::Zero) } else { Ok(leader) }
+    }
+
+    fn serving_leader(&self) -> Result<&Leader, GroupError> {
+        let leader = self.leader.as_ref().filter(|leader| leader.barrier.is_some());
+        leader.ok_or(GroupError::NotLeader { leader: self.known_leader() })
+    }
+
+    fn known_leader(&self) -> Option<MemberId> {
+        match role(&self.node, self.leader.as_ref()) {
+            Role::Leader { .. } => Some(self.settings.member),
+            Role::Follower { leader } => leader,
+        }
+    }
+}

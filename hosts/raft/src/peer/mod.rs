@@ -1,0 +1,604 @@
+//! One member's part in Raft, without I/O. Ticks, messages and requests go in; messages, batches, jobs and events come
+//! out. Drain [`Peer::poll_output`] before the next message or tick.
+
+use lessor::driver::LogEvent;
+use lessor::{Confirmation, LogIndex, MemberId, Proposal, StateAt};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::{INVALID_ID, RawNode, Ready, StateRole};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+use tracing::{debug, warn};
+
+pub(crate) use self::bootstrap::unapplied;
+use self::bootstrap::{INITIAL_BASE, bootstrap, reconcile};
+use self::contacts::Contacts;
+use self::election::ElectionTimer;
+use self::leadership::{Leader, RoleTracker};
+use self::outbox::Outbox;
+pub(crate) use self::outbox::Output;
+use self::persistence::{Deferred, Persistence};
+use self::replication::{matched, visible_commit};
+use self::snapshot_receiver::SnapshotReceiver;
+use self::snapshot_sender::SnapshotSender;
+use crate::codec::{self, Chunk, Control, Envelope};
+use crate::config::Limits;
+use crate::directory::Directory;
+use crate::storage::cache::Cache;
+use crate::storage::disk::{Batch, Saved};
+use crate::storage::snapshot::{JobResult, Spools};
+use crate::{RaftError, Settings};
+
+mod bootstrap;
+mod contacts;
+mod election;
+mod leadership;
+mod membership;
+mod outbox;
+mod persistence;
+mod replication;
+mod snapshot_receiver;
+mod snapshot_sender;
+#[cfg(test)]
+mod tests;
+
+/// A time since the start of the peer, or a duration, in ticks.
+pub(crate) type Tick = u64;
+
+type Node = RawNode<Cache>;
+
+pub(crate) struct Peer {
+    node: Node,
+    settings: Settings,
+    limits: Limits,
+    now: Tick,
+    /// The last entry that the lease store has.
+    applied: LogIndex,
+    persistence: Persistence,
+    outbox: Outbox,
+    contacts: Contacts,
+    directory: Directory,
+    /// The batch with the current configuration.
+    voters_batch: u64,
+    election: ElectionTimer,
+    leader: Option<Leader>,
+    roles: RoleTracker,
+    sender: SnapshotSender,
+    receiver: SnapshotReceiver,
+    /// The index of a snapshot that format 1 left in the log.
+    inline_snapshot: Option<u64>,
+    disk_stalls: u64,
+}
+
+/// What the metrics report besides the status.
+#[derive(Clone, Copy, Default)]
+#[cfg_attr(not(feature = "metrics"), expect(dead_code))]
+pub(crate) struct Stats {
+    pub(crate) disk_stalls: u64,
+    pub(crate) snapshots_sent: u64,
+    pub(crate) log_bytes: u64,
+}
+
+impl Peer {
+    /// A member whose lease store has applied up to `applied`, with the log that it had saved.
+    pub(crate) fn new(
+        settings: Settings,
+        limits: Limits,
+        spools: Spools,
+        saved: Option<Saved>,
+        applied: LogIndex,
+    ) -> Result<Self, RaftError> {
+        let (mut batch, is_new) = (Batch::default(), saved.is_none());
+        let mut saved = saved.map_or_else(|| bootstrap(&settings, applied, &mut batch), Ok)?;
+        let first_event = reconcile(&mut saved, applied, &mut batch)?;
+        let Saved { base, entries, mut hard_state, voters, mut stores, directory, .. } = saved;
+        let last = base.0 + entries.len() as u64;
+        if applied.0 > last {
+            return Err(RaftError::Truncated { expected: applied, last: LogIndex(last) });
+        }
+        let mut random = ChaCha8Rng::seed_from_u64(settings.seed);
+        stores.has_entries = last > INITIAL_BASE.0;
+        stores.open(settings.member.0, random.next_u32());
+        batch.stores = Some(stores.clone());
+        hard_state.commit = hard_state.commit.max(applied.0).max(base.0).max(voters.at);
+        let config = raft::Config {
+            id: settings.member.0,
+            election_tick: settings.election_ticks as usize,
+            heartbeat_tick: 1,
+            applied: applied.0.max(base.0),
+            check_quorum: true,
+            pre_vote: true,
+            max_size_per_msg: limits.message(),
+            max_committed_size_per_ready: limits.window(),
+            // `Replication` does the flow control, and announces commits.
+            max_inflight_msgs: 1,
+            skip_bcast_commit: true,
+            ..raft::Config::default()
+        };
+        let persistence = Persistence::new(batch, &hard_state);
+        let cache = Cache::new(base, &entries, hard_state, voters);
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let node = RawNode::new(&config, cache, &logger);
+        let mut peer = Self {
+            node: node.map_err(|error| RaftError::Corrupt(error.to_string()))?,
+            settings,
+            limits,
+            now: 0,
+            applied,
+            persistence,
+            outbox: Outbox::new(stores),
+            contacts: Contacts::default(),
+            directory: directory.clone(),
+            voters_batch: 0,
+            election: ElectionTimer::new(random),
+            leader: None,
+            roles: RoleTracker::default(),
+            sender: SnapshotSender::default(),
+            receiver: SnapshotReceiver::new(spools),
+            inline_snapshot: saved.inline_snapshot.map(|snapshot| snapshot.get_metadata().index),
+            disk_stalls: 0,
+        };
+        match first_event {
+            // The leases must not know of a log that a power loss could take away.
+            Some(event) if is_new => peer.persistence.defer().event = Some(event),
+            Some(event) => peer.outbox.event(event),
+            None => {}
+        }
+        for (member, _, record) in directory.iter() {
+            peer.announce(member, record);
+        }
+        // Applied entries are not delivered again, but their effect on the membership may not have been saved.
+        for entry in entries.iter().take_while(|entry| entry.index <= applied.0) {
+            peer.apply_membership(entry)?;
+        }
+        Ok(peer)
+    }
+
+    /// Sets the address at which peers reach this member.
+    pub(crate) fn set_address(&mut self, address: Option<String>) {
+        self.contacts.handle_address(self.node.raft.id, address);
+    }
+
+    /// `is_sending` tells whether the transport is still busy with a large message to a member.
+    pub(crate) fn handle_tick(&mut self, is_sending: &dyn Fn(MemberId) -> bool) {
+        self.now += 1;
+        let (now, timeout, term) = (self.now, self.election_timeout(), self.node.raft.term);
+        if self.persistence.save_age(now) == timeout {
+            self.disk_stalls += 1;
+            warn!(
+                ticks = timeout,
+                "saving the Raft log takes longer than an election timeout; check the disk"
+            );
+        }
+        if self.persistence.has_started() && now.is_multiple_of(timeout.div_ceil(3)) {
+            self.gossip();
+        }
+        if now.is_multiple_of(10 * timeout) {
+            self.disconnect_removed();
+        }
+        self.receiver.handle_tick(&self.node);
+        if self.leads() {
+            self.election.reset();
+            self.node.tick();
+            if self.roles.is_handing_over(term) && self.node.raft.lead_transferee.is_none() {
+                // The successor did not take over, so an election decides.
+                self.node.raft.become_follower(term, INVALID_ID);
+            }
+        } else if self.persistence.has_term(term) || self.node.raft.leader_id != INVALID_ID {
+            // An election takes no time while this member's own vote waits for the disk.
+            let may_campaign = self.may_campaign();
+            self.election.handle_tick(
+                &mut self.node,
+                self.persistence.last_duration(),
+                may_campaign,
+            );
+        }
+        self.track_leadership();
+        if let Some(leader) = &mut self.leader {
+            leader.handle_tick(now, &mut self.node, self.applied.0, &mut self.outbox);
+            self.sender.handle_tick(
+                now,
+                &mut self.node,
+                &leader.replication,
+                is_sending,
+                &mut self.outbox,
+            );
+        }
+        self.maintain_members();
+        self.compact();
+    }
+
+    /// # Errors
+    ///
+    /// This member has lost some of its log or is of a different group, so it must not vote again.
+    pub(crate) fn handle_message(&mut self, from: MemberId, bytes: &[u8]) -> Result<(), RaftError> {
+        let Some(Envelope { stores, protocol, control, message }) = codec::decode(bytes) else {
+            debug!(member = from.0, "dropped a malformed message");
+            return Ok(());
+        };
+        let (own, known) = (self.settings.member, &mut self.outbox.stores);
+        match known.learn(own.0, from.0, &stores) {
+            Ok(true) => self.persistence.write().stores = Some(known.clone()),
+            Ok(false) => {}
+            Err(mismatch) => {
+                let voters = &self.node.store().voters;
+                return self.contacts.handle_mismatch(
+                    own,
+                    from,
+                    mismatch,
+                    voters,
+                    known.has_entries,
+                );
+            }
+        }
+        self.contacts.handle_accepted(
+            self.now,
+            from.0,
+            protocol,
+            self.directory.is_removed(from.0),
+        );
+        match control {
+            Some(Control::Gossip { address, directory }) => {
+                self.contacts.handle_address(from.0, address);
+                for (member, index, record) in directory.iter() {
+                    self.update_directory(member, index, record);
+                }
+            }
+            Some(Control::Chunk(chunk)) => self.handle_chunk(from.0, chunk),
+            Some(Control::ChunkAck(ack)) => self.sender.handle_ack(from.0, &ack),
+            None => {}
+        }
+        // Term 0 would make raft-rs take it for a local message.
+        if let Some(message) = message
+            .filter(|message| (message.from, message.to) == (from.0, own.0) && message.term > 0)
+        {
+            self.step(message)?;
+        }
+        self.track_leadership();
+        Ok(())
+    }
+
+    /// The transport has lost messages to this member.
+    pub(crate) fn handle_unreachable(&mut self, member: MemberId) {
+        self.node.report_unreachable(member.0);
+    }
+
+    /// The last batch is durable.
+    pub(crate) fn handle_saved(&mut self) {
+        self.persistence.handle_saved(self.now);
+    }
+
+    /// The lease store has everything up to here, durably with the next batch.
+    pub(crate) fn handle_applied(&mut self, applied: LogIndex) {
+        self.applied = applied;
+        if self.inline_snapshot.take_if(|index| *index <= applied.0).is_some() {
+            self.persistence.lazy().drops_inline_snapshot = true;
+        }
+        self.compact();
+        self.receiver.handle_applied(&mut self.node, applied.0);
+    }
+
+    /// Takes the snapshot that [`LogEvent::StateWanted`] asked for.
+    pub(crate) fn handle_state(&mut self, state: StateAt) {
+        self.sender.handle_state(state, &mut self.outbox);
+    }
+
+    pub(crate) fn handle_job(&mut self, result: JobResult) {
+        let Self { node, outbox, sender, receiver, .. } = self;
+        match result {
+            JobResult::Encoded(image) => {
+                let replication = self.leader.as_ref().map(|leader| &leader.replication);
+                sender.handle_encoded(self.now, node, replication, &self.contacts, image);
+            }
+            JobResult::Read { transfer, offset, data } => {
+                sender.handle_read(node, transfer, offset, data, outbox)
+            }
+            JobResult::Appended { transfer, len } => {
+                receiver.handle_appended(node, transfer, len, outbox)
+            }
+            JobResult::Decoded { transfer, state } => {
+                receiver.handle_decoded(node, transfer, state, &mut self.persistence);
+                self.roles.end_handover();
+            }
+        }
+    }
+
+    /// Appends a proposal, if this member leads its term.
+    pub(crate) fn propose(&mut self, proposal: &Proposal) {
+        if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
+            leader.propose(self.now, codec::to_postcard(proposal));
+        }
+    }
+
+    /// Asks a quorum whether this member leads (ReadIndex).
+    pub(crate) fn confirm(&mut self, confirmation: Confirmation) {
+        self.roles.begin_read(confirmation);
+        if self.leader.as_ref().is_some_and(|leader| leader.barrier.is_some()) {
+            self.node.read_index(confirmation.0.to_be_bytes().to_vec());
+        }
+    }
+
+    /// Asks the leader to hand over, or starts an election if there is none.
+    pub(crate) fn campaign(&mut self) {
+        match self.node.raft.leader_id {
+            INVALID_ID if self.may_campaign() => drop(self.node.campaign()),
+            INVALID_ID => {}
+            _ => self.node.transfer_leader(self.settings.member.0),
+        }
+        self.track_leadership();
+    }
+
+    /// Hands the leadership over, or steps down if no voter responds.
+    pub(crate) fn resign(&mut self) {
+        self.append_proposals();
+        let Some(leader) =
+            self.leader.as_ref().filter(|leader| !self.roles.is_handing_over(leader.term))
+        else {
+            return;
+        };
+        match leader.replication.successor(self.now, &self.node) {
+            Some(successor) => {
+                // Time for an election after a failed transfer, and for the saves of vote and first entry.
+                let timeout = self.election_timeout();
+                let ticks = 4 * (timeout + self.persistence.last_duration().min(timeout));
+                self.roles.begin_handover(leader.term, self.now + ticks);
+                self.node.transfer_leader(successor);
+            }
+            None => self.node.raft.become_follower(leader.term, INVALID_ID),
+        }
+        self.track_leadership();
+    }
+
+    pub(crate) fn poll_output(&mut self) -> Result<Option<Output>, RaftError> {
+        if let Some(output) = self.outbox.pop() {
+            return Ok(Some(output));
+        }
+        self.append_proposals();
+        while self.advance()? {}
+        if let Some(leader) = &mut self.leader {
+            for heartbeat in leader.replication.announce_commit(&self.node) {
+                self.outbox.send(&heartbeat);
+            }
+        }
+        self.sender.fill_windows(self.limits, &mut self.outbox);
+        // First, because an fsync takes longest.
+        Ok(match self.persistence.poll_save(self.now) {
+            Some(batch) => Some(Output::Save(Box::new(batch))),
+            None => self.outbox.pop(),
+        })
+    }
+
+    pub(crate) fn now(&self) -> Tick {
+        self.now
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.node.raft.state == StateRole::Leader
+    }
+
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
+    pub(crate) fn stats(&self) -> Stats {
+        Stats {
+            disk_stalls: self.disk_stalls,
+            snapshots_sent: self.sender.started(),
+            log_bytes: self.node.store().bytes_after(0),
+        }
+    }
+
+    fn handle_chunk(&mut self, from: u64, chunk: Chunk) {
+        if self.persistence.has_started() {
+            self.receiver.handle_chunk(&mut self.node, from, chunk, &mut self.outbox);
+        }
+    }
+
+    /// What raft-rs refuses, such as a response from a removed member, counts as lost.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all other types are dropped")]
+    fn step(&mut self, message: Message) -> Result<(), RaftError> {
+        use MessageType as Type;
+        let last = self.node.raft.raft_log.last_index();
+        let is_restoring = self.is_restoring();
+        let leader = self.leader.as_mut().filter(|leader| leader.term == message.term);
+        match (message.msg_type, leader) {
+            // A heartbeat commits only what its receiver has acknowledged. raft-rs would panic.
+            (Type::MsgHeartbeat, _) if message.commit > last => {
+                return Err(RaftError::Truncated {
+                    expected: LogIndex(message.commit),
+                    last: LogIndex(last),
+                });
+            }
+            (Type::MsgHeartbeat, _) => {
+                let _ = self.node.step(message);
+                // The response says nothing about entries, so only term and vote must be durable.
+                if self.persistence.has_term(self.node.raft.term)
+                    && let Some(response) = self
+                        .node
+                        .raft
+                        .msgs
+                        .pop_if(|last| last.msg_type == Type::MsgHeartbeatResponse)
+                {
+                    self.outbox.send(&response);
+                }
+            }
+            (Type::MsgAppendResponse, Some(_)) if message.index > last && !message.reject => {
+                self.contacts.warn_once(message.from, "it has entries that the group has lost");
+            }
+            (Type::MsgAppendResponse | Type::MsgHeartbeatResponse, Some(leader)) => {
+                leader.replication.handle_response(self.now, &mut self.node, message);
+            }
+            (Type::MsgSnapshot, _) => self.handle_chunk(message.from, Chunk::of_message(message)),
+            (Type::MsgAppend, _) if self.receiver.is_installing() => {}
+            (Type::MsgTimeoutNow, _) if is_restoring => {}
+            // A follower would forward it with its term set, and panic.
+            (Type::MsgTransferLeader, Some(_))
+            | (
+                Type::MsgAppend
+                | Type::MsgAppendResponse
+                | Type::MsgRequestPreVote
+                | Type::MsgRequestPreVoteResponse
+                | Type::MsgRequestVote
+                | Type::MsgRequestVoteResponse
+                | Type::MsgTimeoutNow,
+                _,
+            ) => drop(self.node.step(message)),
+            // Proposals and reads count only at the member that made them, so they are never forwarded.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Takes one step of the Ready loop. Returns whether there was one.
+    fn advance(&mut self) -> Result<bool, RaftError> {
+        self.roles.update(self.now, &self.node, self.leader.as_ref(), &mut self.outbox);
+        if self.node.has_ready() {
+            let ready = self.node.ready();
+            self.handle_ready(ready)?;
+        } else if let Some(deferred) = self.persistence.poll_deferred() {
+            self.release(deferred);
+        } else {
+            let Some(leader) = &mut self.leader else { return Ok(false) };
+            return Ok(leader.replication.fill_windows(&mut self.node, self.limits.window()));
+        }
+        Ok(true)
+    }
+
+    fn handle_ready(&mut self, mut ready: Ready) -> Result<(), RaftError> {
+        // A leader sends entries while it saves them.
+        for mut message in ready.take_messages() {
+            let leader = self.leader.as_mut().expect("only a leader's messages skip the disk");
+            if leader.replication.admit(&mut self.node, &mut message) {
+                self.outbox.send(&message);
+            }
+        }
+        if let Some(hard_state) = ready.hs() {
+            self.persistence.handle_hard_state(hard_state);
+        }
+        if !ready.snapshot().is_empty() {
+            let snapshot = ready.snapshot().get_metadata();
+            self.node.mut_store().restore(snapshot);
+            self.persistence.write().restore(snapshot);
+            self.persistence.defer().restored = Some(snapshot.index);
+        }
+        let entries = ready.take_entries();
+        if entries.iter().any(|entry| entry.entry_type != EntryType::EntryNormal) {
+            // A log with two configuration changes must know that the first is committed, or quorums may not overlap.
+            self.persistence.write().hard_state = Some(self.node.raft.hard_state());
+        }
+        if !entries.is_empty() {
+            self.node.mut_store().append(&entries);
+            self.persistence.write().append(entries);
+        }
+        self.outbox.stores.has_entries = self.node.store().last() > INITIAL_BASE.0;
+        let deferred = self.persistence.defer();
+        deferred.ready = ready.number();
+        for message in ready.take_persisted_messages() {
+            deferred.send(message);
+        }
+        for read in ready.take_read_states() {
+            let number = read.request_ctx.try_into().expect("`confirm` wrote eight bytes");
+            let index = read.index.min(visible_commit(&self.node));
+            self.roles.confirm_read(
+                Confirmation(u64::from_be_bytes(number)),
+                index,
+                &mut self.outbox,
+            );
+        }
+        let committed = ready.take_committed_entries();
+        self.node.advance_append_async(ready);
+        self.commit(&committed)
+    }
+
+    fn commit(&mut self, entries: &[Entry]) -> Result<(), RaftError> {
+        let Some(last) = entries.last() else { return Ok(()) };
+        let mut committed = Vec::with_capacity(entries.len());
+        for entry in entries {
+            self.apply_membership(entry)?;
+            if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == entry.term) {
+                leader.barrier.get_or_insert(LogIndex(entry.index - 1));
+            }
+            committed.push(codec::decode_entry(entry)?);
+        }
+        // A snapshot that is being installed includes them.
+        if !self.receiver.is_installing() {
+            self.outbox.event(LogEvent::Committed(committed));
+        }
+        self.node.advance_apply_to(last.index);
+        Ok(())
+    }
+
+    fn release(&mut self, deferred: Deferred) {
+        self.node.on_persist_ready(deferred.ready);
+        if let Some(index) = deferred.restored {
+            self.node.advance_apply_to(index);
+        }
+        if let Some(event) = deferred.event {
+            self.outbox.event(event);
+        }
+        for message in &deferred.messages {
+            self.outbox.send(message);
+        }
+    }
+
+    fn append_proposals(&mut self) {
+        if let Some(leader) = &mut self.leader {
+            let unapplied = self.node.store().bytes_after(self.applied.0);
+            leader.append_proposals(
+                &mut self.node,
+                self.limits.unapplied().saturating_sub(unapplied),
+            );
+        }
+    }
+
+    /// Drops applied entries beyond the limits in count and bytes. Those that a follower is catching up on have a
+    /// higher limit: without them it would need one snapshot after another.
+    fn compact(&mut self) {
+        if self.is_restoring() {
+            return;
+        }
+        let (log, keep) = (self.node.store(), self.settings.keep);
+        let (base, applied) = (log.base().0, self.applied.0);
+        let mut end = applied.saturating_sub(keep).max(log.index_keeping(self.limits.log));
+        if let Some(leader) = &self.leader {
+            let is_pending =
+                |id| self.sender.is_preparing() && self.sender.pins().all(|(to, _)| to != id);
+            let followers =
+                leader.replication.responsive(self.now).map(|id| (id, matched(&self.node, id)));
+            let followers = followers.filter(|(id, matched)| *matched >= base || is_pending(*id));
+            let needed =
+                followers.chain(self.sender.pins()).map(|(_, index)| index).fold(end, u64::min);
+            end = needed.max(log.index_keeping(self.limits.pinned_log()));
+        }
+        end = end.min(applied);
+        // In steps, because each one rewrites the metadata.
+        if end > base.saturating_add(keep / 4)
+            || log.bytes_after(base) - log.bytes_after(end) > self.limits.log / 16
+        {
+            self.node.mut_store().compact(end);
+            self.persistence.lazy().base = Some(self.node.store().base());
+        }
+    }
+
+    /// Keeps `self.leader` in step with raft-rs.
+    fn track_leadership(&mut self) {
+        let term = self.leads().then_some(self.node.raft.term);
+        if self.leader.as_ref().map(|leader| leader.term) != term {
+            self.leader = term.map(|_| Leader::new(&self.node));
+            self.sender.cancel_transfers();
+        }
+    }
+
+    /// raft-rs lets any node campaign, and panics if one wins that is not a voter or has unsaved entries.
+    fn may_campaign(&self) -> bool {
+        let is_saved =
+            self.persistence.is_idle() && self.node.raft.raft_log.unstable_entries().is_empty();
+        self.node.raft.promotable() && is_saved && !self.is_restoring()
+    }
+
+    /// From the start of a snapshot installation until the restarted log is durable.
+    fn is_restoring(&self) -> bool {
+        let log = &self.node.raft.raft_log;
+        self.receiver.is_installing() || log.applied + 1 < log.first_index()
+    }
+
+    fn election_timeout(&self) -> Tick {
+        self.settings.election_ticks.into()
+    }
+}

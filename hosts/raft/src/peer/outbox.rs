@@ -1,0 +1,67 @@
+//! The outputs of a peer, and the store identity that every message carries.
+
+use std::collections::VecDeque;
+
+use lessor::MemberId;
+use lessor::driver::LogEvent;
+use raft::eraftpb::{Message, MessageType};
+
+use crate::codec::{self, Control};
+use crate::identity::Stores;
+use crate::storage::disk::Batch;
+use crate::storage::snapshot::Job;
+
+/// What the caller of a peer must do.
+pub(crate) enum Output {
+    Send(MemberId, Vec<u8>),
+    /// Entries or snapshot data, behind which a heartbeat must not wait.
+    SendBulk(MemberId, Vec<u8>),
+    /// One at a time; call `handle_saved` when it is durable.
+    Save(Box<Batch>),
+    /// Run it and call `handle_job`.
+    Job(Box<Job>),
+    Event(LogEvent),
+    /// The group has committed this address.
+    Address(MemberId, String),
+    /// This member was removed and has gone silent.
+    Disconnect(MemberId),
+}
+
+pub(super) struct Outbox {
+    pub(super) stores: Stores,
+    queue: VecDeque<Output>,
+}
+
+impl Outbox {
+    pub(super) fn new(stores: Stores) -> Self {
+        Self { stores, queue: VecDeque::new() }
+    }
+
+    pub(super) fn push(&mut self, output: Output) {
+        self.queue.push_back(output);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Output> {
+        self.queue.pop_front()
+    }
+
+    pub(super) fn event(&mut self, event: LogEvent) {
+        self.push(Output::Event(event));
+    }
+
+    pub(super) fn job(&mut self, job: Job) {
+        self.push(Output::Job(Box::new(job)));
+    }
+
+    pub(super) fn send(&mut self, message: &Message) {
+        let is_bulk = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot);
+        let send = if is_bulk { Output::SendBulk } else { Output::Send };
+        self.push(send(MemberId(message.to), codec::encode(&self.stores, None, Some(message))));
+    }
+
+    pub(super) fn send_control(&mut self, to: u64, control: &Control) {
+        let send =
+            if matches!(control, Control::Chunk(_)) { Output::SendBulk } else { Output::Send };
+        self.push(send(MemberId(to), codec::encode(&self.stores, Some(control), None)));
+    }
+}

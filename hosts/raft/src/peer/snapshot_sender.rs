@@ -1,0 +1,223 @@
+//! Streams snapshots to followers whose next entry is compacted: a sliding window, with go-back-N after a loss.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use lessor::driver::LogEvent;
+use lessor::{MemberId, StateAt};
+use raft::{ProgressState, SnapshotStatus};
+use tracing::{info, warn};
+
+use super::contacts::Contacts;
+use super::outbox::Outbox;
+use super::replication::{Replication, is_within, progress};
+use super::{Node, Tick};
+use crate::codec::{Checksummed, Chunk, ChunkAck, Control, SnapshotHeader};
+use crate::config::Limits;
+use crate::storage::snapshot::{Image, Job};
+use crate::storage::spool::Spool;
+
+#[derive(Default)]
+pub(super) struct SnapshotSender {
+    source: Source,
+    /// By follower.
+    transfers: BTreeMap<u64, Transfer>,
+    started: u64,
+}
+
+/// The next snapshot. A request outlives the term in which it was made.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Source {
+    #[default]
+    Idle,
+    Requested,
+    Encoding,
+}
+
+struct Transfer {
+    header: SnapshotHeader,
+    spool: Spool,
+    /// Protocol 4 takes a snapshot as one message, and acknowledges only its installation.
+    is_chunked: bool,
+    attempt: u64,
+    sent: u64,
+    acked: u64,
+    pending_reads: u32,
+    idle: Tick,
+}
+
+impl SnapshotSender {
+    pub(super) fn started(&self) -> u64 {
+        self.started
+    }
+
+    /// Each follower in a transfer, with the index after which it will need the log.
+    pub(super) fn pins(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.transfers.iter().map(|(id, transfer)| (*id, transfer.header.index))
+    }
+
+    pub(super) fn is_preparing(&self) -> bool {
+        self.source != Source::Idle
+    }
+
+    pub(super) fn cancel_transfers(&mut self) {
+        self.transfers.clear();
+    }
+
+    pub(super) fn handle_tick(
+        &mut self,
+        now: Tick,
+        node: &mut Node,
+        replication: &Replication,
+        is_sending: &dyn Fn(MemberId) -> bool,
+        outbox: &mut Outbox,
+    ) {
+        let timeout = node.raft.election_timeout() as Tick;
+        self.transfers.retain(|&id, transfer| {
+            if node
+                .raft
+                .prs()
+                .get(id)
+                .is_none_or(|progress| progress.state != ProgressState::Snapshot)
+            {
+                return false;
+            }
+            let is_busy = transfer.pending_reads > 0 || is_sending(MemberId(id));
+            transfer.idle = if is_busy { 0 } else { transfer.idle + 1 };
+            let failure = if transfer.header.index < node.store().base().0 {
+                "the entries after it outgrew twice `max_log_bytes`; raise that, or write less"
+            } else if !is_within(now, replication.responded(id), 10 * timeout) {
+                "the member does not respond"
+            } else if !transfer.is_chunked && transfer.idle > 3 * timeout {
+                "the member did not acknowledge it"
+            } else {
+                if transfer.is_chunked && transfer.idle > 1 {
+                    outbox.send_control(id, &transfer.chunk(transfer.sent, Vec::new()));
+                }
+                return true;
+            };
+            warn!(member = id, "snapshot transfer failed: {failure}");
+            node.report_snapshot(id, SnapshotStatus::Failure);
+            false
+        });
+        if self.source == Source::Idle && !lagging(now, node, replication).is_empty() {
+            self.source = Source::Requested;
+            outbox.event(LogEvent::StateWanted);
+        }
+    }
+
+    pub(super) fn handle_state(&mut self, state: StateAt, outbox: &mut Outbox) {
+        self.source = Source::Encoding;
+        outbox.job(Job::Encode(state));
+    }
+
+    /// Starts a transfer to each follower that needs one. If the snapshot is outdated, the next tick asks again.
+    pub(super) fn handle_encoded(
+        &mut self,
+        now: Tick,
+        node: &mut Node,
+        replication: Option<&Replication>,
+        contacts: &Contacts,
+        image: io::Result<Image>,
+    ) {
+        self.source = Source::Idle;
+        let image = image.inspect_err(|error| warn!(%error, "cannot encode a snapshot"));
+        let (Ok(Image { index, spool, len, leases_len }), Some(replication)) = (image, replication)
+        else {
+            return;
+        };
+        let configuration = node.store().voters.clone();
+        // It must carry the configuration of its own index.
+        let Some(term) = node.store().term_of(index).filter(|_| index >= configuration.at) else {
+            return;
+        };
+        for member in lagging(now, node, replication) {
+            info!(member, index, bytes = len, "sending a snapshot");
+            progress(node, member).become_snapshot(index);
+            self.started += 1;
+            let id = (node.raft.term, self.started);
+            let (voters, learners) =
+                (configuration.members.voters.clone(), configuration.members.learners.clone());
+            let transfer = Transfer {
+                header: SnapshotHeader { id, index, term, voters, learners, len, leases_len },
+                spool: spool.clone(),
+                is_chunked: contacts.takes_chunks(member),
+                attempt: 0,
+                sent: 0,
+                acked: 0,
+                pending_reads: 0,
+                idle: 0,
+            };
+            self.transfers.insert(member, transfer);
+        }
+    }
+
+    /// Reads as many chunks as the windows allow.
+    pub(super) fn fill_windows(&mut self, limits: Limits, outbox: &mut Outbox) {
+        for transfer in self.transfers.values_mut().filter(|transfer| transfer.pending_reads == 0) {
+            let total = transfer.header.len;
+            let len = if transfer.is_chunked { limits.message() } else { total };
+            while transfer.sent < total.min(transfer.acked + limits.window()) {
+                let (spool, offset) = (transfer.spool.clone(), transfer.sent);
+                outbox.job(Job::Read { transfer: transfer.header.id.1, spool, offset, len });
+                transfer.pending_reads += 1;
+                transfer.sent = total.min(offset + len);
+            }
+        }
+    }
+
+    pub(super) fn handle_read(
+        &mut self,
+        node: &mut Node,
+        number: u64,
+        offset: u64,
+        data: io::Result<Vec<u8>>,
+        outbox: &mut Outbox,
+    ) {
+        let found = self.transfers.iter_mut().find(|(_, transfer)| transfer.header.id.1 == number);
+        let Some((&to, transfer)) = found else { return };
+        transfer.pending_reads -= 1;
+        match data {
+            // The transfer went back while this was read.
+            Ok(_) if offset >= transfer.sent => {}
+            Ok(data) if transfer.is_chunked => {
+                outbox.send_control(to, &transfer.chunk(offset, data))
+            }
+            Ok(data) => outbox.send(&transfer.header.message(node.raft.id, to, data.into())),
+            Err(error) => {
+                warn!(member = to, %error, "cannot read a spooled snapshot");
+                node.report_snapshot(to, SnapshotStatus::Failure);
+                self.transfers.remove(&to);
+            }
+        }
+    }
+
+    pub(super) fn handle_ack(&mut self, from: u64, ack: &ChunkAck) {
+        let Some(transfer) = self.transfers.get_mut(&from) else { return };
+        if ack.id != transfer.header.id {
+            return;
+        }
+        let offset = ack.offset.min(transfer.sent);
+        if ack.gap_in == Some(transfer.attempt) {
+            transfer.attempt += 1;
+            (transfer.sent, transfer.acked) = (offset, transfer.acked.min(offset));
+        } else if ack.gap_in.is_none() && offset > transfer.acked {
+            (transfer.acked, transfer.idle) = (offset, 0);
+        }
+    }
+}
+
+impl Transfer {
+    fn chunk(&self, offset: u64, data: Vec<u8>) -> Control {
+        let (header, data) = (self.header.clone(), Checksummed::new(data));
+        Control::Chunk(Chunk { header, attempt: self.attempt, offset, data })
+    }
+}
+
+/// The responsive followers that need a snapshot and are not getting one.
+fn lagging(now: Tick, node: &Node, replication: &Replication) -> Vec<u64> {
+    let lags = |progress: &raft::Progress| {
+        progress.state != ProgressState::Snapshot && progress.next_idx <= node.store().base().0
+    };
+    replication.responsive(now).filter(|id| node.raft.prs().get(*id).is_some_and(lags)).collect()
+}

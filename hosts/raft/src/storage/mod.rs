@@ -1,0 +1,8 @@
+//! The log on disk and in memory, and snapshots in transit.
+
+pub(crate) mod backend;
+pub(crate) mod backup;
+pub(crate) mod cache;
+pub(crate) mod disk;
+pub(crate) mod snapshot;
+pub(crate) mod spool;

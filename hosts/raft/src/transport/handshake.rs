@@ -1,0 +1,151 @@
+//! Opens a connection: TLS if configured, a [`Hello`], and in reply an empty frame or the reason for a refusal.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lessor::MemberId;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::frame::Connection;
+use super::platform::{Platform, Stream, timeout};
+use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
+
+const MAGIC: &[u8] = b"lessor-raft\0";
+const MAX_HANDSHAKE_BYTES: u32 = 1_024;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Who may act as a member of a group, or administer it.
+#[derive(Clone, Default, Debug)]
+#[non_exhaustive]
+pub enum Security {
+    /// Any host that reaches the port: keep it in a private network or a tunnel.
+    #[default]
+    None,
+    /// The holders of a certificate of the group.
+    #[cfg(feature = "tls")]
+    Tls(crate::Tls),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    /// The oldest protocol that understands what will be sent. The other fields may differ between protocols.
+    protocol: u16,
+    group: String,
+    /// 0 for an admin client.
+    pub(super) from: MemberId,
+    to: MemberId,
+    /// Where peers reach the sender.
+    pub(super) address: String,
+    /// Whether calls follow, instead of Raft messages.
+    pub(super) is_rpc: bool,
+}
+
+impl Hello {
+    pub(crate) fn of_member(group: &str, member: MemberId, address: &str) -> Self {
+        let (group, address) = (group.to_owned(), address.to_owned());
+        Self { protocol: OLDEST_PROTOCOL, group, from: member, to: member, address, is_rpc: false }
+    }
+
+    pub(crate) fn of_admin(protocol: u16, group: &str, to: MemberId) -> Self {
+        Self { protocol, ..Self::of_member(group, MemberId(0), "").to(to, true) }
+    }
+
+    pub(super) fn to(&self, to: MemberId, is_rpc: bool) -> Self {
+        Self { to, is_rpc, ..self.clone() }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        [MAGIC, &to_postcard(self)].concat()
+    }
+
+    /// Decodes the hello of a caller of this member, or says why it is refused.
+    pub(crate) fn check(&self, frame: &[u8]) -> Result<Self, String> {
+        let Some(bytes) = frame.strip_prefix(MAGIC) else {
+            return Err("the handshake is not that of lessor-raft; check the address".into());
+        };
+        let protocol: u16 = postcard::from_bytes(bytes).unwrap_or_default();
+        if !(OLDEST_PROTOCOL..=PROTOCOL).contains(&protocol) {
+            return Err(format!(
+                "protocol {protocol} is not supported, only {OLDEST_PROTOCOL} to {PROTOCOL}; upgrade the older side"
+            ));
+        }
+        let hello: Self = postcard::from_bytes(bytes).map_err(|_| "malformed handshake")?;
+        let Self { group, from: own, .. } = self;
+        if hello.group != *group {
+            return Err(format!(
+                "this is a member of the group {group:?}, not of {:?}; check the addresses",
+                hello.group
+            ));
+        }
+        if hello.to != *own {
+            return Err(format!(
+                "this is member {own}, not member {}; check the addresses",
+                hello.to
+            ));
+        }
+        if hello.from == *own {
+            return Err(format!("this is member {own} too; give each member its own ID"));
+        }
+        Ok(hello)
+    }
+}
+
+/// The local end of connections.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) security: Security,
+}
+
+impl Endpoint {
+    pub(crate) async fn connect(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
+        let handshake = async {
+            let stream = self.platform.connect(address).await?;
+            let stream = match &self.security {
+                Security::None => stream,
+                #[cfg(feature = "tls")]
+                Security::Tls(tls) => tls.connect(stream, address).await?,
+            };
+            let mut connection = Connection::new(self.platform.clone(), stream);
+            connection.writer.send(&hello.encode()).await?;
+            match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
+                Ok(refusal) if refusal.is_empty() => Ok(connection),
+                Ok(refusal) => Err(io::Error::other(String::from_utf8_lossy(&refusal))),
+                Err(error)
+                    if error.kind() == io::ErrorKind::InvalidData && error.get_ref().is_none() =>
+                {
+                    Err(io::Error::other(
+                        "the reply is not that of lessor-raft; check the address, and whether only one side uses TLS",
+                    ))
+                }
+                Err(error) => Err(error),
+            }
+        };
+        timeout(&*self.platform, HANDSHAKE_TIMEOUT, handshake).await?
+    }
+
+    pub(super) async fn accept(
+        &self,
+        stream: Stream,
+        own: &Hello,
+    ) -> io::Result<(Connection, Hello)> {
+        let handshake = async {
+            let stream = match &self.security {
+                Security::None => stream,
+                #[cfg(feature = "tls")]
+                Security::Tls(tls) => tls
+                    .accept(stream)
+                    .await
+                    .inspect_err(|error| warn!(%error, "refused a connection"))?,
+            };
+            let mut connection = Connection::new(self.platform.clone(), stream);
+            let hello = own.check(&connection.reader.read(MAX_HANDSHAKE_BYTES).await?);
+            let refusal = hello.as_ref().err().inspect(|why| warn!(why, "refused a connection"));
+            connection.writer.send(refusal.map_or(&[], String::as_bytes)).await?;
+            Ok((connection, hello.map_err(io::Error::other)?))
+        };
+        timeout(&*self.platform, HANDSHAKE_TIMEOUT, handshake).await?
+    }
+}

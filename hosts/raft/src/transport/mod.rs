@@ -1,0 +1,66 @@
+//! How messages and calls travel between members.
+
+use lessor::MemberId;
+
+mod acceptor;
+mod dialer;
+pub(crate) mod frame;
+pub(crate) mod handshake;
+mod outbound;
+pub(crate) mod platform;
+pub(crate) mod rpc;
+pub(crate) mod tcp;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
+
+/// How many messages or calls wait in one queue. Their bytes are bounded by the sender's flow control.
+const QUEUE: usize = 4_096;
+
+/// Carries messages between the members of a group. It may lose, repeat and reorder them.
+///
+/// Only [`send`](Self::send) and [`recv`](Self::recv) are required. No method may block.
+pub trait Transport: Send + 'static {
+    /// Sends a message, without waiting for anything.
+    fn send(&mut self, to: MemberId, message: Vec<u8>);
+
+    /// Returns the next message and its sender. Dropping the future must lose none.
+    fn recv(&mut self) -> impl Future<Output = (MemberId, Vec<u8>)> + Send;
+
+    /// Sends entries or snapshot data. Up to 4 MiB of these are in flight, so on a slow link heartbeats should not
+    /// queue behind them. Reordering them costs retransmissions. The default is [`send`](Self::send).
+    fn send_bulk(&mut self, to: MemberId, message: Vec<u8>) {
+        self.send(to, message);
+    }
+
+    /// Whether a large message to this member is still in flight. A snapshot for a member of protocol 4, which is one
+    /// message, does not time out meanwhile. The default is `false`.
+    fn is_sending(&self, to: MemberId) -> bool {
+        let _ = to;
+        false
+    }
+
+    /// Takes a member to which messages were lost, so that the leader probes before it sends more entries.
+    fn poll_unreachable(&mut self) -> Option<MemberId> {
+        None
+    }
+
+    /// The address at which peers reach this member. The group replicates it.
+    fn advertised_address(&self) -> Option<String> {
+        None
+    }
+
+    /// Takes the replicated address of a peer: at the start, and whenever it changes.
+    fn set_address(&mut self, member: MemberId, address: String) {
+        let _ = (member, address);
+    }
+
+    /// Notes which peer leads; `None` if this member does, or none is known.
+    fn set_leader(&mut self, leader: Option<MemberId>) {
+        let _ = leader;
+    }
+
+    /// Stops dialling a removed member. It may be called repeatedly.
+    fn disconnect(&mut self, member: MemberId) {
+        let _ = member;
+    }
+}

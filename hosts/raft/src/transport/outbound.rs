@@ -1,0 +1,99 @@
+//! A queue of messages to one member, over a connection that is reopened whenever it fails.
+
+use std::convert::identity;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lessor::MemberId;
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+use super::QUEUE;
+use super::dialer::Dialer;
+use super::frame::Connection;
+use super::platform::Task;
+
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) struct Lane {
+    queue: mpsc::Sender<Queued>,
+    /// Each message holds a clone until it is written or dropped.
+    unsent: Arc<()>,
+    has_lost: Arc<AtomicBool>,
+    _task: Task,
+}
+
+struct Queued {
+    message: Vec<u8>,
+    _unsent: Arc<()>,
+}
+
+impl AsRef<[u8]> for Queued {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
+    }
+}
+
+impl Lane {
+    pub(super) fn open(dialer: &Arc<Dialer>, to: MemberId, name: &'static str) -> Self {
+        let (queue, queued) = mpsc::channel(QUEUE);
+        let has_lost = Arc::<AtomicBool>::default();
+        let run = run_outbound(dialer.clone(), to, name, queued, has_lost.clone());
+        Self {
+            queue,
+            unsent: Arc::new(()),
+            has_lost,
+            _task: Task::spawn(&*dialer.endpoint.platform, run),
+        }
+    }
+
+    /// Drops the message if the queue is full.
+    pub(super) fn send(&self, message: Vec<u8>) {
+        if self.queue.try_send(Queued { message, _unsent: self.unsent.clone() }).is_err() {
+            self.has_lost.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        Arc::strong_count(&self.unsent) > 1
+    }
+
+    /// Whether messages may have been lost since the last call.
+    pub(super) fn take_loss(&self) -> bool {
+        self.has_lost.swap(false, Ordering::Relaxed)
+    }
+}
+
+async fn run_outbound(
+    dialer: Arc<Dialer>,
+    to: MemberId,
+    lane: &str,
+    mut queue: mpsc::Receiver<Queued>,
+    has_lost: Arc<AtomicBool>,
+) {
+    let mut logged = None;
+    loop {
+        let ended: io::Result<()> = async {
+            let Connection { mut reader, mut writer } = dialer.connect(to, false).await?;
+            info!(member = to.0, lane, "connected");
+            logged = None;
+            tokio::select! {
+                biased;
+                ended = writer.send_loop(&mut queue, identity) => ended,
+                // The peer sends only keepalives.
+                frame = reader.next() => frame.and(Err(io::ErrorKind::InvalidData.into())),
+            }
+        }
+        .await;
+        let Err(error) = ended.map_err(|error| error.to_string()) else { return };
+        if logged.as_ref() != Some(&error) {
+            warn!(member = to.0, lane, error, "cannot reach a member; retrying");
+            logged = Some(error);
+        }
+        while queue.try_recv().is_ok() {}
+        has_lost.store(true, Ordering::Relaxed);
+        dialer.endpoint.platform.sleep(RECONNECT_DELAY).await;
+    }
+}

@@ -1,0 +1,119 @@
+//! Byte streams, timers and tasks: all that the transport needs from the system, and all that a simulation replaces.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::{AbortHandle, BoxFuture, abortable};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tracing::Instrument as _;
+
+pub(crate) trait Platform: Send + Sync {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
+    fn spawn_detached(&self, task: BoxFuture<'static, ()>);
+}
+
+pub(crate) type Stream = Box<dyn ByteStream>;
+pub(crate) type Listener = BoxStream<'static, io::Result<Stream>>;
+
+pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
+
+/// Cancels its task when dropped.
+pub(crate) struct Task(AbortHandle);
+
+impl Task {
+    pub(crate) fn spawn(
+        platform: &dyn Platform,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        let (work, handle) = abortable(work.in_current_span());
+        let running = Self(handle.clone());
+        platform.spawn_detached(Box::pin(async move {
+            let _ = work.await;
+            drop(running);
+        }));
+        Self(handle)
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.0.is_aborted()
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Sets a timer only if the work has to wait.
+pub(crate) async fn timeout<T>(
+    platform: &dyn Platform,
+    duration: Duration,
+    work: impl Future<Output = T>,
+) -> io::Result<T> {
+    tokio::select! {
+        biased;
+        result = work => Ok(result),
+        () = async { platform.sleep(duration).await } => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
+pub(crate) struct TokioPlatform(tokio::runtime::Handle);
+
+impl TokioPlatform {
+    pub(crate) fn current() -> Self {
+        Self(tokio::runtime::Handle::current())
+    }
+}
+
+impl Platform for TokioPlatform {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move { without_delay(TcpStream::connect(address).await?).map(boxed) })
+    }
+
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        Box::pin(async move {
+            Ok(incoming(TcpListener::bind(address).await?).map(|stream| stream.map(boxed)).boxed())
+        })
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
+        drop(self.0.spawn(task));
+    }
+}
+
+/// Both ends write small frames. Nagle's algorithm would hold the second one back for a delayed ACK, 40 ms.
+fn without_delay(stream: TcpStream) -> io::Result<TcpStream> {
+    stream.set_nodelay(true).map(|()| stream)
+}
+
+fn incoming(listener: TcpListener) -> impl stream::Stream<Item = io::Result<TcpStream>> {
+    let accepted = stream::poll_fn(move |cx| listener.poll_accept(cx).map(Some));
+    accepted.map(|accepted| without_delay(accepted?.0))
+}
+
+fn boxed(stream: TcpStream) -> Stream {
+    Box::new(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_sockets_have_nodelay() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        assert!(incoming(listener).next().await.unwrap().unwrap().nodelay().unwrap());
+    }
+}

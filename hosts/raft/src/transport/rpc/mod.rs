@@ -1,0 +1,136 @@
+//! Calls to a member: forwarded requests and administration. A frame is a call ID and a [`Call`] or a [`Reply`], in
+//! postcard. Replies come in any order. New variants go at the end, with a new protocol number.
+
+use lessor::{LogIndex, MemberId, Request, RequestError, Response, Term};
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{Checksummed, to_postcard};
+use crate::{GroupError, GroupMember, MemberState, Status};
+
+pub(crate) mod client;
+pub(crate) mod forward;
+pub(crate) mod server;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Call {
+    Request(Request),
+    Status,
+    /// The caller no longer waits for the call with this ID.
+    Cancel,
+    // Protocol 5.
+    Add(MemberId),
+    Remove(MemberId),
+    /// The first one on a connection takes the backup. An empty chunk ends it.
+    Backup {
+        offset: u64,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Response(Result<Response, RequestError>),
+    /// `None` while the member starts or stops.
+    Status(Option<StatusRecord>),
+    // Protocol 5.
+    Changed(Result<(), GroupErrorRecord>),
+    Backup(Result<Checksummed, String>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StatusRecord {
+    member: MemberId,
+    leader: Option<MemberId>,
+    term: Term,
+    committed: LogIndex,
+    applied: LogIndex,
+    /// ID, whether it votes, whether it responds, and its lag.
+    members: Vec<(MemberId, bool, bool, u64)>,
+    /// Protocol 5 appends it to the frame, where protocol 4 ignores it.
+    #[serde(skip)]
+    state: Option<MemberState>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum GroupErrorRecord {
+    NotLeader(Option<MemberId>),
+    Leads,
+    NoMajority(MemberId),
+    Zero,
+    Stopped,
+    Removed(MemberId),
+}
+
+impl Call {
+    pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
+        to_postcard(&(id, self))
+    }
+
+    pub(crate) fn decode(frame: &[u8]) -> Option<(u64, Self)> {
+        postcard::from_bytes(frame).ok()
+    }
+}
+
+impl Reply {
+    pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
+        if let Self::Status(Some(StatusRecord { state: Some(state), .. })) = self {
+            return to_postcard(&(id, self, state));
+        }
+        to_postcard(&(id, self))
+    }
+
+    pub(crate) fn decode(frame: &[u8]) -> Option<(u64, Self)> {
+        let ((id, mut reply), rest) = postcard::take_from_bytes(frame).ok()?;
+        if let Self::Status(Some(status)) = &mut reply {
+            status.state = postcard::from_bytes(rest).ok();
+        }
+        Some((id, reply))
+    }
+}
+
+impl From<Status> for StatusRecord {
+    fn from(Status { member, leader, term, committed, applied, members, state }: Status) -> Self {
+        let members =
+            members.iter().map(|of| (of.member, of.votes, of.is_heard, of.behind)).collect();
+        Self { member, leader, term, committed, applied, members, state }
+    }
+}
+
+impl From<StatusRecord> for Status {
+    fn from(
+        StatusRecord { member, leader, term, committed, applied, members, state }: StatusRecord,
+    ) -> Self {
+        let members = members.into_iter().map(|(member, votes, is_heard, behind)| GroupMember {
+            member,
+            votes,
+            is_heard,
+            behind,
+        });
+        Self { member, leader, term, committed, applied, members: members.collect(), state }
+    }
+}
+
+impl From<GroupError> for GroupErrorRecord {
+    fn from(error: GroupError) -> Self {
+        match error {
+            GroupError::NotLeader { leader } => Self::NotLeader(leader),
+            GroupError::Leads => Self::Leads,
+            GroupError::NoMajority(member) => Self::NoMajority(member),
+            GroupError::Zero => Self::Zero,
+            GroupError::Stopped => Self::Stopped,
+            GroupError::Removed(member) => Self::Removed(member),
+        }
+    }
+}
+
+impl From<GroupErrorRecord> for GroupError {
+    fn from(record: GroupErrorRecord) -> Self {
+        match record {
+            GroupErrorRecord::NotLeader(leader) => Self::NotLeader { leader },
+            GroupErrorRecord::Leads => Self::Leads,
+            GroupErrorRecord::NoMajority(member) => Self::NoMajority(member),
+            GroupErrorRecord::Zero => Self::Zero,
+            GroupErrorRecord::Stopped => Self::Stopped,
+            GroupErrorRecord::Removed(member) => Self::Removed(member),
+        }
+    }
+}

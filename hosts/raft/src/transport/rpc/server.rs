@@ -1,0 +1,122 @@
+//! Serves the calls of one connection concurrently.
+
+use std::collections::BTreeMap;
+use std::convert::identity;
+use std::pin::pin;
+use std::sync::OnceLock;
+
+use futures_util::future::{AbortHandle, abortable};
+use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
+use lessor::driver::{LogError, Runtime, TokioRuntime, WeakHandle};
+use lessor::{Request, RequestError, Response};
+use tokio::sync::{OnceCell, mpsc};
+use tokio::task::unconstrained;
+
+use super::{Call, GroupErrorRecord, Reply};
+use crate::Group;
+use crate::codec::Checksummed;
+use crate::storage::backup::BackupSource;
+use crate::storage::spool::Spool;
+use crate::transport::QUEUE;
+use crate::transport::frame::Connection;
+
+const BACKUP_CHUNK_BYTES: u64 = 1 << 20;
+const NO_LEADER: RequestError = RequestError::NotPrimary { leader: None };
+
+/// The member behind the calls.
+pub(crate) struct Service {
+    pub(crate) handle: WeakHandle,
+    pub(crate) group: Group,
+    pub(crate) store: BackupSource,
+}
+
+/// Returns when the connection ends, which cancels its calls.
+pub(crate) async fn serve(
+    Connection { reader, mut writer }: Connection,
+    service: &OnceLock<Service>,
+) {
+    let (replies, mut queued) = mpsc::channel(QUEUE);
+    let backup = &OnceCell::new();
+    let mut calls = pin!(stream::unfold(reader, |mut reader| async move {
+        Some((Call::decode(&reader.next().await.ok()?)?, reader))
+    }));
+    let dispatch_loop = async {
+        let (mut running, mut cancels) =
+            (FuturesUnordered::new(), BTreeMap::<u64, AbortHandle>::new());
+        loop {
+            tokio::select! {
+                biased;
+                Some(finished) = running.next() => if let Ok((id, reply)) = finished {
+                    cancels.remove(&id);
+                    let _ = replies.send(Reply::encode(&reply, id)).await;
+                },
+                call = calls.next() => match call {
+                    None => return,
+                    Some((id, Call::Cancel)) => cancels.remove(&id).iter().for_each(AbortHandle::abort),
+                    Some((id, call)) => {
+                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup).await) });
+                        cancels.insert(id, cancel);
+                        // They share one task, whose budget would make every ready one yield in turn.
+                        running.push(unconstrained(work));
+                    }
+                },
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = writer.send_loop(&mut queued, identity::<Vec<u8>>) => {}
+        () = dispatch_loop => {}
+    }
+}
+
+async fn dispatch(service: Option<&Service>, call: Call, backup: &OnceCell<Spool>) -> Reply {
+    match (call, service) {
+        (Call::Request(request), Some(service)) => Reply::Response(service.request(request).await),
+        (Call::Request(_), None) => Reply::Response(Err(NO_LEADER)),
+        (Call::Status, Some(service)) => {
+            Reply::Status(service.group.status().await.ok().map(Into::into))
+        }
+        (Call::Status, None) => Reply::Status(None),
+        (Call::Add(member), Some(service)) => {
+            Reply::Changed(service.group.add(member).await.map_err(Into::into))
+        }
+        (Call::Remove(member), Some(service)) => {
+            Reply::Changed(service.group.remove(member).await.map_err(Into::into))
+        }
+        (Call::Add(_) | Call::Remove(_), None) => {
+            Reply::Changed(Err(GroupErrorRecord::NotLeader(None)))
+        }
+        (Call::Backup { offset }, Some(service)) => {
+            Reply::Backup(service.backup(backup, offset).await.map_err(|error| error.to_string()))
+        }
+        (Call::Backup { .. }, None) => Reply::Backup(Err("it is still starting; try again".into())),
+        (Call::Cancel, _) => unreachable!("handled by the connection"),
+    }
+}
+
+impl Service {
+    async fn request(&self, request: Request) -> Result<Response, RequestError> {
+        match self
+            .handle
+            .upgrade()
+            .ok_or(NO_LEADER)?
+            .request(request)
+            .await
+            .map_err(RequestError::from)
+        {
+            // A caller of protocol 4 would take this for the end of its own member.
+            Err(RequestError::Stopped) => Err(NO_LEADER),
+            response => response,
+        }
+    }
+
+    async fn backup(&self, backup: &OnceCell<Spool>, offset: u64) -> Result<Checksummed, LogError> {
+        let (runtime, store) = (TokioRuntime::new(), self.store.clone());
+        let spool =
+            backup.get_or_try_init(|| runtime.run_blocking(move || store.capture())).await?.clone();
+        Ok(Checksummed::new(
+            runtime.run_blocking(move || spool.read_at(offset, BACKUP_CHUNK_BYTES)).await?,
+        ))
+    }
+}

@@ -1,0 +1,148 @@
+//! The transport of [`open`](crate::open). A member sends to each peer over two connections: one for entries and
+//! snapshots, one for everything else.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use lessor::MemberId;
+use tokio::sync::mpsc;
+use tracing::warn;
+
+use super::acceptor::{Acceptor, Inbound};
+use super::dialer::{Dialer, Source};
+use super::handshake::{Endpoint, Hello, Security};
+use super::outbound::Lane;
+use super::platform::{Task, TokioPlatform};
+use super::rpc::forward::Route;
+use super::rpc::server::Service;
+use super::{QUEUE, Transport};
+
+/// Handshakes cannot make a member dial more peers than this.
+const MAX_PEERS: usize = 64;
+/// A wrapper that passes on only `send` still gets its large messages out of the way of heartbeats.
+const MAX_CONTROL_BYTES: usize = 2 << 20;
+
+/// The [`Transport`] over TCP, with or without TLS.
+pub struct Tcp {
+    dialer: Arc<Dialer>,
+    peers: BTreeMap<MemberId, Lanes>,
+    inbox: mpsc::Receiver<(MemberId, Inbound)>,
+    pub(crate) route: Arc<Route>,
+    /// Serves calls, once the member is open.
+    pub(crate) service: Arc<OnceLock<Service>>,
+    _acceptor: Task,
+}
+
+struct Lanes {
+    control: Lane,
+    bulk: Lane,
+}
+
+impl Tcp {
+    /// Listens, and connects to the other members of the group whenever they can be reached. `address` is where
+    /// they reach this one.
+    ///
+    /// # Errors
+    ///
+    /// Why it cannot listen there.
+    pub async fn bind(
+        security: Security,
+        group: &str,
+        member: MemberId,
+        listen: &str,
+        address: &str,
+        others: impl IntoIterator<Item = (MemberId, String)>,
+    ) -> io::Result<Self> {
+        let endpoint = Endpoint { platform: Arc::new(TokioPlatform::current()), security };
+        let listener = endpoint.platform.listen(listen).await?;
+        let own = Hello::of_member(group, member, address);
+        let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
+        let ((sender, inbox), service) = (mpsc::channel(QUEUE), Arc::new(OnceLock::new()));
+        let acceptor =
+            Arc::new(Acceptor { endpoint, own, inbox: sender, service: service.clone() });
+        let mut tcp = Self {
+            _acceptor: Task::spawn(&*dialer.endpoint.platform, acceptor.run(listener)),
+            route: Arc::new(Route::new(dialer.clone())),
+            dialer,
+            peers: BTreeMap::new(),
+            inbox,
+            service,
+        };
+        for (peer, address) in others {
+            tcp.learn(peer, Source::Configured, address);
+        }
+        Ok(tcp)
+    }
+
+    fn learn(&mut self, peer: MemberId, source: Source, address: String) {
+        if source == Source::Announced
+            && self.peers.len() >= MAX_PEERS
+            && !self.peers.contains_key(&peer)
+        {
+            return warn!(
+                member = peer.0,
+                limit = MAX_PEERS,
+                "too many peers; not dialling this one"
+            );
+        }
+        self.dialer.learn(peer, source, address);
+        let lane = |name| Lane::open(&self.dialer, peer, name);
+        self.peers
+            .entry(peer)
+            .or_insert_with(|| Lanes { control: lane("control"), bulk: lane("bulk") });
+    }
+}
+
+impl Transport for Tcp {
+    fn send(&mut self, to: MemberId, message: Vec<u8>) {
+        if message.len() > MAX_CONTROL_BYTES {
+            self.send_bulk(to, message);
+        } else if let Some(lanes) = self.peers.get(&to) {
+            lanes.control.send(message);
+        }
+    }
+
+    fn send_bulk(&mut self, to: MemberId, message: Vec<u8>) {
+        if let Some(lanes) = self.peers.get(&to) {
+            lanes.bulk.send(message);
+        }
+    }
+
+    async fn recv(&mut self) -> (MemberId, Vec<u8>) {
+        loop {
+            match self.inbox.recv().await {
+                Some((from, Inbound::Message(message))) => return (from, message),
+                Some((from, Inbound::Address(address))) => {
+                    self.learn(from, Source::Announced, address)
+                }
+                None => pending().await,
+            }
+        }
+    }
+
+    fn is_sending(&self, to: MemberId) -> bool {
+        self.peers.get(&to).is_some_and(|lanes| lanes.bulk.is_busy())
+    }
+
+    fn poll_unreachable(&mut self) -> Option<MemberId> {
+        self.peers.iter().find(|(_, lanes)| lanes.bulk.take_loss()).map(|(peer, _)| *peer)
+    }
+
+    fn advertised_address(&self) -> Option<String> {
+        Some(self.dialer.own.address.clone())
+    }
+
+    fn set_address(&mut self, member: MemberId, address: String) {
+        self.learn(member, Source::Replicated, address);
+    }
+
+    fn set_leader(&mut self, leader: Option<MemberId>) {
+        self.route.set_leader(leader);
+    }
+
+    fn disconnect(&mut self, member: MemberId) {
+        self.peers.remove(&member);
+    }
+}

@@ -1,0 +1,292 @@
+//! Faults that operators meet, one each. Member 1 leads at the start.
+//!
+//! They assert outcomes and byte counts, and only print times and memory. `just trials` runs them at full size.
+
+use std::time::Duration;
+
+use lessor::{MemberId, Request, RequestError, Response};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::cluster::{Cluster, GRANT, Outcome, eventually, released};
+use super::member::{GUARD_TTL, Op};
+use super::network::Link;
+use super::number;
+
+const MIB: u64 = 1 << 20;
+
+fn size(small: u64, full: u64) -> u64 {
+    if number("TRIALS_FULL").is_some() { full } else { small }
+}
+
+/// A cluster with keep-alives at member 2.
+async fn guarded(faulty_disk: bool) -> Cluster {
+    let cluster = Cluster::start(released(), faulty_disk).await;
+    cluster.run(2, Op::Guard(50)).await;
+    cluster
+}
+
+async fn assert_none_lost(cluster: &Cluster) {
+    let lost = cluster.lost(&[2]).await;
+    assert!(lost.is_empty(), "{} keep-alives lost: {}", lost.len(), lost[0]);
+}
+
+async fn renewal(cluster: &Cluster) -> Request {
+    let Ok(Response::Granted { id, .. }) = cluster.ask(&GRANT).await else { panic!("no grant") };
+    Request::Renew { id }
+}
+
+/// The peak resident memory of each running member since the last call, in MiB. Empty except on Linux.
+fn peak_memory(cluster: &Cluster) -> Vec<u64> {
+    let peak = |id| {
+        let process = format!("/proc/{}", cluster.pid(id));
+        let status = std::fs::read_to_string(format!("{process}/status")).ok()?;
+        std::fs::write(format!("{process}/clear_refs"), "5").ok()?;
+        Some(status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse::<u64>().ok()? >> 10)
+    };
+    cluster.running().into_iter().filter_map(peak).collect()
+}
+
+fn memory(cluster: &Cluster) -> Vec<u64> {
+    peak_memory(cluster);
+    peak_memory(cluster)
+}
+
+fn files(cluster: &Cluster) -> Vec<u64> {
+    cluster.running().into_iter().map(|id| cluster.file_bytes(id) / MIB).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_steps_down_when_its_fsync_hangs() {
+    let cluster = guarded(true).await;
+    cluster.run(1, Op::Fsync(u64::MAX)).await;
+    let start = Instant::now();
+    eventually("a grant", async || cluster.request(2, GRANT).await.ok()).await;
+    println!("served again after {:?}", start.elapsed());
+    sleep(Duration::from_secs(size(5, 30))).await;
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renews_and_leadership_wait_for_no_disk() {
+    let cluster = guarded(true).await;
+    let (renew, term) = (renewal(&cluster).await, cluster.status(1).await.term);
+    cluster.run(1, Op::Load(100)).await;
+    for (members, millis) in [(&[2, 3][..], 1_200), (&[1, 2, 3], 1_200), (&[1, 2, 3], u64::MAX)] {
+        for id in members {
+            cluster.run(*id, Op::Fsync(millis)).await;
+        }
+        let (count, mut failed, mut slowest) = (size(50, 200), 0, Duration::ZERO);
+        for _ in 0..count {
+            let start = Instant::now();
+            failed += u32::from(cluster.request(2, renew.clone()).await.is_err());
+            slowest = slowest.max(start.elapsed());
+            sleep(Duration::from_millis(50)).await;
+        }
+        println!(
+            "fsync of {millis} ms at {members:?}: {failed} of {count} renews failed, the slowest took {slowest:?}"
+        );
+        assert_eq!((failed, cluster.status(1).await.term), (0, term));
+    }
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_catches_up_over_a_slow_link() {
+    let cluster = guarded(false).await;
+    cluster.run(2, Op::Guard(size(200, 3_300))).await;
+    cluster.kill(3).await;
+    let (count, size) = (3_000, 10_000);
+    assert_eq!(cluster.run(1, Op::Put { count, size, keys: count }).await, 0);
+    cluster.network.set(3, Link::Slow(10 << 20));
+    cluster.network.take_received(3);
+    let (before, start) = (memory(&cluster), Instant::now());
+    cluster.launch(3);
+    cluster.settle().await;
+    let sent = cluster.network.take_received(3);
+    println!(
+        "caught up in {:?}, {sent} bytes sent, MiB resident {before:?} -> {:?}",
+        start.elapsed(),
+        peak_memory(&cluster)
+    );
+    assert!(sent <= 2 * count * size as u64);
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_under_load_with_one_snapshot() {
+    let cluster = guarded(false).await;
+    assert_eq!(cluster.run(1, Op::Fill(size(100_000, 1_000_000))).await, 0);
+    let joiner = cluster.launch_joiner().await;
+    // More than the log normally keeps is written during the transfer.
+    cluster.network.set(joiner, Link::Slow(size(300 << 10, 10 * MIB).try_into().unwrap()));
+    cluster.run(1, Op::Load(size(3_500, 9_000))).await;
+    let start = Instant::now();
+    cluster.change(Op::Add(joiner)).await;
+    println!("joined in {:?}", start.elapsed());
+    assert_eq!(cluster.run(1, Op::Snapshots).await, 1);
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn host_data_is_streamed_to_a_new_member() {
+    let cluster = guarded(false).await;
+    let (count, size) = (size(260, 3_230), 65_000);
+    assert_eq!(cluster.run(1, Op::Put { count, size, keys: count }).await, 0);
+    let joiner = cluster.launch_joiner().await;
+    let (before, start) = ((memory(&cluster), files(&cluster)), Instant::now());
+    cluster.change(Op::Add(joiner)).await;
+    cluster.settle().await;
+    println!(
+        "joined in {:?}, MiB (resident, file) {before:?} -> {:?}",
+        start.elapsed(),
+        (peak_memory(&cluster), files(&cluster))
+    );
+    // The store never holds the snapshot beside its content.
+    assert!(cluster.file_bytes(joiner) <= 2 * count * size as u64 + 2 * MIB);
+    assert_none_lost(&cluster).await;
+    cluster.stop_and_compare().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_without_state_does_not_vote() {
+    let cluster = Cluster::start(released(), true).await;
+    cluster.run(1, Op::Put { count: 1, size: 1_000_000, keys: 1 }).await;
+    let joiner = cluster.launch_joiner().await;
+    // It responds, but its snapshot takes ten seconds.
+    cluster.network.set(joiner, Link::Slow(100_000));
+    let _ = timeout(Duration::from_secs(2), cluster.change(Op::Add(joiner))).await;
+    assert!(!cluster.status(1).await.members[3].votes);
+    cluster.kill(joiner).await;
+    cluster.kill(3).await;
+    cluster.request(1, GRANT).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_leader_hands_over_and_ends_no_remote_call() {
+    let cluster = guarded(true).await;
+    let (renew, term) = (renewal(&cluster).await, cluster.status(1).await.term);
+    // Keeps it in its shutdown for a while.
+    cluster.run(1, Op::Fsync(100)).await;
+    let start = Instant::now();
+    let stop = async {
+        cluster.stop(1).await;
+        assert!(
+            cluster.status(2).await.term.max(cluster.status(3).await.term) > term,
+            "no handover"
+        );
+    };
+    let renews = async {
+        while cluster.status(2).await.leader.is_none_or(|leader| leader.0 == 1) {
+            assert_ne!(cluster.request(2, renew.clone()).await, Err(RequestError::Stopped));
+        }
+        println!("a successor leads after {:?}", start.elapsed());
+    };
+    tokio::join!(biased; stop, renews);
+    sleep(GUARD_TTL * size(0, 1).try_into().unwrap()).await;
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn demote_returns_when_a_successor_leads() {
+    let cluster = Cluster::start(released(), false).await;
+    let mut slowest = Duration::ZERO;
+    for _ in 0..size(4, 24) {
+        let (leader, start) = (cluster.leader().await, Instant::now());
+        cluster.request(leader, Request::Demote).await.unwrap();
+        slowest = slowest.max(start.elapsed());
+        let MemberId(successor) = cluster.status(leader).await.leader.expect("no successor yet");
+        cluster.stop(leader).await;
+        cluster.request(successor, GRANT).await.unwrap();
+        cluster.launch(leader);
+        cluster.settle().await;
+    }
+    println!("the slowest demote took {slowest:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_call_is_released_when_the_leader_changes() {
+    let cluster = guarded(false).await;
+    cluster.network.set(1, Link::BlackHole);
+    let (start, call) = (Instant::now(), cluster.try_call::<Outcome>(2, Op::Request(GRANT)));
+    let call = tokio::spawn(async move { (call.await, start.elapsed()) });
+    eventually("a successor", async || {
+        cluster.status(2).await.leader.filter(|leader| leader.0 != 1)
+    })
+    .await;
+    eventually("a grant", async || cluster.request(2, GRANT).await.ok()).await;
+    assert!(call.is_finished(), "it still waits for the old leader");
+    let (outcome, took) = call.await.unwrap();
+    println!("released after {took:?}, a successor serves after {:?}", start.elapsed());
+    assert_eq!(outcome, Some(Err(RequestError::Unknown)), "a grant is not repeated");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_returns_at_a_new_address() {
+    let cluster = Cluster::start(released(), false).await;
+    // First it can send but not be reached, so it is no quorum with the leader.
+    cluster.kill(3).await;
+    let spec = cluster.spec(3);
+    cluster
+        .launch_as(super::member::Spec { listen: crate::group::free_address(), ..spec.clone() })
+        .await;
+    sleep(Duration::from_millis(500)).await;
+    let removal = timeout(Duration::from_secs(20), cluster.call::<bool>(1, Op::Remove(2))).await;
+    assert_eq!(removal, Ok(false));
+
+    cluster.kill(3).await;
+    cluster.launch_at_new_address(spec).await;
+    cluster.settle().await;
+    // Time for the address to be gossiped and committed.
+    sleep(Duration::from_secs(1)).await;
+    // Member 1 moves too. Neither list has the other's address, so only the replicated one connects them.
+    cluster.kill(2).await;
+    cluster.stop(1).await;
+    cluster.launch_at_new_address(cluster.spec(1)).await;
+    cluster.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overwriting_a_key_does_not_grow_the_store() {
+    let cluster = guarded(false).await;
+    for count in [size(900, 2_000), size(0, 18_000)] {
+        assert_eq!(cluster.run(1, Op::Put { count, size: 250_000, keys: 1 }).await, 0);
+        println!(
+            "{count} more writes: MiB resident {:?}, file {:?}",
+            peak_memory(&cluster),
+            files(&cluster)
+        );
+        assert!(files(&cluster).iter().all(|size| *size < 200));
+    }
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_oversized_request_never_reaches_the_log() {
+    let cluster = guarded(false).await;
+    let (before, start) = (memory(&cluster), Instant::now());
+    assert_eq!(cluster.run(2, Op::Put { count: 1, size: 64 << 20, keys: 1 }).await, 1);
+    println!(
+        "built and refused in {:?}, MiB resident {before:?} -> {:?}",
+        start.elapsed(),
+        peak_memory(&cluster)
+    );
+    assert!(cluster.network.take_received(1) < MIB);
+    // The largest that is allowed.
+    assert_eq!(cluster.run(2, Op::Put { count: 1, size: (8 << 20) - 2, keys: 1 }).await, 0);
+    assert_none_lost(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_serves_a_renew_and_a_grant_together() {
+    let cluster = Cluster::start(released(), false).await;
+    let (renew, start) = (renewal(&cluster).await, Instant::now());
+    for _ in 0..50 {
+        let outcomes =
+            tokio::join!(biased; cluster.request(2, renew.clone()), cluster.request(2, GRANT));
+        assert!(
+            matches!(outcomes, (Ok(Response::Renewed { .. }), Ok(Response::Granted { .. }))),
+            "{outcomes:?}"
+        );
+    }
+    println!("a pair takes {:?}", start.elapsed() / 50);
+}

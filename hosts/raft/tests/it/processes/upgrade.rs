@@ -1,0 +1,38 @@
+//! A rolling upgrade under load. Without a released build it is a rolling restart.
+
+use std::sync::Arc;
+
+use lessor::Request;
+
+use super::cluster::{Cluster, current, released};
+use super::member::Op;
+use super::torture::recover;
+use super::workload::Workload;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_upgrades_one_member_at_a_time() {
+    let cluster = Arc::new(Cluster::start(released(), false).await);
+    let workload = Workload::start(&cluster);
+    recover(&cluster, &[1, 2, 3]).await;
+    // Enough for a snapshot that protocol 4 sends over a connection of its own.
+    assert_eq!(cluster.run(1, Op::Put { count: 300, size: 10_000, keys: 300 }).await, 0);
+    // Each version leads the other, and sends it a snapshot. Member 2 first returns with the old one.
+    for (leader, member, program) in
+        [(1, 3, current()), (3, 2, released()), (1, 2, current()), (2, 1, current())]
+    {
+        cluster.request(member, Request::Demote).await.unwrap();
+        cluster.promote(leader).await;
+        let snapshots = cluster.run(leader, Op::Snapshots).await;
+        cluster.stop(member).await;
+        while cluster.status(leader).await.members.iter().all(|member| member.is_heard) {
+            cluster.run(leader, Op::Fill(10)).await;
+        }
+        assert_eq!(cluster.run(leader, Op::Fill(14_000)).await, 0);
+        cluster.set_program(program);
+        cluster.launch(member);
+        recover(&cluster, &[member]).await;
+        assert!(cluster.run(leader, Op::Snapshots).await > snapshots);
+        println!("restarted member {member} under leader {leader}: {}", workload.check());
+    }
+    workload.finish().await;
+}

@@ -1,0 +1,175 @@
+//! Clients that check what they were promised: sessions last their TTL, a lock has one holder, and grants stay.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lessor::{Error, Item, LeaseId, LogIndex, Request, RequestError, Response, Ttl};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::cluster::Cluster;
+use super::member::GUARD_TTL;
+use crate::group::lease;
+
+const DAY: Ttl = Ttl::from_secs(86_400);
+
+pub(super) struct Workload {
+    cluster: Arc<Cluster>,
+    ledger: Arc<Ledger>,
+    clients: JoinSet<()>,
+}
+
+impl Workload {
+    pub(super) fn start(cluster: &Arc<Cluster>) -> Self {
+        let (ledger, mut clients) = (Arc::new(Ledger::default()), JoinSet::new());
+        for number in 0..4 {
+            clients.spawn(keep_sessions(cluster.clone(), ledger.clone(), number));
+            clients.spawn(take_turns(cluster.clone(), ledger.clone(), number));
+            clients.spawn(grant_for_long(cluster.clone(), ledger.clone(), number));
+        }
+        Self { cluster: cluster.clone(), ledger, clients }
+    }
+
+    /// Panics if a promise was broken. Returns what was done so far.
+    pub(super) fn check(&self) -> String {
+        assert_eq!(*self.ledger.broken.lock().unwrap(), [""; 0]);
+        self.ledger.summary()
+    }
+
+    /// Ends the clients and the cluster. Every acknowledged grant must exist, and no keep-alive may be lost.
+    pub(super) async fn finish(mut self) {
+        self.ledger.is_over.store(true, Ordering::Relaxed);
+        std::mem::take(&mut self.clients).join_all().await;
+        // Abandoned leases expire meanwhile.
+        let expired = sleep(GUARD_TTL + Duration::from_secs(2));
+        let granted = self.ledger.long.lock().unwrap().clone();
+        for id in granted {
+            let found = self.cluster.ask(&Request::Lookup { id }).await;
+            assert!(
+                matches!(found, Ok(Response::Lookup(Some(_)))),
+                "lease {id} was granted: {found:?}"
+            );
+        }
+        expired.await;
+        assert_eq!(self.cluster.lost(&self.cluster.running()).await, [""; 0]);
+        println!("in the end: {}", self.check());
+        self.cluster.stop_and_compare().await;
+    }
+}
+
+/// What lessees were promised, and which promises were broken.
+#[derive(Default)]
+struct Ledger {
+    is_over: AtomicBool,
+    renewed: AtomicU64,
+    /// Leases of a day whose grant was answered.
+    long: Mutex<Vec<LeaseId>>,
+    /// Who holds the lock: until when, and its fencing token.
+    holder: Mutex<Option<(Instant, LogIndex)>>,
+    turns: AtomicU64,
+    broken: Mutex<Vec<String>>,
+}
+
+impl Ledger {
+    fn breaks(&self, what: String) {
+        self.broken.lock().unwrap().push(what);
+    }
+
+    /// A client has the lock from now on until then, by a claim at this index.
+    fn takes_lock(&self, until: Instant, index: LogIndex) {
+        let (now, mut holder) = (Instant::now(), self.holder.lock().unwrap());
+        if now >= until {
+            return;
+        }
+        if let Some((other, token)) = *holder
+            && (now < other || index <= token)
+        {
+            self.breaks(format!("the lock is held by the claims at {token} and at {index}"));
+        }
+        *holder = Some((until, index));
+        self.turns.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Who has the lock by this claim does not count on it any more.
+    fn lets_go(&self, index: LogIndex) {
+        self.holder.lock().unwrap().take_if(|(_, token)| *token == index);
+    }
+
+    fn goes_on(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn summary(&self) -> String {
+        let granted = self.long.lock().unwrap().len();
+        let (renewed, turns) = (&self.renewed, &self.turns);
+        let (renewed, turns) = (renewed.load(Ordering::Relaxed), turns.load(Ordering::Relaxed));
+        format!("{granted} grants, {renewed} renews, {turns} turns with the lock")
+    }
+}
+
+/// Renews one lease after another; none may be gone before its time.
+async fn keep_sessions(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
+    let ttl = Ttl::from_secs(4);
+    for id in (1..).map(|id| lease(1_000_000 * (number + 1) + id)) {
+        let mut asked = Instant::now();
+        let mut answer = cluster.ask(&Request::Grant { id: Some(id), ttl }).await;
+        let mut until = None;
+        while ledger.goes_on() {
+            match answer {
+                Ok(_) => until = Some(asked + ttl.as_duration()),
+                // It was granted, and the answer lost.
+                Err(RequestError::Refused(Error::LeaseExists)) => {}
+                Err(RequestError::Refused(error)) => {
+                    if until.is_some_and(|until| Instant::now() < until) {
+                        ledger.breaks(format!("session {id}: {error}, before its time"));
+                    }
+                    break;
+                }
+                Err(error) => unreachable!("{error}"),
+            }
+            ledger.renewed.fetch_add(1, Ordering::Relaxed);
+            sleep(Duration::from_millis(200)).await;
+            asked = Instant::now();
+            answer = cluster.ask(&Request::Renew { id }).await;
+        }
+        if !ledger.goes_on() {
+            return;
+        }
+    }
+}
+
+/// Takes the lock for a moment, again and again; no other client may have it then.
+async fn take_turns(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
+    let ttl = Ttl::from_secs(2);
+    for id in (1..).map(|id| lease(1_000_000_000 * (number + 1) + id)) {
+        if !ledger.goes_on() {
+            return;
+        }
+        let asked = Instant::now();
+        if cluster.ask(&Request::Grant { id: Some(id), ttl }).await.is_err() {
+            continue;
+        }
+        let until = asked + ttl.as_duration();
+        let claim = Request::Claim { id, items: vec![Item::new("lock")] };
+        if let Ok(Response::Applied { index }) = cluster.ask(&claim).await {
+            ledger.takes_lock(until, index);
+            sleep(Duration::from_millis(20)).await;
+            ledger.lets_go(index);
+        }
+        let _ = cluster.ask(&Request::Revoke { id }).await;
+    }
+}
+
+/// Grants leases that must be there in the end.
+async fn grant_for_long(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
+    for id in (1..).map(|id| lease(1_000_000_000_000 * (number + 1) + id)) {
+        if !ledger.goes_on() {
+            return;
+        }
+        if cluster.ask(&Request::Grant { id: Some(id), ttl: DAY }).await.is_ok() {
+            ledger.long.lock().unwrap().push(id);
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+}
