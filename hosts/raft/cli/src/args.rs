@@ -1,0 +1,128 @@
+//! The command line.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use lessor::MemberId;
+
+/// Administers a group of lease engines.
+#[derive(Parser)]
+#[command(name = "lessor-raft", version, after_help = EXIT_CODES)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+const EXIT_CODES: &str = "Exit codes: 0 done · 1 the group refused, or did not respond in time · 2 bad input or an unusable file";
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Shows the leader and each member's progress; exits with 1 if there is no leader or a member does not respond
+    #[command(
+        after_help = "Example:\n  lessor-raft status 1=10.0.0.1:7400 2=10.0.0.2:7400 3=10.0.0.3:7400"
+    )]
+    Status {
+        #[command(flatten)]
+        group: GroupArgs,
+        /// Writes JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Adds or removes a member
+    #[command(subcommand)]
+    Member(MemberCommand),
+    /// Moves the leadership, and waits until the successor leads
+    Transfer {
+        /// The successor [default: the voter with the longest log]
+        #[arg(long, value_name = "ID")]
+        to: Option<MemberId>,
+        #[command(flatten)]
+        leader: LeaderArgs,
+    },
+    /// Writes a consistent, verified copy of a running group to a new file
+    Backup {
+        /// The file to create
+        file: PathBuf,
+        /// The member to copy; a follower may lag [default: the leader]
+        #[arg(long, value_name = "ID")]
+        from: Option<MemberId>,
+        #[command(flatten)]
+        leader: LeaderArgs,
+    },
+    /// Creates the store for the first member of a new group, with fencing tokens above those of the old one
+    Restore {
+        /// A backup, or the store of a stopped member; it is not changed
+        backup: PathBuf,
+        /// The store to create
+        store: PathBuf,
+        /// A log index that the old group never reached [default: microseconds since 1970]
+        #[arg(long, value_name = "INDEX")]
+        min_index: Option<u64>,
+    },
+    /// Returns the free space in the store of a stopped member to the file system
+    Compact {
+        /// The store; no process may have it open
+        store: PathBuf,
+    },
+    /// Takes a store out of its group in place; unlike `restore`, this may repeat fencing tokens
+    Leave {
+        /// The store; no process may have it open
+        store: PathBuf,
+    },
+}
+
+#[derive(Subcommand)]
+pub(crate) enum MemberCommand {
+    /// Adds a member that was started with `joins`, and waits until it has caught up and votes
+    #[command(
+        after_help = "Example:\n  lessor-raft member add 4 1=10.0.0.1:7400 2=10.0.0.2:7400 3=10.0.0.3:7400"
+    )]
+    Add {
+        /// An ID that the group has never had
+        id: MemberId,
+        #[command(flatten)]
+        leader: LeaderArgs,
+    },
+    /// Removes a member for good; if it leads, it hands over first
+    Remove {
+        /// The member to remove
+        id: MemberId,
+        #[command(flatten)]
+        leader: LeaderArgs,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct LeaderArgs {
+    #[command(flatten)]
+    pub(crate) group: GroupArgs,
+    /// How long to wait for a leader, and for a change to complete
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    pub(crate) timeout: u32,
+}
+
+#[derive(Args)]
+pub(crate) struct GroupArgs {
+    /// The members of the group, with their peer addresses
+    #[arg(required = true, value_name = "MEMBER=ADDRESS", value_parser = member)]
+    pub(crate) members: Vec<(MemberId, String)>,
+    /// The name of the group
+    #[arg(long, default_value = "leases")]
+    pub(crate) group: String,
+    /// The certificates of the group's authorities, if members use TLS
+    #[arg(long, value_name = "FILE", requires_all = ["certificate", "key"])]
+    pub(crate) authorities: Option<PathBuf>,
+    /// A certificate that an authority of the group has signed
+    #[arg(long, value_name = "FILE", requires = "authorities")]
+    pub(crate) certificate: Option<PathBuf>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", requires = "authorities")]
+    pub(crate) key: Option<PathBuf>,
+}
+
+fn member(text: &str) -> Result<(MemberId, String), String> {
+    let (member, address) =
+        text.split_once('=').ok_or("write the member's number, `=` and its address")?;
+    let member = member.parse().map_err(|_| format!("\"{member}\" is no number of a member"))?;
+    Ok((member, address.to_owned()))
+}

@@ -1,0 +1,129 @@
+//! The members named on the command line, and calls that follow the leader among them.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor_raft::{Admin, AdminError, GroupError, Security, Tls};
+use tokio::time::{sleep, timeout};
+
+use crate::Failure;
+use crate::args::GroupArgs;
+use crate::report::{self, Found};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(crate) struct Group(Vec<(MemberId, String, Admin)>);
+
+impl Group {
+    pub(crate) fn new(args: GroupArgs) -> Result<Self, Failure> {
+        let security = match (args.authorities, args.certificate, args.key) {
+            (Some(authorities), Some(certificate), Some(key)) => {
+                Security::Tls(Tls::load(authorities, certificate, key).map_err(Failure::input)?)
+            }
+            _ => Security::None,
+        };
+        let member = |(id, address): (MemberId, String)| {
+            let admin = Admin::new(&security, &args.group, id, &address);
+            (id, address, admin)
+        };
+        Ok(Self(args.members.into_iter().map(member).collect()))
+    }
+
+    pub(crate) fn member(&self, id: MemberId) -> Result<&Admin, Failure> {
+        let found = self.0.iter().find(|(member, ..)| *member == id).map(|(.., admin)| admin);
+        found.ok_or_else(|| {
+            Failure::input(format!("the address of member {id} is needed; add {id}=ADDRESS"))
+        })
+    }
+
+    pub(crate) async fn statuses(&self) -> Vec<Found> {
+        let mut found = Vec::new();
+        for (id, address, admin) in &self.0 {
+            let status = match timeout(STATUS_TIMEOUT, admin.status()).await {
+                Ok(status) => status.map_err(|error| error.to_string()),
+                Err(_) => Err("timed out".to_owned()),
+            };
+            found.push((*id, address.clone(), status));
+        }
+        found
+    }
+
+    /// Waits for a leader. Fails immediately if no member responds, which is usually a wrong address or certificate.
+    pub(crate) async fn leader(&self) -> Result<MemberId, Failure> {
+        loop {
+            let found = self.statuses().await;
+            if let Some(leader) = report::leader(&found) {
+                return Ok(leader);
+            }
+            if found.iter().all(|(.., status)| status.is_err()) {
+                return Err(Failure::group(format!(
+                    "no member responds\n{}",
+                    report::as_table(&found).trim_end()
+                )));
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Repeats an idempotent call until a leader completes or refuses it.
+    pub(crate) async fn at_leader(
+        &self,
+        call: impl AsyncFn(&Admin) -> Result<(), AdminError>,
+    ) -> Result<(), Failure> {
+        let mut reported = String::new();
+        loop {
+            let leader = self.leader().await?;
+            let admin = self.member(leader)?;
+            match call(admin).await {
+                Err(AdminError::Group(GroupError::NotLeader { .. } | GroupError::Stopped)) => {}
+                Err(AdminError::Group(GroupError::Leads)) => self.hand_over(leader).await?,
+                Err(AdminError::Connection(error)) => {
+                    if std::mem::replace(&mut reported, error.to_string()) != reported {
+                        eprintln!("lessor-raft: member {leader}: {error}; retrying");
+                    }
+                }
+                result => return result.map_err(Failure::group),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Returns the new leader.
+    pub(crate) async fn transfer(&self, to: Option<MemberId>) -> Result<MemberId, Failure> {
+        let first = self.leader().await?;
+        let mut leader = first;
+        while to.map_or(leader == first, |to| leader != to) {
+            match to {
+                Some(to) => {
+                    let admin = self.member(to)?;
+                    if !self.successors(leader).await?.contains(&to) {
+                        return Err(Failure::group(format!(
+                            "member {to} is not a voter that responds; see `lessor-raft status`"
+                        )));
+                    }
+                    admin.promote().await.map_err(Failure::group)?;
+                }
+                None => self.hand_over(leader).await?,
+            }
+            leader = self.leader().await?;
+        }
+        Ok(leader)
+    }
+
+    /// Without a successor, stepping down would only cause an outage.
+    async fn hand_over(&self, leader: MemberId) -> Result<(), Failure> {
+        if self.successors(leader).await?.is_empty() {
+            return Err(Failure::group(format!(
+                "no voter can take over from member {leader}; add or start one first"
+            )));
+        }
+        self.member(leader)?.demote().await.map_err(Failure::group)
+    }
+
+    async fn successors(&self, leader: MemberId) -> Result<Vec<MemberId>, Failure> {
+        let members = self.member(leader)?.status().await.map_err(Failure::group)?.members;
+        let able = members.iter().filter(|of| of.votes && of.is_heard && of.member != leader);
+        Ok(able.map(|of| of.member).collect())
+    }
+}

@@ -1,0 +1,61 @@
+//! The status of a group, as a table or as JSON.
+
+use lessor::MemberId;
+use lessor_raft::{MemberState, Status};
+use serde_json::{Value, json};
+
+/// A member, its address, and its status or why there is none.
+pub(crate) type Found = (MemberId, String, Result<Status, String>);
+
+/// Who leads, by the member that has seen the latest term.
+pub(crate) fn leader(found: &[Found]) -> Option<MemberId> {
+    let answers = found.iter().filter_map(|(_, _, answer)| answer.as_ref().ok());
+    answers.max_by_key(|status| (status.term, status.leader.is_some()))?.leader
+}
+
+pub(crate) fn as_table(found: &[Found]) -> String {
+    let width = found.iter().map(|(_, address, _)| address.len()).max().unwrap_or(0).max(7);
+    let mut table = format!("member  {:<width$}  role      term   applied    behind\n", "address");
+    let leader = leader(found);
+    let answers = found.iter().filter_map(|(_, _, answer)| answer.as_ref().ok());
+    let of_leader: Vec<_> = answers.flat_map(|status| &status.members).collect();
+    for (member, address, answer) in found {
+        let status = match answer {
+            Ok(status) => status,
+            Err(why) => {
+                table += &format!("{member:<6}  {address:<width$}  {why}\n");
+                continue;
+            }
+        };
+        let seen = of_leader.iter().find(|other| other.member == *member);
+        let role = match seen {
+            _ if leader == Some(*member) => "leader",
+            _ if status.state == Some(MemberState::Removed) => "removed",
+            Some(seen) if !seen.votes => "learner",
+            None if status.state == Some(MemberState::Joining) => "joining",
+            Some(_) | None => "follower",
+        };
+        let behind = seen.map_or("-".to_owned(), |seen| seen.behind.to_string());
+        let (term, applied) = (status.term.0, status.applied.0);
+        table += &format!(
+            "{member:<6}  {address:<width$}  {role:<8}  {term:>4}  {applied:>8}  {behind:>8}\n"
+        );
+    }
+    match leader {
+        Some(leader) if found.iter().any(|(member, ..)| *member == leader) => {}
+        Some(leader) => table += &format!("member {leader} leads\n"),
+        None => table += "no member leads\n",
+    }
+    table
+}
+
+pub(crate) fn as_json(found: &[Found]) -> Value {
+    let member = |(member, address, answer): &Found| match answer {
+        Ok(status) => json!({ "member": member.0, "address": address, "status": status }),
+        Err(why) => json!({ "member": member.0, "address": address, "error": why }),
+    };
+    json!({
+        "leader": leader(found).map(|leader| leader.0),
+        "members": found.iter().map(member).collect::<Vec<_>>(),
+    })
+}

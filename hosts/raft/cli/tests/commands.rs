@@ -1,0 +1,184 @@
+//! The program beside a group whose members run in this process.
+
+use std::fs;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use lessor::driver::Handle;
+use lessor::{LeaseId, MemberId};
+use lessor_raft::Config;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::Command;
+use tokio::time::sleep;
+
+struct Site {
+    directory: TempDir,
+    members: Vec<(MemberId, String)>,
+}
+
+impl Site {
+    /// Addresses for so many members.
+    fn new(members: usize) -> Self {
+        let ports: Vec<_> =
+            (0..members).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let addresses = ports.iter().map(|port| port.local_addr().unwrap().to_string());
+        Self {
+            directory: tempfile::tempdir().unwrap(),
+            members: (1..).map(MemberId).zip(addresses).collect(),
+        }
+    }
+
+    /// Opens a member on the store `ID.redb`. It joins unless it is among the first `founders`.
+    async fn open(&self, id: u64, founders: u64) -> Handle {
+        let members =
+            self.members.iter().filter(|(member, _)| member.0 <= founders.max(id)).cloned();
+        let mut config =
+            Config::new(MemberId(id), self.directory.path().join(format!("{id}.redb")), members);
+        config.joins = id > founders;
+        lessor_raft::open(config).await.unwrap()
+    }
+
+    /// Runs the program, in which `ALL` stands for the members. Returns all that it prints.
+    async fn run(&self, line: &str, exit_code: i32) -> String {
+        let all: Vec<_> =
+            self.members.iter().map(|(id, address)| format!("{id}={address}")).collect();
+        let mut program = Command::new(env!("CARGO_BIN_EXE_lessor-raft"));
+        program.current_dir(&self.directory).args(line.replace("ALL", &all.join(" ")).split(' '));
+        let output = program.output().await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(exit_code), "{line}: {text}");
+        text
+    }
+
+    async fn status(&self, exit_code: i32) -> Value {
+        serde_json::from_str(&self.run("status --json ALL", exit_code).await).unwrap()
+    }
+}
+
+async fn grant(handle: &Handle) -> LeaseId {
+    for _ in 0..1_000 {
+        match handle.grant(None, Duration::from_secs(60)).await {
+            Ok(granted) => return granted.id,
+            Err(_) => sleep(Duration::from_millis(20)).await,
+        }
+    }
+    panic!("the group does not serve");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_shows_the_leader_and_members_that_do_not_respond() {
+    let site = Site::new(3);
+    let handles = [site.open(1, 3).await, site.open(2, 3).await, site.open(3, 3).await];
+    grant(&handles[0]).await;
+    let table = site.run("status ALL", 0).await;
+    assert_eq!((table.matches("leader").count(), table.matches("follower").count()), (1, 2));
+
+    handles[2].stop().await.unwrap();
+    let json = site.status(1).await;
+    assert!(json["members"][2]["error"].is_string(), "{json:#}");
+    assert_eq!(json["members"][0]["status"]["member"], 1, "{json:#}");
+    assert!(
+        site.run("status 10.0.0.1:7400", 2)
+            .await
+            .contains("write the member's number, `=` and its address")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_replaces_the_leader() {
+    let site = Site::new(2);
+    assert!(site.run("member add 2 ALL", 1).await.contains("no member responds"));
+    let first = site.open(1, 1).await;
+    let lease = grant(&first).await;
+    assert!(site.run("member remove 1 ALL", 1).await.contains("no voter can take over"));
+    assert!(site.run("member add 2 --timeout 1 ALL", 1).await.contains("timed out"));
+    site.run("transfer --to 2 ALL", 1).await;
+    site.run("transfer --to 9 ALL", 2).await;
+
+    let second = site.open(2, 1).await;
+    site.run("member add 2 ALL", 0).await;
+    for (command, leader) in
+        [("transfer --to 2 ALL", 2), ("transfer ALL", 1), ("member remove 1 ALL", 2)]
+    {
+        site.run(command, 0).await;
+        assert_eq!(site.status(0).await["leader"], leader, "{command}");
+    }
+    assert!(site.run("member add 1 ALL", 1).await.contains("cannot be reused"));
+    first.stop().await.unwrap();
+    second.renew(lease).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fencing_tokens_keep_rising_across_restores() {
+    let site = Site::new(2);
+    let path = |name| site.directory.path().join(name);
+    let mut leases = site.open(1, 1).await;
+    let lease = grant(&leases).await;
+    leases.claim(lease, ["lock"]).await.unwrap();
+    // Under load.
+    let load = async {
+        loop {
+            grant(&leases).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = site.run("backup copy ALL", 0) => {}
+        () = load => {}
+    }
+    let backup = fs::read(path("copy")).unwrap();
+    assert!(site.run("backup copy ALL", 2).await.contains("exists"));
+    assert!(site.run("restore copy 1.redb", 2).await.contains("exists"));
+
+    for _ in 0..2 {
+        for _ in 0..20 {
+            grant(&leases).await;
+        }
+        let before = leases.claim(lease, ["lock"]).await.unwrap();
+        leases.stop().await.unwrap();
+        fs::remove_file(path("1.redb")).unwrap();
+        site.run("restore copy 1.redb", 0).await;
+        leases = site.open(1, 1).await;
+        grant(&leases).await;
+        assert_eq!(leases.lease_of("lock").await, Ok(Some(lease)));
+        let after = leases.claim(lease, ["lock"]).await.unwrap();
+        println!("token {before}, then {after}");
+        assert!(after > before);
+    }
+    let _second = site.open(2, 1).await;
+    site.run("member add 2 ALL", 0).await;
+
+    assert_eq!(fs::read(path("copy")).unwrap(), backup);
+    site.run("restore copy new --min-index 18446744073709551615", 2).await;
+    for bad in [&backup[..backup.len() / 2], b"", b"not a store"] {
+        fs::write(path("copy"), bad).unwrap();
+        assert!(site.run("restore copy new", 2).await.contains("copy: not an intact lease store"));
+    }
+    assert_eq!(
+        fs::read_dir(&site.directory).unwrap().count(),
+        3,
+        "a failed restore leaves nothing"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compact_shrinks_a_stopped_store_and_keeps_its_leases() {
+    let site = Site::new(1);
+    site.run("compact 1.redb", 2).await;
+    let leases = site.open(1, 1).await;
+    let (kept, revoked) = (grant(&leases).await, grant(&leases).await);
+    leases.attach(revoked, (0..20_000).map(|key| key.to_string())).await.unwrap();
+    leases.attach(kept, ["k".repeat(300_000)]).await.unwrap();
+    leases.revoke(revoked).await.unwrap();
+    assert!(site.run("compact 1.redb", 2).await.contains("open elsewhere"));
+    leases.stop().await.unwrap();
+
+    let bytes = || site.directory.path().join("1.redb").metadata().unwrap().len();
+    let before = bytes();
+    site.run("compact 1.redb", 0).await;
+    assert!(bytes() < before, "{} of {before}", bytes());
+    let leases = site.open(1, 1).await;
+    grant(&leases).await;
+    leases.renew(kept).await.unwrap();
+}
