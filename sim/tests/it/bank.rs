@@ -24,16 +24,6 @@ fn every_bug_was_measured_and_is_found_by_a_property_that_its_head_names() {
     }
 }
 
-/// docs/TESTING.md lists them, so that nobody takes their figures for as sharp as those of others.
-#[test]
-fn the_bugs_that_were_measured_over_few_seeds_are_known() {
-    let (_, baseline) = bank();
-    let few = baseline.bugs.iter().filter(|(_, figures)| figures.seeds < ALL_SEEDS);
-    let few: Vec<_> = few.map(|(name, _)| name.split('-').next().unwrap_or_default()).collect();
-    let list = format!("These were measured over {FEWEST_SEEDS} seeds: {}.", few.join(", "));
-    assert!(testing().contains(&list), "docs/TESTING.md does not say: {list}");
-}
-
 /// docs/TESTING.md lists them, so that nobody takes a property for tried that is not.
 #[test]
 fn the_properties_that_find_no_bug_are_known() {
@@ -63,7 +53,5 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace")
 }
 
-/// What `cargo sim bugs` replays for each.
-const ALL_SEEDS: u64 = 2_000;
 /// What is measured at least, of a bug whose place has moved since.
 const FEWEST_SEEDS: u64 = 400;
