@@ -282,13 +282,8 @@ impl Member {
         // One that is larger than a piece is cut, and begins a new one.
         while let Some(size) = self.backlog.front().map(|entry| self.size_of(entry))
             && (size <= left || left == self.piece as usize)
+            && let Some(entry) = self.backlog.pop_front()
         {
-            if size > self.piece as usize {
-                // What a part of it writes belongs to no commit of those before.
-                self.commit_applied(now, before);
-                before = self.applied;
-            }
-            let Some(entry) = self.backlog.pop_front() else { break };
             left = left.saturating_sub(size);
             // What a deposed leader proposed must not take effect in the term of another.
             let proposal = entry.proposal.filter(|proposal| proposal.term == entry.term);
@@ -296,6 +291,11 @@ impl Member {
                 self.applied = entry.index;
                 continue;
             };
+            if size > self.piece as usize {
+                // What a part of it writes belongs to no commit of those before.
+                self.commit_applied(now, before);
+                before = self.applied;
+            }
             self.outputs.touch(&command, entry.index);
             #[cfg(feature = "metrics")]
             let granted = crate::tally::ttl_if_granted(&command);
@@ -862,13 +862,16 @@ impl Member {
         {
             self.revoke(now, &batch);
         }
-        if self.applying.is_none() && !self.backlog.is_empty() && !self.waiting.is_empty() {
+        // Not while `go_on` holds the next entry, which it is about to apply.
+        let is_between_entries =
+            self.backlog.front().is_some_and(|next| next.index == self.applied.next());
+        if is_between_entries && !self.waiting.is_empty() {
             self.undecided = self.backlog.iter().filter_map(Entry::decides_on).collect();
         }
         let mut position = 0;
         while let Some(waiting) = self.waiting.get(position)
             && let WaitsFor::Applied(index) = waiting.waits_for
-            && (index <= self.applied || self.is_applying())
+            && (index <= self.applied || self.applying.is_some() || is_between_entries)
         {
             if (index > self.applied || self.applying.is_some())
                 && !self.goes_beside(waiting, index)

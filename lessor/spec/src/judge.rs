@@ -48,10 +48,11 @@ impl Specification {
         }
         let was_in_part = std::mem::replace(&mut self.in_part, member.lessor().is_applying());
         if self.in_part && !was_in_part {
-            // Before that command begins, what came before it is served.
+            // Before that command begins, what came before it is served, and nothing overtakes it.
+            let coming = std::mem::take(&mut self.coming);
             self.in_part = false;
             self.serve();
-            self.in_part = true;
+            (self.in_part, self.coming) = (true, coming);
         }
         self.serve();
         self.compare(outputs)?;
