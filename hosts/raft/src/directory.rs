@@ -37,6 +37,10 @@ impl Directory {
         if let (_, Record::Address(address)) = self.0.get(&member)? { Some(address) } else { None }
     }
 
+    pub(crate) fn removed(&self) -> impl Iterator<Item = u64> {
+        self.0.keys().copied().filter(|member| self.is_removed(*member))
+    }
+
     pub(crate) fn is_removed(&self, member: u64) -> bool {
         matches!(self.0.get(&member), Some((_, Record::Removed)))
     }

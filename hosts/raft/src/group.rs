@@ -126,8 +126,8 @@ impl Group {
         self.change(member, true).await
     }
 
-    /// Removes a member for good, whether it runs or not. A voter is removed only if a quorum of the others responds
-    /// after this call and has caught up.
+    /// Removes a member for good, whether it runs or not. A voter is removed only if a quorum of the others saves
+    /// an entry after this call.
     ///
     /// # Errors
     ///

@@ -221,7 +221,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
     async fn hand_over(&mut self) -> Result<(), RaftError> {
         self.with_peer(Peer::resign);
         while let Some(peer) =
-            self.peer.as_mut().filter(|peer| peer.leads() && self.barring.is_none())
+            self.peer.as_mut().filter(|peer| peer.is_handing_over() && self.barring.is_none())
         {
             match peer.poll_output()? {
                 Some(Output::Save(_) | Output::Job(_)) => {}

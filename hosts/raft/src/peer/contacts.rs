@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use lessor::MemberId;
 use tracing::warn;
 
-use super::Tick;
 use crate::RaftError;
 use crate::codec::PROTOCOL;
 use crate::identity::Mismatch;
@@ -16,7 +15,6 @@ pub(super) struct Contacts(BTreeMap<u64, Contact>);
 
 #[derive(Default)]
 struct Contact {
-    heard: Tick,
     protocol: u16,
     address: Option<String>,
     /// It knows a different store of this member, or is of a different group.
@@ -27,16 +25,9 @@ struct Contact {
 }
 
 impl Contacts {
-    pub(super) fn handle_accepted(
-        &mut self,
-        now: Tick,
-        from: u64,
-        protocol: u16,
-        is_removed: bool,
-    ) {
+    pub(super) fn handle_accepted(&mut self, from: u64, protocol: u16) {
         let contact = self.0.entry(from).or_default();
-        (contact.heard, contact.protocol) = (now, protocol);
-        (contact.denies_us, contact.needs_gossip) = (false, is_removed);
+        (contact.protocol, contact.denies_us) = (protocol, false);
     }
 
     /// # Errors
@@ -82,11 +73,7 @@ impl Contacts {
         self.0.get(&member)?.address.as_deref()
     }
 
-    pub(super) fn heard(&self, member: u64) -> Tick {
-        self.0.get(&member).map_or(0, |contact| contact.heard)
-    }
-
-    pub(super) fn takes_chunks(&self, member: u64) -> bool {
+    pub(super) fn is_upgraded(&self, member: u64) -> bool {
         self.0.get(&member).is_some_and(|contact| contact.protocol >= PROTOCOL)
     }
 

@@ -14,6 +14,9 @@ use super::replication::Replication;
 use super::{Node, Tick};
 use crate::storage::cache::entry_bytes;
 
+/// Of proposals that are not appended yet.
+const MAX_WAITING_BYTES: u64 = 128 << 20;
+
 /// Lives while raft-rs leads one term.
 pub(super) struct Leader {
     pub(super) term: u64,
@@ -23,11 +26,14 @@ pub(super) struct Leader {
     pub(super) barrier: Option<LogIndex>,
     /// The index of the last proposed address.
     pub(super) address_index: u64,
+    /// When the last no-op was appended to test the disks, and its index.
+    pub(super) disk_probe: Option<(Tick, u64)>,
     stall: StallDetector,
     /// The applied index, and since when entries have waited behind it.
     applied: (u64, Tick),
-    /// Not appended yet, with their arrival.
-    proposals: VecDeque<(Tick, Entry)>,
+    /// Not appended yet.
+    proposals: VecDeque<Entry>,
+    proposal_bytes: u64,
 }
 
 impl Leader {
@@ -40,13 +46,30 @@ impl Leader {
             stall: StallDetector::default(),
             applied: (0, 0),
             proposals: VecDeque::new(),
+            proposal_bytes: 0,
+            disk_probe: None,
         }
     }
 
-    pub(super) fn propose(&mut self, now: Tick, mut data: Vec<u8>) {
+    pub(super) fn propose(&mut self, mut data: Vec<u8>) {
         // The log accounts for length, not capacity.
         data.shrink_to_fit();
-        self.proposals.push_back((now, Entry { data: data.into(), ..Entry::default() }));
+        let entry = Entry { data: data.into(), ..Entry::default() };
+        let bytes = entry_bytes(&entry);
+        // A log may lose proposals. Callers that time out and retry would pile them up while no quorum can write.
+        // Small ones, such as the revokes of expired leases, have a reserve.
+        if self.proposal_bytes < MAX_WAITING_BYTES - bytes.min(MAX_WAITING_BYTES / 8) {
+            self.proposal_bytes += bytes;
+            self.proposals.push_back(entry);
+        }
+    }
+
+    /// Appends a no-op. A heartbeat response says nothing about a disk; acknowledging this does.
+    pub(super) fn probe_disks(&mut self, now: Tick, node: &mut Node) {
+        // Before the barrier, a sole voter may not have saved its term, and could reuse this index in it after a crash.
+        if self.barrier.is_some() && node.propose(Vec::new(), Vec::new()).is_ok() {
+            self.disk_probe = Some((now, node.raft.raft_log.last_index()));
+        }
     }
 
     /// Appends waiting proposals in one batch, until they have used up `budget` bytes.
@@ -57,9 +80,10 @@ impl Leader {
         }
         let mut entries = Vec::new();
         while budget > 0
-            && let Some((_, entry)) = self.proposals.pop_front()
+            && let Some(entry) = self.proposals.pop_front()
         {
             budget = budget.saturating_sub(entry_bytes(&entry));
+            self.proposal_bytes -= entry_bytes(&entry);
             entries.push(entry);
         }
         if !entries.is_empty() {
@@ -77,8 +101,6 @@ impl Leader {
         outbox: &mut Outbox,
     ) {
         let timeout = node.raft.election_timeout() as Tick;
-        // A log may lose proposals. Without this they would pile up while no quorum can write.
-        while self.proposals.pop_front_if(|(arrived, _)| now - *arrived > 30 * timeout).is_some() {}
         for probe in self.replication.handle_tick(now, node) {
             outbox.send(&probe);
         }
@@ -86,13 +108,16 @@ impl Leader {
             self.applied = (applied, now);
         } else if now - self.applied.1 == timeout / 2 {
             // The disk may have hung under the lease store. Then this entry is not saved either, which shows below.
-            let _ = node.propose(Vec::new(), Vec::new());
+            self.probe_disks(now, node);
         }
         if self.stall.handle_tick(now, node)
             && node.raft.lead_transferee.is_none()
             && let Some(successor) = self.replication.successor(now, node)
         {
-            warn!(successor, "stepping down: fsync stalls here while a quorum keeps up");
+            warn!(
+                successor,
+                "stepping down: writes stall here while a quorum keeps up; check the disk"
+            );
             node.transfer_leader(successor);
         }
     }

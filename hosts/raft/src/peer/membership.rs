@@ -35,7 +35,7 @@ impl Peer {
         member: MemberId,
         since: Tick,
     ) -> Result<bool, GroupError> {
-        let replication = &self.check_change(member)?.replication;
+        let probe = self.check_change(member)?.disk_probe.filter(|(at, _)| *at > since);
         if !self.voters().has(member.0) {
             return Ok(self.is_settled());
         }
@@ -45,17 +45,23 @@ impl Peer {
         if self.node.raft.has_pending_conf() {
             return Ok(false);
         }
-        // Only responses after the request count: a member may have died just before it.
-        let is_healthy = |id: u64| {
-            id == self.node.raft.id
-                || replication.responded(id) > Some(since) && replication.is_caught_up(self.now, id)
-        };
-        let remaining = self.voters().members.voters.iter().filter(|id| **id != member.0);
-        let healthy = remaining.clone().filter(|id| is_healthy(**id)).count();
-        if !self.voters().votes(member.0) || 2 * healthy > remaining.count() {
+        if !self.voters().votes(member.0) {
             self.propose_change(member.0, ConfChangeType::RemoveNode);
-        } else if self.now - since > self.election_timeout() {
-            return Err(GroupError::NoMajority(member));
+        } else if let Some((probed, index)) = probe {
+            // Only a write after the request counts: a member or its disk may have failed just before it.
+            let remaining = self.voters().members.voters.iter().filter(|id| **id != member.0);
+            let healthy = remaining.clone().filter(|id| matched(&self.node, **id) >= index).count();
+            if 2 * healthy > remaining.count() {
+                self.propose_change(member.0, ConfChangeType::RemoveNode);
+            } else if self.now - probed
+                > 2 * (self.election_timeout() + self.persistence.last_duration())
+            {
+                return Err(GroupError::NoMajority(member));
+            }
+        } else if self.now > since
+            && let Some(leader) = &mut self.leader
+        {
+            leader.probe_disks(self.now, &mut self.node);
         }
         Ok(false)
     }
@@ -115,7 +121,10 @@ impl Peer {
     pub(super) fn gossip(&mut self) {
         let own = self.node.raft.id;
         let mut targets: BTreeSet<u64> = self.contacts.take_gossip_targets().collect();
-        targets.extend(self.voters().all().filter(|id| *id != own));
+        targets.extend(self.voters().all());
+        // A removed learner may know no member to ask.
+        targets.extend(self.directory.removed());
+        targets.remove(&own);
         let address = self.contacts.address(own).map(str::to_owned);
         let gossip = Control::Gossip { address, directory: self.directory.clone() };
         for to in targets {
@@ -124,11 +133,8 @@ impl Peer {
     }
 
     pub(super) fn disconnect_removed(&mut self) {
-        for (id, _, record) in self.directory.iter() {
-            if *record == Record::Removed
-                && !self.voters().has(id)
-                && self.now - self.contacts.heard(id) >= 10 * self.election_timeout()
-            {
+        for id in self.directory.removed() {
+            if !self.voters().has(id) {
                 self.outbox.push(Output::Disconnect(MemberId(id)));
             }
         }

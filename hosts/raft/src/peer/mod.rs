@@ -230,12 +230,7 @@ impl Peer {
                 );
             }
         }
-        self.contacts.handle_accepted(
-            self.now,
-            from.0,
-            protocol,
-            self.directory.is_removed(from.0),
-        );
+        self.contacts.handle_accepted(from.0, protocol);
         match control {
             Some(Control::Gossip { address, directory }) => {
                 self.contacts.handle_address(from.0, address);
@@ -297,7 +292,9 @@ impl Peer {
             }
             JobResult::Decoded { transfer, state } => {
                 receiver.handle_decoded(node, transfer, state, &mut self.persistence);
-                self.roles.end_handover();
+                if receiver.is_installing() {
+                    self.roles.end_handover();
+                }
             }
         }
     }
@@ -305,7 +302,7 @@ impl Peer {
     /// Appends a proposal, if this member leads its term.
     pub(crate) fn propose(&mut self, proposal: &Proposal) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
-            leader.propose(self.now, codec::to_postcard(proposal));
+            leader.propose(codec::to_postcard(proposal));
         }
     }
 
@@ -331,16 +328,17 @@ impl Peer {
     pub(crate) fn resign(&mut self) {
         self.append_proposals();
         let Some(leader) =
-            self.leader.as_ref().filter(|leader| !self.roles.is_handing_over(leader.term))
+            self.leader.as_mut().filter(|leader| !self.roles.is_handing_over(leader.term))
         else {
             return;
         };
         match leader.replication.successor(self.now, &self.node) {
             Some(successor) => {
                 // Time for an election after a failed transfer, and for the saves of vote and first entry.
-                let timeout = self.election_timeout();
+                let timeout = Tick::from(self.settings.election_ticks);
                 let ticks = 4 * (timeout + self.persistence.last_duration().min(timeout));
                 self.roles.begin_handover(leader.term, self.now + ticks);
+                leader.probe_disks(self.now, &mut self.node);
                 self.node.transfer_leader(successor);
             }
             None => self.node.raft.become_follower(leader.term, INVALID_ID),
@@ -371,7 +369,12 @@ impl Peer {
         self.now
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    /// From [`resign`](Self::resign) until another member campaigns, or the attempt times out.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.leads() && self.roles.is_handing_over(self.node.raft.term)
+    }
+
+    fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
@@ -406,14 +409,14 @@ impl Peer {
                 });
             }
             (Type::MsgHeartbeat, _) => {
+                // A leader of protocol 4 resends entries for each response, so its responses stay behind the saves.
+                let skips_disk = self.contacts.is_upgraded(message.from);
                 let _ = self.node.step(message);
+                let is_response = |last: &mut Message| last.msg_type == Type::MsgHeartbeatResponse;
                 // The response says nothing about entries, so only term and vote must be durable.
-                if self.persistence.has_term(self.node.raft.term)
-                    && let Some(response) = self
-                        .node
-                        .raft
-                        .msgs
-                        .pop_if(|last| last.msg_type == Type::MsgHeartbeatResponse)
+                if skips_disk
+                    && let Some(response) = self.node.raft.msgs.pop_if(is_response)
+                    && self.persistence.has_term(response.term)
                 {
                     self.outbox.send(&response);
                 }
@@ -422,7 +425,16 @@ impl Peer {
                 self.contacts.warn_once(message.from, "it has entries that the group has lost");
             }
             (Type::MsgAppendResponse | Type::MsgHeartbeatResponse, Some(leader)) => {
+                let from = message.from;
                 leader.replication.handle_response(self.now, &mut self.node, message);
+                // The first voter that has saved the whole log takes over.
+                let has_all = |id| matched(&self.node, id) == last;
+                if self.roles.is_handing_over(leader.term)
+                    && has_all(from)
+                    && self.node.raft.lead_transferee.is_some_and(|id| !has_all(id))
+                {
+                    self.node.transfer_leader(from);
+                }
             }
             (Type::MsgSnapshot, _) => self.handle_chunk(message.from, Chunk::of_message(message)),
             (Type::MsgAppend, _) if self.receiver.is_installing() => {}

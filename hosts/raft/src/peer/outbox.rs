@@ -23,7 +23,7 @@ pub(crate) enum Output {
     Event(LogEvent),
     /// The group has committed this address.
     Address(MemberId, String),
-    /// This member was removed and has gone silent.
+    /// This member was removed.
     Disconnect(MemberId),
 }
 

@@ -141,7 +141,7 @@ impl SnapshotSender {
             let transfer = Transfer {
                 header: SnapshotHeader { id, index, term, voters, learners, len, leases_len },
                 spool: spool.clone(),
-                is_chunked: contacts.takes_chunks(member),
+                is_chunked: contacts.is_upgraded(member),
                 attempt: 0,
                 sent: 0,
                 acked: 0,

@@ -14,11 +14,11 @@ use redb::Database;
 use redb::backends::InMemoryBackend;
 
 use super::{Output, Peer};
-use crate::Settings;
 use crate::codec::{self, Control};
 use crate::config::Limits;
 use crate::storage::disk::{Batch, Saved, Store};
 use crate::storage::snapshot::{Job, Spools};
+use crate::{GroupError, MemberState, Settings};
 
 /// With limits so low that windows fill, and a snapshot has several chunks.
 fn open(settings: &Settings, saved: Option<Saved>, applied: u64) -> Peer {
@@ -224,7 +224,7 @@ impl World {
         let mut changed = false;
         self.with(member, |machine| {
             let (peer, other) = (&mut machine.peer, MemberId(other));
-            let since = peer.now().saturating_sub(10);
+            let since = peer.now().saturating_sub(100);
             changed = (if adds { peer.poll_add(other) } else { peer.poll_remove(other, since) })
                 == Ok(false);
         });
@@ -507,4 +507,40 @@ fn a_stalled_follower_gets_no_more_than_a_window() {
     assert!(
         world.machines[&leader].peer.stats().log_bytes <= limits.pinned_log() + limits.window()
     );
+}
+
+/// In an idle group, a member with a hung disk responds and is not behind.
+#[test]
+fn a_hung_follower_is_neither_a_quorum_nor_a_successor() {
+    for offset in [0, 1] {
+        let (mut world, leader, _) = World::settled(1);
+        let hung = (leader + offset) % 3 + 1;
+        let healthy = MemberId(6 - leader - hung);
+        world.machine(hung).fsync = u64::MAX;
+        world.with(leader, |machine| machine.peer.resign());
+        world.run(1);
+        assert!(world.judge.leads(healthy).is_some());
+
+        let (mut world, ..) = World::settled(1);
+        world.machine(hung).fsync = u64::MAX;
+        let (since, mut result) = (world.machine(leader).peer.now(), Ok(false));
+        while result == Ok(false) {
+            world.with(leader, |machine| result = machine.peer.poll_remove(healthy, since));
+            world.run(1);
+        }
+        assert_eq!(result, Err(GroupError::NoMajority(healthy)));
+    }
+}
+
+#[test]
+fn a_learner_that_never_got_a_snapshot_learns_of_its_removal() {
+    let (mut world, leader, _) = World::settled(1);
+    world.start(4, Vec::new());
+    world.cut_off = Some(4);
+    world.with(leader, |machine| assert_eq!(machine.peer.poll_add(MemberId(4)), Ok(false)));
+    world.run(1);
+    world.with(leader, |machine| assert_eq!(machine.peer.poll_remove(MemberId(4), 0), Ok(false)));
+    world.run(1);
+    world.heal();
+    assert_eq!(world.machine(4).peer.status().state, Some(MemberState::Removed));
 }

@@ -59,7 +59,8 @@ pub trait Transport: Send + 'static {
         let _ = leader;
     }
 
-    /// Stops dialling a removed member. It may be called repeatedly.
+    /// Notes that a member was removed, so it need not be redialled. It is called repeatedly, and messages to that
+    /// member still follow, in case it does not know.
     fn disconnect(&mut self, member: MemberId) {
         let _ = member;
     }

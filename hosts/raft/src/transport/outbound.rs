@@ -21,8 +21,14 @@ pub(super) struct Lane {
     queue: mpsc::Sender<Queued>,
     /// Each message holds a clone until it is written or dropped.
     unsent: Arc<()>,
-    has_lost: Arc<AtomicBool>,
+    health: Arc<Health>,
     _task: Task,
+}
+
+#[derive(Default)]
+struct Health {
+    has_lost: AtomicBool,
+    is_failing: AtomicBool,
 }
 
 struct Queued {
@@ -39,12 +45,12 @@ impl AsRef<[u8]> for Queued {
 impl Lane {
     pub(super) fn open(dialer: &Arc<Dialer>, to: MemberId, name: &'static str) -> Self {
         let (queue, queued) = mpsc::channel(QUEUE);
-        let has_lost = Arc::<AtomicBool>::default();
-        let run = run_outbound(dialer.clone(), to, name, queued, has_lost.clone());
+        let health = Arc::<Health>::default();
+        let run = run_outbound(dialer.clone(), to, name, queued, health.clone());
         Self {
             queue,
             unsent: Arc::new(()),
-            has_lost,
+            health,
             _task: Task::spawn(&*dialer.endpoint.platform, run),
         }
     }
@@ -52,8 +58,12 @@ impl Lane {
     /// Drops the message if the queue is full.
     pub(super) fn send(&self, message: Vec<u8>) {
         if self.queue.try_send(Queued { message, _unsent: self.unsent.clone() }).is_err() {
-            self.has_lost.store(true, Ordering::Relaxed);
+            self.health.has_lost.store(true, Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.health.is_failing.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -62,7 +72,7 @@ impl Lane {
 
     /// Whether messages may have been lost since the last call.
     pub(super) fn take_loss(&self) -> bool {
-        self.has_lost.swap(false, Ordering::Relaxed)
+        self.health.has_lost.swap(false, Ordering::Relaxed)
     }
 }
 
@@ -71,7 +81,7 @@ async fn run_outbound(
     to: MemberId,
     lane: &str,
     mut queue: mpsc::Receiver<Queued>,
-    has_lost: Arc<AtomicBool>,
+    health: Arc<Health>,
 ) {
     let mut logged = None;
     loop {
@@ -79,6 +89,7 @@ async fn run_outbound(
             let Connection { mut reader, mut writer } = dialer.connect(to, false).await?;
             info!(member = to.0, lane, "connected");
             logged = None;
+            health.is_failing.store(false, Ordering::Relaxed);
             tokio::select! {
                 biased;
                 ended = writer.send_loop(&mut queue, identity) => ended,
@@ -92,8 +103,9 @@ async fn run_outbound(
             warn!(member = to.0, lane, error, "cannot reach a member; retrying");
             logged = Some(error);
         }
+        health.is_failing.store(true, Ordering::Relaxed);
         while queue.try_recv().is_ok() {}
-        has_lost.store(true, Ordering::Relaxed);
+        health.has_lost.store(true, Ordering::Relaxed);
         dialer.endpoint.platform.sleep(RECONNECT_DELAY).await;
     }
 }

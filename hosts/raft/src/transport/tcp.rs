@@ -143,6 +143,7 @@ impl Transport for Tcp {
     }
 
     fn disconnect(&mut self, member: MemberId) {
-        self.peers.remove(&member);
+        // If it returns, its handshake reopens the lanes.
+        self.peers.retain(|peer, lanes| *peer != member || !lanes.control.is_failing());
     }
 }
