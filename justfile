@@ -133,7 +133,7 @@ bench-peers *ARGS:
 bench-plot:
     lessor/peers/run --plot docs/pictures/peers.svg
 
-# three members of lessor-raft beside three of etcd, under the same load (docs/CLUSTER.md)
+# three members of lessor-raft beside three of etcd and of the release a143d00, under the same load (docs/CLUSTER.md)
 bench-cluster:
     #!/usr/bin/env bash
     set -euo pipefail
@@ -146,7 +146,8 @@ bench-cluster:
     work=$(cd "${CARGO_TARGET_DIR:-target}/etcd" && pwd)
     GO111MODULE=off GOPATH=${source%/src/*} GOCACHE=$work/go-cache \
         go build -o "$work/load" hosts/raft/benches/cluster/load.go
-    ETCD_LOAD=$work/load cargo bench --package lessor-raft
+    released=$(hosts/raft/released bench)
+    RELEASED_BENCH=$released ETCD_LOAD=$work/load cargo bench --package lessor-raft
 
 # It is not part of `check`: to build the tool takes as long as a third of all tests. CI does it beside the gate.
 # checks the advisories, licences and sources of all dependencies (deny.toml)

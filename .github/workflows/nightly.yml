@@ -101,9 +101,13 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
+        with: { fetch-depth: 0 }
       - uses: ./.github/actions/rust
       - run: cargo install --debug --locked just@1.59.0
       - run: just torture 200
+      - run: just trials
+      - run: just upgrade
+      - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
 
   # The known bugs, once a week: has a campaign become blind?
   bugs:

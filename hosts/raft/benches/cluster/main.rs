@@ -12,6 +12,8 @@
 use std::error::Error;
 use std::fs;
 use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -31,6 +33,13 @@ type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    if let Ok(clients) = std::env::var(SAMPLE) {
+        println!("{:?}", sample(clients.parse()?).await?);
+        return Ok(());
+    }
+    if let Some(released) = std::env::var_os("RELEASED_BENCH") {
+        compare(released.as_ref())?;
+    }
     println!("clients                               grants/s  renews/s  bytes/grant  bytes/renew");
     for clients in [1, 256, 2_048] {
         for members in [1, 3] {
@@ -56,6 +65,38 @@ async fn main() -> Result<()> {
     println!(
         "\nfrom the death of the leader to the next answer: lessor {ours:?} ms, etcd {theirs:?} ms"
     );
+    Ok(())
+}
+
+/// Makes this program measure three members once, with so many clients.
+const SAMPLE: &str = "BENCH_SAMPLE";
+
+/// Grants and renews a second at the leader, and at a follower.
+async fn sample(clients: usize) -> Result<[u64; 4]> {
+    let lessor = Lessor::found(3).await?;
+    let leader = lessor.leader().await?;
+    let (here, there) =
+        (lessor.measure(leader, clients).await?, lessor.measure((leader + 1) % 3, clients).await?);
+    lessor.stop().await?;
+    Ok([here.grants.0, here.renews.0, there.grants.0, there.renews.0])
+}
+
+/// Alternates with an earlier build of this program, because single samples vary by more than the builds do.
+fn compare(released: &Path) -> Result<()> {
+    let run = |program: &Path| -> Result<[f64; 4]> {
+        Ok(serde_json::from_slice(&Command::new(program).env(SAMPLE, "256").output()?.stdout)?)
+    };
+    let pair = |_| Ok((run(&std::env::current_exe()?)?, run(released)?));
+    let pairs: Vec<_> = (0..7).map(pair).collect::<Result<_>>()?;
+    println!("three members, 256 clients, relative to the release: median (range) of 7 pairs");
+    for (column, name) in
+        ["grants", "renews", "grants at a follower", "renews at a follower"].iter().enumerate()
+    {
+        let mut ratios: Vec<f64> =
+            pairs.iter().map(|(new, old)| new[column] / old[column]).collect();
+        ratios.sort_by(f64::total_cmp);
+        println!("  {name:21} {:.2} ({:.2} to {:.2})", ratios[3], ratios[0], ratios[6]);
+    }
     Ok(())
 }
 
