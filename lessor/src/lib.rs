@@ -44,7 +44,7 @@
 //! 7. **Only a primary tells time.** [`promote`](Lessor::promote) one member, once it has applied
 //!    everything decided before. [`demote`](Lessor::demote) it as soon as its leadership is in doubt.
 //! 8. **After a restart** hand the stored state to [`recover`](Lessor::recover), then promote. Every
-//!    lease then starts with its whole ttl, because no clock outlives its process.
+//!    lease then starts with its checkpointed remainder, or else its whole ttl, because no clock outlives its process.
 //! 9. **Replicas apply the same commands in the same order.** Renew, promote, demote and time are
 //!    local. Members that have applied the same log have the same [`digest`](Lessor::digest).
 //!

@@ -1,4 +1,4 @@
-//! The bug bank: real bugs, each a small patch that brings one of its kind back, and the figures of how
+//! The bug bank: known bugs, each a small patch that brings one of its kind back, and the figures of how
 //! often a campaign finds it.
 //!
 //! A bug is a file of `scenarios/bugs`: a head in TOML, then a unified diff. The one rule: a patch lands
@@ -339,7 +339,7 @@ diff --git a/a.rs b/a.rs
         }
     }
 
-    /// The figures are those of Wilson's paper's formula, computed by hand.
+    /// The figures are those of Wilson's paper's formula, precomputed.
     #[test]
     fn the_interval_is_wilsons() {
         let close = |(low, high): (f64, f64), (l, h): (f64, f64)| {

@@ -96,7 +96,7 @@ enum Verb {
     /// Replays seeds on other threads and in other processes and builds, and compares the traces.
     #[command(after_help = DETERMINISM_HELP)]
     Determinism(DeterminismArgs),
-    /// Plants real bugs, one at a time, and counts the seeds and tests that find each.
+    /// Injects known bugs, one at a time, and counts the seeds and tests that find each.
     #[command(after_help = BUGS_HELP)]
     Bugs(BugsArgs),
     /// Lists the properties that are judged.

@@ -52,4 +52,4 @@ Examples:
   cargo sim properties
   cargo sim properties --json - | jq -r '.properties[].id'
 
-docs/SIMULATION.md says when each is judged; the exact statement is in its file in sim/src/judge/invariant.";
+docs/PROPERTIES.md says when each is judged; the exact statement is in its file in sim/src/judge/invariant.";

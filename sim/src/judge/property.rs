@@ -3,7 +3,7 @@
 /// Makes the enumeration and what is known of each from one table.
 macro_rules! catalogue {
     ($($id:ident $title:literal $needs:literal $broken_by:literal)*) => {
-        /// A property that is judged, by its number in docs/SIMULATION.md.
+        /// A property that is judged, by its number in docs/PROPERTIES.md.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Property {
             $(

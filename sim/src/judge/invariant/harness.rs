@@ -1,4 +1,4 @@
-//! A hand-made history for the canaries: one invariant, one state for each member, a clock that the
+//! A synthetic history for the canaries: one invariant, one state for each member, a clock that the
 //! test sets.
 
 use std::collections::{BTreeMap, BTreeSet};
