@@ -96,7 +96,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             println!("{}: {before} bytes before, {} now", store.display(), bytes());
         }
         Command::Leave { store } => {
-            lessor_raft::leave_group(store, |store| store).map_err(Failure::input)?
+            lessor_raft::leave_group(store, |store| store).map_err(Failure::input)?;
         }
     }
     Ok(ExitCode::SUCCESS)

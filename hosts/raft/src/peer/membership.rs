@@ -161,10 +161,10 @@ impl Peer {
         self.node.mut_store().voters = voters;
         match change.change_type {
             ConfChangeType::AddLearnerNode => {
-                self.update_directory(change.node_id, entry.index, &Record::Added)
+                self.update_directory(change.node_id, entry.index, &Record::Added);
             }
             ConfChangeType::RemoveNode => {
-                self.update_directory(change.node_id, entry.index, &Record::Removed)
+                self.update_directory(change.node_id, entry.index, &Record::Removed);
             }
             ConfChangeType::AddNode => {}
         }
@@ -189,7 +189,7 @@ impl Peer {
     pub(super) fn announce(&mut self, member: u64, record: &Record) {
         match (record, member == self.node.raft.id) {
             (Record::Address(address), false) => {
-                self.outbox.push(Output::Address(MemberId(member), address.clone()))
+                self.outbox.push(Output::Address(MemberId(member), address.clone()));
             }
             (Record::Removed, true) => {
                 warn!(

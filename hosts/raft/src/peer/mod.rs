@@ -285,10 +285,10 @@ impl Peer {
                 sender.handle_encoded(self.now, node, replication, &self.contacts, image);
             }
             JobResult::Read { transfer, offset, data } => {
-                sender.handle_read(node, transfer, offset, data, outbox)
+                sender.handle_read(node, transfer, offset, data, outbox);
             }
             JobResult::Appended { transfer, len } => {
-                receiver.handle_appended(node, transfer, len, outbox)
+                receiver.handle_appended(node, transfer, len, outbox);
             }
             JobResult::Decoded { transfer, state } => {
                 receiver.handle_decoded(node, transfer, state, &mut self.persistence);
@@ -394,7 +394,6 @@ impl Peer {
     }
 
     /// What raft-rs refuses, such as a response from a removed member, counts as lost.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all other types are dropped")]
     fn step(&mut self, message: Message) -> Result<(), RaftError> {
         use MessageType as Type;
         let last = self.node.raft.raft_log.last_index();

@@ -181,7 +181,7 @@ impl SnapshotSender {
             // The transfer went back while this was read.
             Ok(_) if offset >= transfer.sent => {}
             Ok(data) if transfer.is_chunked => {
-                outbox.send_control(to, &transfer.chunk(offset, data))
+                outbox.send_control(to, &transfer.chunk(offset, data));
             }
             Ok(data) => outbox.send(&transfer.header.message(node.raft.id, to, data.into())),
             Err(error) => {

@@ -122,7 +122,7 @@ impl World {
         while let Some(output) = machine.peer.poll_output().unwrap() {
             match output {
                 Output::Send(to, message) | Output::SendBulk(to, message) => {
-                    self.network.push((member, to.0, message))
+                    self.network.push((member, to.0, message));
                 }
                 Output::Job(job) => machine.jobs.push_back(*job),
                 Output::Address(..) | Output::Disconnect(_) => {}
@@ -209,7 +209,7 @@ impl World {
         }
         let mut refusal = None;
         self.with(to, |machine| {
-            refusal = machine.peer.handle_message(MemberId(from), &message).err()
+            refusal = machine.peer.handle_message(MemberId(from), &message).err();
         });
         self.ended.extend(refusal.map(|error| (to, error.to_string())));
     }

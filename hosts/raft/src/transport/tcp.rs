@@ -115,7 +115,7 @@ impl Transport for Tcp {
             match self.inbox.recv().await {
                 Some((from, Inbound::Message(message))) => return (from, message),
                 Some((from, Inbound::Address(address))) => {
-                    self.learn(from, Source::Announced, address)
+                    self.learn(from, Source::Announced, address);
                 }
                 None => pending().await,
             }

@@ -114,6 +114,7 @@ impl Group {
 }
 
 /// A loopback address below the ephemeral ports, so that no outgoing connection takes it while its member is down.
+#[expect(clippy::disallowed_methods, reason = "keeps concurrent test runs apart")]
 pub(crate) fn free_address() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let port =

@@ -115,7 +115,7 @@ async fn execute(leases: Handle, group: Group, op: Op) -> Value {
                     .await
                 {
                     Ok(mut guard) => {
-                        drop(guards.spawn(async move { guard.lost().await.to_string() }))
+                        drop(guards.spawn(async move { guard.lost().await.to_string() }));
                     }
                     Err(_) => sleep(Duration::from_millis(20)).await,
                 }

@@ -106,9 +106,9 @@ async fn inject(
                 cluster.kill(*id).await;
             }
             if count == 1 {
-                endure.await
+                endure.await;
             } else {
-                sleep(span).await
+                sleep(span).await;
             }
             members[..count].iter().for_each(|id| cluster.launch(*id));
             if count > 1 {
