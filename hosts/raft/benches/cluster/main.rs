@@ -81,23 +81,38 @@ async fn sample(clients: usize) -> Result<[u64; 4]> {
     Ok([here.grants.0, here.renews.0, there.grants.0, there.renews.0])
 }
 
-/// Alternates with an earlier build of this program, because single samples vary by more than the builds do.
+/// Alternates with an earlier build of this program and with etcd, because single samples vary by more than the builds do.
 fn compare(released: &Path) -> Result<()> {
-    let run = |program: &Path| -> Result<[f64; 4]> {
-        Ok(serde_json::from_slice(&Command::new(program).env(SAMPLE, "256").output()?.stdout)?)
+    let run = |program: &Path, clients| -> Result<[f64; 4]> {
+        Ok(serde_json::from_slice(&Command::new(program).env(SAMPLE, clients).output()?.stdout)?)
     };
-    let pair = |_| Ok((run(&std::env::current_exe()?)?, run(released)?));
-    let pairs: Vec<_> = (0..7).map(pair).collect::<Result<_>>()?;
-    println!("three members, 256 clients, relative to the release: median (range) of 7 pairs");
+    let pair = |_| Ok((run(&std::env::current_exe()?, "256")?, run(released, "256")?));
+    let pairs: Vec<_> = (0..PAIRS).map(pair).collect::<Result<_>>()?;
+    println!(
+        "three members, 256 clients, relative to the release: median (range) of {PAIRS} pairs"
+    );
     for (column, name) in
         ["grants", "renews", "grants at a follower", "renews at a follower"].iter().enumerate()
     {
-        let mut ratios: Vec<f64> =
-            pairs.iter().map(|(new, old)| new[column] / old[column]).collect();
-        ratios.sort_by(f64::total_cmp);
-        println!("  {name:21} {:.2} ({:.2} to {:.2})", ratios[3], ratios[0], ratios[6]);
+        print_ratios(name, pairs.iter().map(|(new, old)| new[column] / old[column]).collect());
     }
+    let mut ratios = Vec::new();
+    for _ in 0..PAIRS {
+        let Some(etcd) = Etcd::found(3)?.map(|etcd| etcd.measure(1)).transpose()? else {
+            return Ok(());
+        };
+        ratios.push(run(&std::env::current_exe()?, "1")?[0] / etcd.grants.0 as f64);
+    }
+    println!("three members, one client, in process, relative to etcd over gRPC");
+    print_ratios("grants", ratios);
     Ok(())
+}
+
+const PAIRS: usize = 5;
+
+fn print_ratios(name: &str, mut ratios: Vec<f64>) {
+    ratios.sort_by(f64::total_cmp);
+    println!("  {name:21} {:.2} ({:.2} to {:.2})", ratios[PAIRS / 2], ratios[0], ratios[PAIRS - 1]);
 }
 
 /// How many of each there were in a second, and the bytes on the loopback interface for each.

@@ -7,13 +7,18 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::ProgressState;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{EntryType, Message, MessageType};
 
 use super::{Node, Tick};
 use crate::storage::cache::entry_bytes;
 
 /// A larger probe is sent without its entries, since it is repeated and often rejected.
 const MAX_PROBE_BYTES: u64 = 4 << 10;
+
+/// After so many in a tick, commits are announced only for every `COMMIT_BATCH_BYTES`, and by the next heartbeat. Each
+/// announcement makes the follower apply, which adds pages to its next fsync, for which the next write waits.
+const PROMPT_COMMITS_PER_TICK: u32 = 4;
+const COMMIT_BATCH_BYTES: u64 = 8 << 10;
 
 /// Lives for one term of leadership.
 pub(super) struct Replication {
@@ -30,6 +35,8 @@ struct Follower {
     in_flight_bytes: u64,
     /// The commit index that it was told.
     told_commit: u64,
+    /// How often that rose in this tick.
+    announcements: u32,
     /// Its match index at the last tick, if it was behind then.
     behind_at: Option<u64>,
     /// The commit index that it is to reach next, and when that was current.
@@ -127,7 +134,12 @@ impl Replication {
         let Some(last) = message.entries.last() else { return false };
         follower.in_flight.push_back((last.index, bytes));
         follower.in_flight_bytes += bytes;
-        follower.told_commit = follower.told_commit.max(message.commit.min(last.index));
+        // A follower must know that one configuration change is committed when it appends the next.
+        if !follower.announce(node, message.commit.min(last.index))
+            && message.entries.iter().all(|entry| entry.entry_type == EntryType::EntryNormal)
+        {
+            message.commit = follower.told_commit;
+        }
         true
     }
 
@@ -136,8 +148,7 @@ impl Replication {
         let mut messages = Vec::new();
         for (&id, follower) in &mut self.followers {
             let commit = visible_commit(node).min(matched(node, id));
-            if commit > follower.told_commit {
-                follower.told_commit = commit;
+            if follower.announce(node, commit) {
                 messages.push(Message { commit, ..message(node, MessageType::MsgHeartbeat, id) });
             }
         }
@@ -152,6 +163,7 @@ impl Replication {
         for (&id, follower) in &mut self.followers {
             let progress = progress(node, id);
             let (matched, index) = (progress.matched, progress.next_idx - 1);
+            follower.announcements = 0;
             follower.measure_lag(now, matched, committed);
             let behind_at = (matched < last).then_some(matched);
             let is_stuck = std::mem::replace(&mut follower.behind_at, behind_at) == Some(matched);
@@ -203,6 +215,18 @@ impl Replication {
 }
 
 impl Follower {
+    /// Whether to tell it of this commit index now.
+    fn announce(&mut self, node: &Node, commit: u64) -> bool {
+        let bytes =
+            || node.store().bytes_after(self.told_commit) - node.store().bytes_after(commit);
+        let is_due = commit > self.told_commit
+            && (self.announcements < PROMPT_COMMITS_PER_TICK || bytes() >= COMMIT_BATCH_BYTES);
+        if is_due {
+            (self.told_commit, self.announcements) = (commit, self.announcements + 1);
+        }
+        is_due
+    }
+
     fn measure_lag(&mut self, now: Tick, matched: u64, committed: u64) {
         if matched >= committed {
             (self.current_as_of, self.goal) = (Some(now), None);
