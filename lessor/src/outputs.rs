@@ -96,6 +96,7 @@ impl Outputs {
                 transaction.after = first.after;
             }
             self.gathered.clear();
+            self.fail_host_replies(transaction.after);
         }
         match self.gathered.back_mut() {
             Some(Output::Commit(gathered)) if transaction.changes.len() <= self.many => {
@@ -105,6 +106,21 @@ impl Outputs {
             }
             Some(_) | None => self.gathered.push_back(Output::Commit(transaction)),
         }
+    }
+
+    /// A snapshot has replaced the commits after this index. The store will not run their host commands, so there are
+    /// no replies to return.
+    fn fail_host_replies(&mut self, after: LogIndex) {
+        for queued in self.queue.iter_mut().filter(|queued| queued.after > after) {
+            if let Output::Answer { answer: answer @ Ok(Response::Host { .. }), .. } =
+                &mut queued.output
+            {
+                *answer = Err(RequestError::Unknown);
+                queued.after = LogIndex::default();
+            }
+        }
+        self.give_up = self.first_deadline();
+        self.position = 0;
     }
 
     /// The next output that waits for nothing. Commits come last, because they grow until they are taken.
@@ -251,6 +267,28 @@ mod tests {
 
     use super::*;
     use crate::Digest;
+
+    #[test]
+    fn a_host_command_whose_commit_a_snapshot_replaces_is_unknown() {
+        let mut outputs = Outputs::new(LogIndex(0), 1_000);
+        let commit = |after, applied, reset| {
+            let (after, applied) = (LogIndex(after), LogIndex(applied));
+            Transaction { after, applied, digest: Digest::default(), reset, changes: Vec::new() }
+        };
+        let done = |index| Ok(Response::Host { index: LogIndex(index), reply: Vec::new() });
+        for index in [1, 2] {
+            outputs.answer(Ticket(index), done(index), LogIndex(index), Instant::MAX);
+            outputs.commit(commit(index - 1, index, false));
+            assert_eq!(outputs.poll().is_some(), index == 1, "one commit at a time");
+        }
+        outputs.commit(commit(2, 9, true));
+        assert_eq!(
+            outputs.poll(),
+            Some(Output::Answer { ticket: Ticket(2), answer: Err(RequestError::Unknown) })
+        );
+        outputs.persisted(LogIndex(1));
+        assert_eq!(outputs.poll(), Some(Output::Answer { ticket: Ticket(1), answer: done(1) }));
+    }
 
     #[test]
     fn an_answer_waits_for_what_it_speaks_of_and_for_nothing_else() {

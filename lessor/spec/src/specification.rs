@@ -244,6 +244,14 @@ impl Specification {
                 self.digest = self.core.digest();
                 self.coming.retain(|entry| entry.index > state.applied);
                 self.store.installed(state);
+                // The store never runs the host commands that it was not handed, so they have no reply.
+                for decided in self.decided.values_mut() {
+                    if matches!(decided.answer, Ok(Response::Host { index, .. }) if index.0 > self.store.handed)
+                    {
+                        decided.answer = Err(RequestError::Unknown);
+                        (decided.speaks_of, decided.or_of) = (0, 0);
+                    }
+                }
             }
             MemberInput::Installed(_) => {}
             MemberInput::Persisted(applied) => self.store.persisted(applied.0),

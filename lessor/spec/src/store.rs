@@ -15,7 +15,7 @@ use crate::{Clause, Core, Deviation};
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Store {
     /// Up to here commits were handed out, and up to here they are durable.
-    handed: u64,
+    pub(crate) handed: u64,
     pub(crate) durable: u64,
     leases: BTreeMap<LeaseId, LeaseRecord>,
     items: BTreeMap<Item, LeaseId>,
