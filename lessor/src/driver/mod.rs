@@ -589,6 +589,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     }
 
     async fn let_others_run(&mut self) {
+        // Callers that wait for a permit are among the others.
+        self.permits.add_permits(std::mem::take(&mut self.free));
         yield_now().await;
         self.now = None;
     }
