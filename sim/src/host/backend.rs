@@ -1,11 +1,13 @@
 //! The store of a member, on its disk.
 
+use std::sync::Arc;
+
 use lessor::backend::{Backend, BackendError, Stored, Undeleted};
 use lessor::{LogIndex, MemberId, StateAt, Transaction};
 
-use super::Shared;
 use super::keys::KeyHost;
 use super::testbed::Opener;
+use super::{Shared, lock};
 use crate::model::HostData;
 
 /// A store on the disk of a member, which may lose its power around or inside a commit.
@@ -15,6 +17,7 @@ pub struct SimBackend {
     store: Box<dyn Backend>,
     /// How many commits there were in this process.
     commits: u64,
+    _open: Arc<()>,
 }
 
 impl SimBackend {
@@ -25,7 +28,9 @@ impl SimBackend {
     ) -> Result<Self, BackendError> {
         let mount = shared.world().disk(member).mount();
         let store = open(mount, KeyHost::new(shared.clone(), member))?;
-        Ok(Self { shared, member, store, commits: 0 })
+        let open = Arc::new(());
+        lock(&shared.stores).insert(member, Arc::downgrade(&open));
+        Ok(Self { shared, member, store, commits: 0, _open: open })
     }
 
     /// Compares all that is in the store with what should be.

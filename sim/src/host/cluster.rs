@@ -141,6 +141,11 @@ impl Cluster {
                 self.aborted.insert(member);
             }
             HostAction::EndLog(member) => drop(self.logs.remove(&member)),
+            // An engine closes its store shortly before it ends.
+            HostAction::OpenAgain(member)
+                if super::lock(&self.shared.stores)
+                    .get(&member)
+                    .is_some_and(|store| store.strong_count() == 0) => {}
             HostAction::OpenAgain(member) => {
                 let outcome = SimBackend::mount(self.shared.clone(), member, &*self.parts.open);
                 let refusal = outcome.err().map(|error| error.to_string());

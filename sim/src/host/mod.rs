@@ -244,6 +244,8 @@ struct Shared {
     time: TimeHandle,
     /// The files with leases in which the logs are too, while they are open.
     files: Arc<Mutex<BTreeMap<MemberId, Weak<Database>>>>,
+    /// The store that each engine opened last; dead once it is closed.
+    stores: Arc<Mutex<BTreeMap<MemberId, Weak<()>>>>,
     /// What changes the group of each member on Raft, while it runs.
     groups: Arc<Mutex<BTreeMap<MemberId, Group>>>,
     /// [`Options::give_up`].
@@ -258,6 +260,7 @@ impl Shared {
             changed: Arc::new(Notify::new()),
             time: TimeHandle::current(),
             files: Arc::default(),
+            stores: Arc::default(),
             groups: Arc::default(),
             cancelled,
         }

@@ -60,6 +60,8 @@ pub struct Oracle {
     /// Whether the log is that of a member that is alone: an entry is agreed on once the member has it in its
     /// store, and may vanish until then.
     local: bool,
+    /// When the log last restarted from an older copy.
+    restored_at: Duration,
     /// Whether the commits of a store are durable only with what the log saves next.
     synced_by_log: bool,
     agreed: State,
@@ -91,6 +93,7 @@ impl Oracle {
             tapless: false,
             has_queue: true,
             local: false,
+            restored_at: Duration::ZERO,
             synced_by_log: false,
             agreed: State::default(),
             members: BTreeMap::new(),
@@ -313,6 +316,7 @@ impl Oracle {
                 *invariant = fresh;
             }
         }
+        self.restored_at = now;
         self.log.clear();
         self.agreed = State::default();
         self.members.clear();
@@ -365,7 +369,8 @@ impl Oracle {
         request: &Request,
         answer: &Result<Response, RequestError>,
     ) {
-        if *answer != Err(RequestError::Unknown) {
+        // A response that was in flight during a restore is about the history that the restore discarded.
+        if *answer != Err(RequestError::Unknown) && sent >= self.restored_at {
             let (began, sent) = (sent, self.clocks.of_lessees(sent));
             let answered = Fact::Answered { request, began, sent, answer };
             self.judge(now, NOBODY, Instant::ZERO, &answered);
