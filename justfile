@@ -101,12 +101,12 @@ miri:
     MIRIFLAGS=-Zmiri-env-forward=PROPTEST_CASES PROPTEST_CASES=8 \
         cargo +nightly miri test --locked --package lessor --no-default-features --lib
 
-# random faults at three real processes under load (docs/CLUSTER.md)
+# random faults at three real processes under load (docs/RAFT.md)
 torture rounds="200":
     TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
 # `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on the release a143d00.
-# the faults that operators meet, at full size, with times and memory (docs/CLUSTER.md)
+# the faults that operators meet, at full size, with times and memory (docs/RAFT.md)
 trials name="":
     TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
@@ -133,7 +133,7 @@ bench-peers *ARGS:
 bench-plot:
     lessor/peers/run --plot docs/pictures/peers.svg
 
-# three members of lessor-raft beside three of etcd and of the release a143d00, under the same load (docs/CLUSTER.md)
+# three members of lessor-raft beside three of etcd and of the release a143d00, under the same load (docs/RAFT.md)
 bench-cluster:
     #!/usr/bin/env bash
     set -euo pipefail
