@@ -278,6 +278,9 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
             // No peer was told that it is saved.
             let _ = writing.await;
         }
+        if let Some(job) = self.job.take() {
+            job.await;
+        }
     }
 }
 
