@@ -52,6 +52,8 @@ impl Invariant for RevokedInTime {
                     *deadline = (base + left(lease)).max(*deadline) + spread;
                 }
             }
+            // Starvation can begin after the other faults have healed. The calm starts over when it ends.
+            Fact::Scheduled => drop(self.calm.remove(&scene.member)),
             Fact::Demoted => {
                 self.reigns.remove(&scene.member);
                 self.calm.remove(&scene.member);
@@ -218,6 +220,25 @@ mod tests {
                 history.log(2, revoked(7));
             }
             assert_eq!(ended(&mut history, 60_000).map_err(|b| b.property), verdict, "at {at}");
+        }
+    }
+
+    #[test]
+    fn starvation_excuses_only_revokes_that_were_due_before_it_ended() {
+        for (until, verdict) in [(12_000, Ok(Judged::Holds)), (9_000, Err(Property::L1))] {
+            let mut history = granted_on_both();
+            history.healed = Some(Duration::ZERO);
+            history.on(1);
+            history.holds(Fact::Timer { idle: false });
+            history.at(until);
+            history.holds(Fact::Scheduled);
+            history.holds(Fact::Timer { idle: false });
+            history.at(14_000);
+            for member in [1, 2] {
+                history.on(member);
+                history.log(2, revoked(7));
+            }
+            assert_eq!(ended(&mut history, 60_000).map_err(|b| b.property), verdict, "{until}");
         }
     }
 
