@@ -24,7 +24,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Handle {
     calls: mpsc::UnboundedSender<Call>,
-    engine: Engine,
+    engine: Arc<Engine>,
     forwarder: Option<Forwarder>,
 }
 
@@ -32,11 +32,11 @@ pub struct Handle {
 #[derive(Clone, Debug)]
 pub struct WeakHandle {
     calls: mpsc::WeakUnboundedSender<Call>,
-    engine: Engine,
+    engine: Arc<Engine>,
     forwarder: Option<Forwarder>,
 }
 
-/// What a handle knows of its engine.
+/// What a handle knows of its engine. Shared as a whole, because callers clone a handle for each request.
 #[derive(Clone, Debug)]
 struct Engine {
     permits: Arc<Semaphore>,
@@ -492,7 +492,7 @@ impl Handle {
     /// the refusal for invalid content; [`check_size`](Self::check_size) tells the two causes apart.
     #[must_use]
     pub fn with_max_request_bytes(mut self, limit: usize) -> Self {
-        self.engine.max_request_bytes = limit;
+        Arc::make_mut(&mut self.engine).max_request_bytes = limit;
         self
     }
 
@@ -752,7 +752,7 @@ pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, Ends) {
         ended: Ended { outcome: outcome.clone(), gone },
         max_request_bytes: usize::MAX,
     };
-    let handle = Handle { calls: sender, engine, forwarder: None };
+    let handle = Handle { calls: sender, engine: Arc::new(engine), forwarder: None };
     (handle, Ends { calls, permits, aborted, end: End { outcome, _gone: receiver } })
 }
 
