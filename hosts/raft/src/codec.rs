@@ -18,7 +18,7 @@ pub(crate) const PROTOCOL: u16 = 5;
 /// The oldest protocol that is still spoken.
 pub(crate) const OLDEST_PROTOCOL: u16 = 4;
 /// Field 100, length-delimited.
-const HEADER_TAG: &[u8] = &[0xa2, 0x06];
+const HEADER_TAG: [u8; 2] = [0xa2, 0x06];
 
 #[derive(Debug)]
 pub(crate) struct Envelope {
@@ -121,8 +121,10 @@ pub(crate) fn encode(
     message: Option<&Message>,
 ) -> Vec<u8> {
     let header = to_postcard(&(PROTOCOL, control));
-    let mut bytes =
-        [&to_postcard(stores), HEADER_TAG, &to_postcard(&header.len()), &header].concat();
+    let bytes = Vec::with_capacity(header.len() + 256);
+    let mut bytes = postcard::to_extend(&(stores, HEADER_TAG, header.len()), bytes)
+        .expect("writing to a Vec cannot fail");
+    bytes.extend_from_slice(&header);
     if let Some(message) = message {
         message.write_to_vec(&mut bytes).expect("writing to a Vec cannot fail");
     }
@@ -133,7 +135,7 @@ pub(crate) fn encode(
 pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
     let (stores, mut rest) = postcard::take_from_bytes(bytes).ok()?;
     let (mut protocol, mut control) = (OLDEST_PROTOCOL, None);
-    if let Some(tagged) = rest.strip_prefix(HEADER_TAG) {
+    if let Some(tagged) = rest.strip_prefix(&HEADER_TAG) {
         let header: &[u8];
         (header, rest) = postcard::take_from_bytes(tagged).ok()?;
         (protocol, control) = postcard::from_bytes(header).ok()?;
@@ -166,8 +168,8 @@ const FLAT: Schema = Schema(&[]);
 /// `entries`, and `snapshot.metadata.conf_state`.
 const MESSAGE: Schema = Schema(&[(7, FLAT), (9, Schema(&[(2, Schema(&[(1, FLAT)]))]))]);
 
-/// Accepts only varint and length-delimited fields, which are all that Raft uses. protobuf 2 skips an unknown group by
-/// unbounded recursion (RUSTSEC-2024-0437), so none may reach it. Both encodings have the same varints.
+/// Accepts only varint and length-delimited fields, which are all that Raft uses. So no group reaches protobuf 2,
+/// whose skipping of groups is the subject of RUSTSEC-2024-0437. Postcard and protobuf have the same varints.
 fn check_protobuf(mut bytes: &[u8], schema: &Schema) -> Option<()> {
     while !bytes.is_empty() {
         let (tag, rest) = postcard::take_from_bytes::<u16>(bytes).ok()?;

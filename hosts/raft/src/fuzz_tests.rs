@@ -82,12 +82,12 @@ async fn the_frames_read_from_a_stream_are_a_prefix_of_it() {
     }
 }
 
-/// RUSTSEC-2024-0437: these overflow the stack in protobuf 2.
+/// RUSTSEC-2024-0437 is in the code that skips unknown groups, so even a well-formed one must not reach it.
 #[test]
-fn nested_groups_are_rejected_at_every_level() {
+fn groups_are_rejected_at_every_level() {
     let field = |number: u8, value: &[u8]| [vec![number << 3 | 2], to_postcard(&value)].concat();
-    // Field 31, start of a group.
-    let groups = [0xfb, 0x01].repeat(500_000);
+    // Field 31, start and end of a group.
+    let groups = vec![0xfb, 0x01, 0xfc, 0x01];
     // Type `EntryConfChange`, index 1.
     let conf_change = [vec![0x08, 1, 0x18, 1], field(4, &groups)].concat();
     let messages = [
@@ -99,6 +99,7 @@ fn nested_groups_are_rejected_at_every_level() {
         groups,
     ];
     for message in messages {
+        assert!(<raft::eraftpb::Message as protobuf::Message>::parse_from_bytes(&message).is_ok());
         assert!(codec::decode(&[to_postcard(&Stores::default()), message].concat()).is_none());
     }
 }
