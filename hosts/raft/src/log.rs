@@ -30,6 +30,7 @@ pub struct RaftLog<R, T> {
     limits: Limits,
     tick: Duration,
     next_tick: Instant,
+    handover_timeout: Duration,
     /// Until it starts.
     saved: Option<Saved>,
     /// From its start until it fails.
@@ -84,6 +85,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             limits: Limits::DEFAULT,
             tick,
             next_tick,
+            handover_timeout: Duration::ZERO,
             saved,
             peer: None,
             saving: None,
@@ -102,6 +104,13 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
     #[must_use]
     pub fn with_max_log_bytes(self, bytes: u64) -> Self {
         Self { limits: Limits { log: bytes }, ..self }
+    }
+
+    /// Makes `demote` wait for a successor, for up to half of the engine's
+    /// [`request_timeout`](lessor::Config::request_timeout), so that it never times out. By default it does not wait.
+    #[must_use]
+    pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
+        Self { handover_timeout: request_timeout / 2, ..self }
     }
 
     pub(crate) fn with_spools(self, spools: Spools) -> Self {
@@ -219,7 +228,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
     /// Hands the leadership over, within an election timeout. It saves nothing, since the store may have failed. So it
     /// casts no vote, which a group that survives this member does not need.
     async fn hand_over(&mut self) -> Result<(), RaftError> {
-        self.with_peer(Peer::resign);
+        self.resign();
         while let Some(peer) =
             self.peer.as_mut().filter(|peer| peer.is_handing_over() && self.barring.is_none())
         {
@@ -259,7 +268,8 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
     }
 
     fn resign(&mut self) {
-        self.with_peer(Peer::resign);
+        let ticks = self.handover_timeout.as_nanos() / self.tick.as_nanos().max(1);
+        self.with_peer(|peer| peer.resign(ticks.try_into().unwrap_or(Tick::MAX)));
     }
 
     fn state(&mut self, state: StateAt) {

@@ -85,7 +85,10 @@ pub async fn open_with_group(config: Config) -> Result<(Handle, Group), OpenErro
         .run_blocking(move || RaftLog::open(of_log, transport, database, settings, tick))
         .await;
     let log = log.map_err(|error| OpenError::Log { path, error })?;
-    let log = log.with_max_log_bytes(config.max_log_bytes).with_spools(spools);
+    let log = log
+        .with_max_log_bytes(config.max_log_bytes)
+        .with_request_timeout(leases.request_timeout)
+        .with_spools(spools);
     let group = log.group();
 
     let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;

@@ -30,6 +30,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<RaftLog<SimRuntime, Network>, Ho
     let log = RaftLog::open(seat.runtime(), seat.network(), database, settings, TICK)?;
     // The lower limits split messages and snapshots, and fill the windows.
     let log = log.with_max_log_bytes((256 << 10) << (seat.random() % 8));
+    let log = log.with_request_timeout(seat.shared.world().config(seat.member()).request_timeout);
     lock(&seat.shared.groups).insert(seat.member(), log.group());
     Ok(log)
 }

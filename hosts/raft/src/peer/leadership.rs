@@ -127,6 +127,8 @@ impl Leader {
 #[derive(Default)]
 pub(super) struct RoleTracker {
     told: Option<Role>,
+    /// The term that this member has given up, although raft-rs may lead it until the transfer ends.
+    resigned: Option<u64>,
     handover: Option<Handover>,
     reads: BTreeSet<Confirmation>,
 }
@@ -140,6 +142,7 @@ struct Handover {
 
 impl RoleTracker {
     pub(super) fn begin_handover(&mut self, term: u64, deadline: Tick) {
+        self.resigned = Some(term);
         self.handover = Some(Handover { term, deadline });
     }
 
@@ -148,7 +151,7 @@ impl RoleTracker {
     }
 
     pub(super) fn is_handing_over(&self, term: u64) -> bool {
-        self.handover.as_ref().is_some_and(|handover| handover.term == term)
+        self.resigned == Some(term)
     }
 
     pub(super) fn begin_read(&mut self, confirmation: Confirmation) {
@@ -181,7 +184,7 @@ impl RoleTracker {
         if led && self.handover.is_some() {
             return;
         }
-        let role = role(node, leader);
+        let role = role(node, leader.filter(|leader| !self.is_handing_over(leader.term)));
         if self.told.replace(role) != Some(role) {
             if led && matches!(role, Role::Leader { .. }) {
                 outbox.event(LogEvent::Role(Role::Follower { leader: None }));

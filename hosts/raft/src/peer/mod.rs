@@ -324,8 +324,9 @@ impl Peer {
         self.track_leadership();
     }
 
-    /// Hands the leadership over, or steps down if no voter responds.
-    pub(crate) fn resign(&mut self) {
+    /// Hands the leadership over, or steps down if no voter responds. The engine is told when a successor serves, or
+    /// after `timeout`.
+    pub(crate) fn resign(&mut self, timeout: Tick) {
         self.append_proposals();
         let Some(leader) =
             self.leader.as_mut().filter(|leader| !self.roles.is_handing_over(leader.term))
@@ -334,10 +335,7 @@ impl Peer {
         };
         match leader.replication.successor(self.now, &self.node) {
             Some(successor) => {
-                // Time for an election after a failed transfer, and for the saves of vote and first entry.
-                let timeout = Tick::from(self.settings.election_ticks);
-                let ticks = 4 * (timeout + self.persistence.last_duration().min(timeout));
-                self.roles.begin_handover(leader.term, self.now + ticks);
+                self.roles.begin_handover(leader.term, self.now.saturating_add(timeout));
                 leader.probe_disks(self.now, &mut self.node);
                 self.node.transfer_leader(successor);
             }

@@ -253,7 +253,7 @@ impl World {
             680..686 => self.restart(member),
             686..687 => self.cut_off = Some(member).filter(|_| self.cut_off.is_none()),
             687..689 => self.with(member, |machine| machine.peer.campaign()),
-            689 => self.with(member, |machine| machine.peer.resign()),
+            689 => self.with(member, |machine| machine.peer.resign(50)),
             _ => self.with(member, |machine| machine.peer.handle_tick(&|_| false)),
         }
     }
@@ -517,7 +517,7 @@ fn a_hung_follower_is_neither_a_quorum_nor_a_successor() {
         let hung = (leader + offset) % 3 + 1;
         let healthy = MemberId(6 - leader - hung);
         world.machine(hung).fsync = u64::MAX;
-        world.with(leader, |machine| machine.peer.resign());
+        world.with(leader, |machine| machine.peer.resign(50));
         world.run(1);
         assert!(world.judge.leads(healthy).is_some());
 
