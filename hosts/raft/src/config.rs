@@ -29,7 +29,7 @@ pub struct Config {
     /// The unit of time of the group: a leader gives a sign with each tick, and after 10 to 20 of them without one
     /// another member takes over. Default 100 ms. Make it longer than a message takes there and back.
     pub tick: Duration,
-    /// Whether it joins a group that exists, with an empty store. It waits until [`Group::add`] adds it. Default:
+    /// Whether it joins a group that exists, with an empty store. It waits for [`add`](crate::Group::add). Default:
     /// it founds the group with the others of the list. Once it has a store, this has no effect.
     pub joins: bool,
     /// The settings of the lease engine.

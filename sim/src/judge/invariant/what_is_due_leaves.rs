@@ -31,8 +31,8 @@ struct Reign {
     /// When leases last left, or were more than fit in a batch.
     busy: Instant,
     /// When it first stood with a lease that was due, and its timer has not come since; in true time, for
-    /// a request is handled with the moment at which it was asked.
-    overdue: Option<Duration>,
+    /// a request is handled with the moment at which it was asked. And the same on its own clock.
+    overdue: Option<(Duration, Instant)>,
     /// Whether it stands at an index of the log, and is not in the middle of a command.
     stands: bool,
 }
@@ -87,8 +87,12 @@ impl Invariant for WhatIsDueLeaves {
                 if self.may_let_go(scene)
                     && let Some((id, due)) = self.first_due(scene)
                 {
-                    let since = *self.reign(scene).overdue.get_or_insert(scene.now);
-                    if scene.now > since + A_MOMENT {
+                    let (since, clock) =
+                        *self.reign(scene).overdue.get_or_insert((scene.now, scene.latest));
+                    // After a backward step, no timer fires until the clock has caught up.
+                    let clock_runs =
+                        scene.clocks_steady || scene.latest > clock.saturating_add(A_MOMENT);
+                    if scene.now > since + A_MOMENT && clock_runs {
                         return Err(stays(scene, id, due));
                     }
                 }
@@ -203,6 +207,18 @@ mod tests {
         patient.holds(Fact::Held { hold: true });
         assert_eq!(timer(&mut patient, 19_000), Ok(Judged::NotConcerned));
         assert_eq!(timer(&mut patient, 19_001), Err(Property::L4a));
+    }
+
+    #[test]
+    fn a_due_lease_may_stay_only_until_a_clock_that_stepped_back_has_caught_up() {
+        let mut history = primary();
+        history.clocks_hold = false;
+        history.latest = millis(12_000);
+        history.holds(stands());
+        history.at(5_000);
+        history.holds(stands());
+        history.latest = millis(12_011);
+        assert_eq!(history.see(stands()).map_err(|broken| broken.property), Err(Property::L4a));
     }
 
     #[test]
