@@ -35,7 +35,8 @@ impl Runtime for SimRuntime {
         let (shared, member) = (self.shared.clone(), self.member);
         // A task of its own: a thread that works goes on when nobody waits for it any more.
         let task = madsim::task::spawn(async move {
-            shared.world().blocked(member, true);
+            let process = shared.world().process_number(member);
+            shared.world().blocked(member, process, true);
             while shared.world().store_is_held(member) {
                 shared.time.sleep(GLANCE).await;
             }
@@ -47,7 +48,7 @@ impl Runtime for SimRuntime {
             }
             let latency = shared.world().disk_latency(member);
             shared.time.sleep(latency).await;
-            shared.world().blocked(member, false);
+            shared.world().blocked(member, process, false);
             result
         });
         async move {

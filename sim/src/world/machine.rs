@@ -36,6 +36,8 @@ pub(super) struct Machine {
     pub(super) log_fails: bool,
     /// How many of its commits are on their way.
     pub(super) committing: u32,
+    /// How many of them an aborted engine left to the current one.
+    pub(super) inherited: u32,
     /// Since when there are some.
     pub(super) busy_since: Duration,
     /// Whether one of them has failed, of which its engine does not know yet.
@@ -219,6 +221,7 @@ impl Machine {
             copied_at: 0,
             heard_by: BTreeSet::new(),
             committing: 0,
+            inherited: 0,
             busy_since: Duration::ZERO,
             write_failed: false,
             process: Process::Down,

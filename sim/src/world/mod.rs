@@ -369,6 +369,7 @@ impl World {
         machine.since = self.now;
         machine.process = Process::Opening;
         machine.processes += 1;
+        machine.inherited = machine.committing;
         (machine.resigned, machine.log_fails) = (false, false);
         machine.heard_by.clear();
         machine.keys.are_forgotten();

@@ -147,7 +147,7 @@ impl World {
         self.show_disk(member);
         let machine = self.machines.of(member);
         // One that never opened may have met what an aborted engine has left at work.
-        if machine.is_up() && machine.committing > 0 {
+        if machine.is_up() && machine.committing > machine.inherited {
             self.emit(Some(member), Kind::EndsWrongly("its store is at work"));
         }
         let log_fails = std::mem::take(&mut self.machines.of_mut(member).log_fails);
@@ -300,7 +300,7 @@ impl World {
     }
 
     /// Work that blocks has begun on a member's machine, or has ended: it goes on without its engine.
-    pub(crate) fn blocked(&mut self, member: MemberId, begins: bool) {
+    pub(crate) fn blocked(&mut self, member: MemberId, process: u64, begins: bool) {
         if begins && self.is_dead(member) {
             // An engine that is about to be killed with its process, and does not know it yet.
             return;
@@ -314,6 +314,8 @@ impl World {
             machine.committing += 1;
         } else {
             machine.committing = machine.committing.saturating_sub(1);
+            machine.inherited =
+                machine.inherited.saturating_sub(u32::from(process != machine.processes));
             machine.keys.work_ends(machine.busy_since, now);
         }
         if !begins && std::mem::take(&mut machine.write_failed) {
