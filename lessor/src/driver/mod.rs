@@ -264,12 +264,30 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         if let Some(working) = self.working.take() {
             self.backend = Some(working.await.1);
         }
-        self.log.close().await;
+        if !self.close_log().await {
+            return outcome;
+        }
         // A flight recorder writes its last lines.
         drop(self.observer.take());
         let backend = self.backend.take();
         self.runtime.run_blocking(move || drop(backend)).await;
         outcome
+    }
+
+    /// Returns false if an abort cut it short: closing may wait for a handover. Calls fail meanwhile.
+    async fn close_log(&mut self) -> bool {
+        let aborted = async {
+            while !self.aborted.load(Ordering::Acquire) {
+                if self.calls.recv().await.is_none() {
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.log.close() => true,
+            () = aborted => false,
+        }
     }
 
     async fn run_until_ended(&mut self) -> Result<(), DriverError> {
