@@ -682,6 +682,19 @@ impl Lessor {
         }
     }
 
+    /// Call before applying `checkpoints` if no others can follow them: whatever else is counted as in flight for
+    /// these leases was lost.
+    pub(crate) fn clear_in_flight(&mut self, checkpoints: &[Checkpoint]) {
+        for checkpoint in checkpoints {
+            let row = self.table.find(checkpoint.id).map(|slot| self.table.row_mut(slot));
+            if let Some(renewing) = row.and_then(Row::renewing_if_any) {
+                renewing.checkpoints_in_flight = 0;
+                renewing.unsets_in_flight = 0;
+                renewing.stale_unsets = 0;
+            }
+        }
+    }
+
     /// The leases that the last piece of a command took items from.
     pub(crate) fn moved_from(&self) -> &[LeaseId] {
         &self.moved_from

@@ -296,6 +296,11 @@ impl Member {
                 self.commit_applied(now, before);
                 before = self.applied;
             }
+            if let Command::Checkpoint { checkpoints } = &command
+                && self.is_last_internal(term, sequence)
+            {
+                self.lessor.clear_in_flight(checkpoints);
+            }
             self.outputs.touch(&command, entry.index);
             #[cfg(feature = "metrics")]
             let granted = crate::tally::ttl_if_granted(&command);
@@ -741,6 +746,12 @@ impl Member {
         let grants = if let Command::Grant { id, .. } = command { Some(id) } else { None };
         self.pending.push_back(Pending { sequence, deadline, asked, grants });
         self.outputs.push(Output::Propose(Proposal { term, sequence, command }));
+    }
+
+    /// Whether no checkpoint can follow this proposal in the log. The member's own proposals have no deadline.
+    fn is_last_internal(&self, term: Term, sequence: u64) -> bool {
+        let mut later = self.pending.iter().rev().take_while(|pending| pending.sequence > sequence);
+        self.term() == Some(term) && later.all(|pending| pending.deadline < Instant::MAX)
     }
 
     /// How many items or leases an entry bears on, at least 1.

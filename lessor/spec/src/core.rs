@@ -216,6 +216,15 @@ impl Core {
         self.leases.get(&id).is_some_and(|row| row.lasts(self.now))
     }
 
+    /// Nothing that was proposed for these leases can be committed after these checkpoints.
+    pub(crate) fn clear_in_flight(&mut self, checkpoints: &[Checkpoint]) {
+        for checkpoint in checkpoints {
+            if let Some(row) = self.leases.get_mut(&checkpoint.id) {
+                row.road.clear();
+            }
+        }
+    }
+
     fn checkpoint(&mut self, checkpoint: Checkpoint, expected: &mut Expected) {
         let Some(row) = self.leases.get_mut(&checkpoint.id) else { return };
         row.remaining = checkpoint.remaining.map(|left| left.as_millis().min(row.ttl));

@@ -92,6 +92,14 @@ impl Specification {
             let size = self.core.size_of(&entry, piece);
             let pieces = std::mem::replace(&mut self.pieces, 1);
             let before = self.core.leases.len();
+            if let Some(Proposal { term, sequence, command: Command::Checkpoint { checkpoints } }) =
+                &entry.proposal
+                && *term == entry.term
+                && self.reign.is_some_and(|reign| reign.term == term.0)
+                && *sequence >= self.last_internal
+            {
+                self.core.clear_in_flight(checkpoints);
+            }
             let expected = self.core.entry(self.core.now, &entry);
             self.unsorted += self.core.leases.len().saturating_sub(before);
             let Some(expected) = expected else { continue };
@@ -254,6 +262,7 @@ impl Specification {
             {
                 proposed.extend(checkpoints.iter().map(|one| (one.id, one.remaining)));
                 commands += 1;
+                self.last_internal = sequence;
                 continue;
             }
             let Some((ticket, right)) = wanted.next() else {
@@ -270,7 +279,11 @@ impl Specification {
                 (_, _) => return deviates(Clause::Proposal, right.to_string()),
             }
             let asked = |task: &&mut Task| ticket.is_some() && task.ticket() == ticket;
-            if let Some(task) = self.tasks.iter_mut().find(asked) {
+            let task = self.tasks.iter_mut().find(asked);
+            if task.as_ref().is_none_or(|task| task.until == u64::MAX) {
+                self.last_internal = sequence;
+            }
+            if let Some(task) = task {
                 task.stage = Stage::Entry { sequence };
             }
         }

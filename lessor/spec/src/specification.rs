@@ -67,6 +67,8 @@ pub struct Specification {
     pub(crate) picked: BTreeSet<LeaseId>,
     /// Leases that it has proposed to grant, by the number of the proposal, until that has come or is lost.
     pub(crate) granting: BTreeMap<u64, LeaseId>,
+    /// The sequence number of its latest proposal without a deadline: a checkpoint, or the revoke of an expired lease.
+    pub(crate) last_internal: u64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -213,6 +215,7 @@ impl Specification {
             looked_at: None,
             picked: BTreeSet::new(),
             granting: BTreeMap::new(),
+            last_internal: 0,
         }
     }
 

@@ -803,3 +803,24 @@ fn an_answer_that_could_leave_stays_when_its_time_is_up() {
     let answer = Output::Answer { ticket: Ticket(1), answer: Ok(Response::Done) };
     assert_eq!(member.poll_output(), Some(answer));
 }
+
+#[test]
+fn lost_checkpoints_and_resets_do_not_delay_a_later_renew() {
+    let mut host = Host::with_lease(7, 3_600);
+    let interval = Config::default().checkpoint_interval.as_secs();
+    // The log loses a checkpoint, the resets of a renew, and the next checkpoint.
+    host.sleep(interval);
+    host.ask(Request::Renew { id: id(7) });
+    host.confirm();
+    for secs in [3, 3, interval] {
+        host.sleep(secs);
+    }
+    assert_eq!(host.proposals().len(), 5);
+    assert_eq!(host.answers(), [(2, Err(RequestError::Unknown))]);
+
+    host.ask(Request::Renew { id: id(7) });
+    host.confirm();
+    let reset = host.proposals().remove(0);
+    host.commit(vec![entry(2, 1, Some(reset))]);
+    assert_eq!(host.answers(), [(3, Ok(Response::Renewed { ttl: Ttl::from_secs(3_600) }))]);
+}
