@@ -77,11 +77,18 @@ impl Invariant for RevokedInTime {
                 }
                 if let Some(proposal) = &entry.proposal
                     && let Command::Grant { id, ttl } = proposal.command
-                    && applied.leases.contains(&id)
                 {
-                    held.insert(id, ());
-                    if let Some(reign) = self.reigns.get_mut(&scene.member) {
-                        reign.insert(id, scene.latest.saturating_add(ttl.as_duration()));
+                    let deadlines = self.reigns.get_mut(&scene.member);
+                    if applied.leases.contains(&id) {
+                        held.insert(id, ());
+                        if let Some(deadlines) = deadlines {
+                            deadlines.insert(id, scene.latest.saturating_add(ttl.as_duration()));
+                        }
+                    } else if let Some(deadline) = deadlines.and_then(|all| all.get_mut(&id))
+                        && *deadline <= scene.latest
+                    {
+                        // A revoke behind this grant could have ended a new lease, so it waits for its retry.
+                        *deadline = deadline.saturating_add(scene.config.retry_interval);
                     }
                 }
                 self.most_leases = self.most_leases.max(held.len());
@@ -220,6 +227,31 @@ mod tests {
                 history.log(2, revoked(7));
             }
             assert_eq!(ended(&mut history, 60_000).map_err(|b| b.property), verdict, "at {at}");
+        }
+    }
+
+    #[test]
+    fn a_duplicate_grant_excuses_one_retry_only_if_it_was_in_flight_at_the_deadline() {
+        let late = Err(Property::L1);
+        for (grant, revoke, verdict) in
+            [(10_001, 16_000, Ok(Judged::Holds)), (10_001, 16_001, late), (9_999, 16_000, late)]
+        {
+            let mut history = granted_on_both();
+            history.healed = Some(Duration::ZERO);
+            for (at, index, command) in
+                [(1, 2, granted(7, 1)), (grant, 3, granted(7, 1)), (revoke, 4, revoked(7))]
+            {
+                history.at(at);
+                for member in [1, 2] {
+                    history.on(member);
+                    history.log(index, command.clone());
+                }
+            }
+            assert_eq!(
+                ended(&mut history, 60_000).map_err(|b| b.property),
+                verdict,
+                "{grant}, {revoke}"
+            );
         }
     }
 
