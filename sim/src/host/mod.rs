@@ -241,6 +241,8 @@ struct Shared {
     world: Arc<Mutex<World>>,
     /// Wakes the one task that does what the world wants.
     changed: Arc<Notify>,
+    /// Wakes sleepers, whose remaining time depends on the rate of a clock.
+    clock_rate_changed: Arc<Notify>,
     time: TimeHandle,
     /// The files with leases in which the logs are too, while they are open.
     files: Arc<Mutex<BTreeMap<MemberId, Weak<Database>>>>,
@@ -258,6 +260,7 @@ impl Shared {
         Self {
             world,
             changed: Arc::new(Notify::new()),
+            clock_rate_changed: Arc::default(),
             time: TimeHandle::current(),
             files: Arc::default(),
             stores: Arc::default(),
@@ -306,7 +309,11 @@ impl Shared {
             if left.is_zero() {
                 break;
             }
-            self.time.sleep(left).await;
+            tokio::select! {
+                biased;
+                () = self.time.sleep(left) => {}
+                () = self.clock_rate_changed.notified() => {}
+            }
         }
     }
 }

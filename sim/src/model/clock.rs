@@ -70,6 +70,7 @@ impl Clock {
                 let short = u128::from(nanos * self.rate() < left * MILLION);
                 Duration::from_nanos(u64::try_from(nanos + short).unwrap_or(u64::MAX))
             }
+            None if left == 0 => Duration::ZERO,
             Some(_) | None => LONGEST,
         }
     }
@@ -109,6 +110,7 @@ mod tests {
         clock.set_rate(secs(10), -1_000_000);
         assert_eq!(clock.read(secs(60)), Instant::from_secs(10));
         assert_eq!(clock.until(secs(60), Instant::from_secs(11)), LONGEST);
+        assert_eq!(clock.until(secs(60), Instant::from_secs(10)), Duration::ZERO);
         clock.set_rate(secs(60), 0);
         assert_eq!(clock.read(secs(61)), Instant::from_secs(11));
     }

@@ -37,6 +37,8 @@ pub(crate) enum HostAction {
     Pause(MemberId),
     /// Let it go on.
     Resume(MemberId),
+    /// Recompute all timers, because the rate of a clock has changed.
+    RearmTimers,
     /// Hand this to the member's log.
     Deliver(MemberId, LogEvent),
     /// Hand these bytes of the first member's log to that of the second.

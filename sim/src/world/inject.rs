@@ -195,6 +195,7 @@ impl World {
             let machine = self.machines.of_mut(member);
             machine.disk.set_full(full);
             if machine.clock.set_rate(self.now, ppm) {
+                self.actions.push_back(HostAction::RearmTimers);
                 self.emit(Some(member), Kind::ClockSet { ppm, step: None });
             }
             let bound = i64::from(self.scenario.clocks.bound_ppm);
