@@ -1,15 +1,12 @@
-//! A host of a member over a log that keeps its contract and nothing more: proposals are lost, come
-//! late and in another term, entries are repeated, leadership goes without a word, disks are slow.
-//! The specification judges what the member says.
-
-use std::collections::{BTreeSet, VecDeque};
+//! Fuzz bytes as steps of the [fake-log harness](lessor_spec::harness), for one member.
 
 use arbitrary::Arbitrary;
 use lessor::{
-    Config, Confirmation, Entry, Instant, LeaseOrder, Lessor, LogIndex, Member, MemberId,
-    MemberInput, Output, Proposal, Request, RequestId, Role, StateAt, Term, Ticket,
+    Config, Entry, Instant, LeaseOrder, Member, MemberId, MemberInput, Output, Request, RequestId,
+    Role, StateAt,
 };
-use lessor_spec::{Deviation, Specification};
+use lessor_spec::Deviation;
+use lessor_spec::harness::{Action, Group, Proposals, Subject};
 
 use crate::Planted;
 use crate::choices::{Id, Items, Order, Pass, Settings, Span, host_command};
@@ -21,39 +18,27 @@ pub struct Life {
     steps: Vec<(Pass, Act)>,
 }
 
+/// The byte encoding of [`Action`]s, and of a few useful sequences of them.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 enum Act {
     Ask(Ask),
-    /// The log does at once all that it is asked for.
     Settle,
-    /// The log takes the oldest proposals, in whatever term it is.
-    Take(u8),
+    Commit(u8),
     Lose,
-    /// The member is handed entries, a few of them again.
-    Deliver {
-        count: u8,
-        again: u8,
-    },
-    /// It is elected, loses its leadership, and learns of it.
+    Deliver { count: u8, again: u8 },
     Elect,
     Depose,
     Follow(Option<u8>),
-    /// Another leader's proposal is in the log.
     Foreign(Order),
-    /// One of the questions whether it leads is answered, or lost.
     Confirm(u8),
-    LoseQuestion,
+    LoseRead,
     Install,
-    /// It does another piece of what was committed.
     GoOn,
-    /// Whoever made one of the open requests gives it up.
-    Forget(u8),
+    Cancel(u8),
     Hold(bool),
     Timeout,
-    /// From here on the disk takes its time, or no longer.
-    Slow(bool),
-    /// The commit on its way is done.
-    Persist,
+    SlowDisk(bool),
+    Fsync,
 }
 
 #[derive(Arbitrary, Clone, Copy, Debug)]
@@ -76,199 +61,116 @@ enum Ask {
 }
 
 pub(crate) fn run(life: &Life, planted: Planted) {
-    let mut host = Host::new(&life.settings.config(), planted);
+    let config = life.settings.config();
+    let mut group = Group::new(&config, vec![Twins::new(planted, &config, &StateAt::default())]);
+    group.nodes[0].auto_resume = false;
+    let mut host = Host { group, clock: Instant::ZERO, slow_disk: false };
     for (pass, act) in &life.steps {
-        // A member is promised a clock that does not go back.
-        host.clock = pass.from(host.clock, host.member.poll_timeout()).max(host.clock);
+        // A member is promised a monotonic clock.
+        let timer = host.group.nodes[0].member().poll_timeout();
+        host.clock = pass.from(host.clock, timer).max(host.clock);
         host.act(*act);
     }
-    host.slow = false;
-    host.call(MemberInput::Stop);
-    assert!(host.open.is_empty(), "requests without an answer after a stop: {:?}", host.open);
-    assert_eq!(host.member.poll_timeout(), None, "who is stopped waits for nothing");
+    host.slow_disk = false;
+    host.step(Action::Input(MemberInput::Stop));
+    check(host.group.nodes[0].check_stopped());
 }
 
 struct Host {
-    member: Member,
-    /// Is given the same calls.
-    twin: Member,
-    specification: Specification,
-    /// All that the member was handed, folded.
-    folded: Lessor,
-    slow: bool,
-    /// How far the store will be, when the commit on its way is done.
-    committing: Option<LogIndex>,
+    group: Group<Twins>,
     clock: Instant,
-    log: Vec<Entry>,
-    delivered: usize,
-    term: u64,
-    leads: bool,
-    on_its_way: VecDeque<Proposal>,
-    questions: VecDeque<Confirmation>,
-    tickets: u64,
-    open: BTreeSet<Ticket>,
-    planted: Planted,
+    slow_disk: bool,
 }
 
 impl Host {
-    fn new(config: &Config, planted: Planted) -> Self {
-        let stored = StateAt::default();
-        let member = || Member::new(config, &stored).expect("nothing is wrong with it");
-        Self {
-            member: member(),
-            twin: member(),
-            specification: Specification::new(config, &stored),
-            folded: Lessor::new(&Config::default()),
-            slow: false,
-            committing: None,
-            clock: Instant::ZERO,
-            log: Vec::new(),
-            delivered: 0,
-            term: 0,
-            leads: false,
-            on_its_way: VecDeque::new(),
-            questions: VecDeque::new(),
-            tickets: 0,
-            open: BTreeSet::new(),
-            planted,
-        }
-    }
-
     fn act(&mut self, act: Act) {
-        match act {
-            Act::Ask(ask) => {
-                let ticket = Ticket(self.tickets);
-                self.tickets += 1;
-                self.open.insert(ticket);
-                self.call(MemberInput::Request { ticket, request: ask.request() });
+        let (log, pending) = (&self.group.log, &self.group.nodes[0].pending);
+        let action = match act {
+            Act::Ask(ask) => Action::Request(ask.request()),
+            Act::Settle => return self.settle(),
+            Act::Commit(count) => Action::Commit(Proposals::Own, usize::from(count) + 1),
+            Act::Lose => Action::Lose(Proposals::Own, 1),
+            Act::Deliver { count, again } => {
+                Action::Deliver { entries: u64::from(count) + 1, again: again.into() }
             }
-            Act::Settle => {
-                self.take(usize::MAX);
-                self.deliver(usize::MAX, 0);
-                while self.member.is_applying() {
-                    self.call(MemberInput::GoOn);
-                }
-                while let Some(confirmation) = self.questions.pop_front() {
-                    self.confirm(confirmation);
-                }
-            }
-            Act::Take(count) => self.take(count.into()),
-            Act::Lose => drop(self.on_its_way.pop_front()),
-            Act::Deliver { count, again } => self.deliver(count.into(), again.into()),
             Act::Elect => {
-                self.term += 1;
-                self.leads = true;
-                let (term, barrier) = (Term(self.term), self.last());
-                self.append(None);
-                self.call(MemberInput::Role(Role::Leader { term, barrier }));
+                self.step(Action::Elect { survive: 0 });
+                Action::NotifyRole
             }
-            Act::Depose => self.depose(),
+            Act::Depose => Action::Depose,
             Act::Follow(leader) => {
-                self.depose();
+                self.step(Action::Depose);
                 let leader = leader.map(|number| MemberId(number.into()));
-                self.call(MemberInput::Role(Role::Follower { leader }));
+                Action::Input(MemberInput::Role(Role::Follower { leader }))
             }
-            Act::Foreign(order) => {
-                let (term, sequence) = (Term(self.term), self.log.len() as u64);
-                if !self.leads {
-                    self.append(Some(Proposal { term, sequence, command: order.command() }));
-                }
+            Act::Foreign(order) => Action::Foreign(order.command()),
+            Act::Confirm(at) => Action::Confirm { which: at.into(), late: false, again: false },
+            Act::LoseRead => Action::LoseRead(0),
+            Act::Install => Action::Input(MemberInput::Installed(log.snapshot(log.last_index()))),
+            Act::GoOn => Action::Input(MemberInput::GoOn),
+            Act::Cancel(which) => {
+                let Some(ticket) = pending.iter().cycle().nth(which.into()) else { return };
+                Action::Input(MemberInput::Forget(*ticket))
             }
-            Act::Confirm(position) => {
-                let position = usize::from(position) % self.questions.len().max(1);
-                if let Some(confirmation) = self.questions.remove(position) {
-                    self.confirm(confirmation);
-                }
+            Act::Hold(hold) => Action::Input(MemberInput::HoldExpired(hold)),
+            Act::Timeout => Action::Input(MemberInput::Timeout),
+            Act::SlowDisk(slow) => {
+                self.slow_disk = slow;
+                return self.fsync_unless_slow();
             }
-            Act::LoseQuestion => drop(self.questions.pop_front()),
-            Act::Install => {
-                self.fold_to(self.log.len());
-                let snapshot = self.folded.snapshot();
-                self.call(MemberInput::Installed(StateAt {
-                    applied: self.last(),
-                    snapshot,
-                    ..StateAt::default()
-                }));
-            }
-            Act::GoOn => self.call(MemberInput::GoOn),
-            Act::Forget(position) => {
-                let position = usize::from(position) % self.open.len().max(1);
-                if let Some(ticket) = self.open.iter().nth(position).copied() {
-                    self.open.remove(&ticket);
-                    self.call(MemberInput::Forget(ticket));
-                }
-            }
-            Act::Hold(hold) => self.call(MemberInput::HoldExpired(hold)),
-            Act::Timeout => self.call(MemberInput::Timeout),
-            Act::Slow(slow) => {
-                self.slow = slow;
-                self.drain();
-            }
-            Act::Persist => {
-                self.persist();
-                self.drain();
-            }
+            Act::Fsync => Action::Fsync,
+        };
+        self.step(action);
+    }
+
+    /// Commits, applies and confirms everything in flight.
+    fn settle(&mut self) {
+        self.step(Action::Commit(Proposals::Own, usize::MAX));
+        self.step(Action::Deliver { entries: u64::MAX, again: 0 });
+        while self.group.nodes[0].member().is_applying() {
+            self.act(Act::GoOn);
+        }
+        while !self.group.nodes[0].reads.is_empty() {
+            self.act(Act::Confirm(0));
         }
     }
 
-    fn last(&self) -> LogIndex {
-        LogIndex(self.log.len() as u64)
+    fn step(&mut self, action: Action) {
+        check(self.group.step(self.clock, 0, action));
+        self.fsync_unless_slow();
     }
 
-    fn append(&mut self, proposal: Option<Proposal>) {
-        self.log.push(Entry { index: self.last().next(), term: Term(self.term), proposal });
-    }
-
-    /// Somebody else leads.
-    fn depose(&mut self) {
-        self.term += 1;
-        self.leads = false;
-    }
-
-    /// The log takes this many proposals and one more.
-    fn take(&mut self, count: usize) {
-        let count = self.on_its_way.len().min(count.saturating_add(1));
-        for proposal in self.on_its_way.drain(..count).collect::<Vec<_>>() {
-            self.append(Some(proposal));
+    fn fsync_unless_slow(&mut self) {
+        while !self.slow_disk && self.group.nodes[0].committing.is_some() {
+            check(self.group.step(self.clock, 0, Action::Fsync));
         }
     }
+}
 
-    fn confirm(&mut self, confirmation: Confirmation) {
-        let committed = self.leads.then(|| self.last());
-        self.call(MemberInput::Confirmed { confirmation, committed });
+/// Checks determinism: two members with equal inputs must have equal outputs and timers.
+struct Twins {
+    member: Member,
+    twin: Member,
+    planted: Planted,
+}
+
+impl Twins {
+    fn new(planted: Planted, config: &Config, stored: &StateAt) -> Self {
+        let member = || Member::new(config, stored).expect("the stored state is valid");
+        Self { member: member(), twin: member(), planted }
+    }
+}
+
+impl Subject for Twins {
+    fn member(&self) -> &Member {
+        &self.member
     }
 
-    fn deliver(&mut self, count: usize, again: usize) {
-        let from = self.delivered.saturating_sub(again);
-        let to = self.delivered.saturating_add(count).saturating_add(1).min(self.log.len());
-        self.fold_to(to);
-        self.call(MemberInput::Committed(self.log[from..to].to_vec()));
+    fn restart(&mut self, config: &Config, stored: &StateAt) {
+        *self = Self::new(self.planted, config, stored);
     }
 
-    fn fold_to(&mut self, to: usize) {
-        for entry in &self.log[self.delivered..to] {
-            if let Some(proposal) = entry.proposal.as_ref().filter(|one| one.term == entry.term) {
-                // A refusal changes nothing.
-                let _refused = self.folded.apply(Instant::ZERO, proposal.command.clone());
-                while self.folded.poll_effect().is_some() {}
-            }
-        }
-        self.delivered = to;
-    }
-
-    fn call(&mut self, input: MemberInput) {
-        self.input(input);
-        self.drain();
-    }
-
-    fn input(&mut self, input: MemberInput) {
-        self.specification.input(self.clock, &input);
-        self.tell(input);
-        judge(self.specification.handled(&self.member));
-    }
-
-    /// Tells the member, unless a bug is planted there.
-    fn tell(&mut self, mut input: MemberInput) {
+    fn handle_input(&mut self, now: Instant, mut input: MemberInput, _: &[Entry]) {
         match (self.planted, &mut input) {
             (Planted::ForgottenAnswer, MemberInput::Forget(_))
             | (Planted::LateAnswer, MemberInput::Timeout) => return,
@@ -280,79 +182,31 @@ impl Host {
             }
             (_, _) => {}
         }
-        assert_eq!(self.twin.handle_input(self.clock, input.clone()), Ok(()));
-        assert_eq!(self.member.handle_input(self.clock, input), Ok(()));
+        assert_eq!(self.twin.handle_input(now, input.clone()), Ok(()));
+        assert_eq!(self.member.handle_input(now, input), Ok(()));
         assert!(self.twin.outputs().eq(self.member.outputs()), "equal calls have equal outputs");
         assert_eq!(self.twin.poll_timeout(), self.member.poll_timeout(), "the twin's timeout");
-        self.member.lessor().check();
     }
 
-    /// Does what the member says, and commits unless the disk is slow.
-    fn drain(&mut self) {
-        loop {
-            self.do_outputs();
-            judge(self.specification.settled());
-            if self.slow || self.committing.is_none() {
-                break;
+    fn poll_output(&mut self) -> Option<Vec<Output>> {
+        let output = self.member.poll_output();
+        assert_eq!(self.twin.poll_output(), output);
+        let mut outputs = vec![output?];
+        match (self.planted, &outputs[0]) {
+            (Planted::LostAnswers, Output::Answer { .. }) if self.member.is_stopped() => {
+                outputs.clear()
             }
-            self.persist();
-        }
-    }
-
-    fn do_outputs(&mut self) {
-        let mut outputs = Vec::new();
-        while let Some(output) = self.member.poll_output() {
-            assert_eq!(self.twin.poll_output().as_ref(), Some(&output));
-            outputs.push(output);
-        }
-        assert_eq!(self.twin.poll_output(), None, "the twin has no more outputs either");
-        self.plant(&mut outputs);
-        for output in outputs {
-            judge(self.specification.output(&output));
-            match output {
-                Output::Propose(proposal) => self.on_its_way.push_back(proposal),
-                Output::Confirm(confirmation) => self.questions.push_back(confirmation),
-                Output::Commit(transaction) => {
-                    let before = self.committing.replace(transaction.applied);
-                    assert_eq!(before, None, "one commit at a time");
-                }
-                Output::Answer { ticket, .. } => {
-                    assert!(
-                        self.open.remove(&ticket),
-                        "{ticket:?} is answered though it is not open"
-                    );
-                }
-                Output::Waits(_) | Output::Campaign | Output::Resign | Output::Expired(_) => {}
-            }
-        }
-    }
-
-    /// The commit on its way is done.
-    fn persist(&mut self) {
-        let Some(applied) = self.committing.take() else { return };
-        if self.planted == Planted::AnswerBeforeCommit {
-            self.tell(MemberInput::Persisted(applied));
-            self.do_outputs();
-        }
-        self.input(MemberInput::Persisted(applied));
-    }
-
-    fn plant(&self, outputs: &mut Vec<Output>) {
-        match (self.planted, self.member.is_stopped()) {
-            (Planted::LostAnswers, true) => {
-                outputs.retain(|output| !matches!(output, Output::Answer { .. }));
-            }
-            (Planted::SecondProposal, _) => {
-                let is_proposal = |output: &&Output| matches!(output, Output::Propose(_));
-                let proposal = outputs.iter().find(is_proposal).cloned();
-                outputs.extend(proposal);
+            (Planted::SecondProposal, Output::Propose(_)) => outputs.extend_from_within(..),
+            (Planted::AnswerBeforeCommit, Output::Commit(transaction)) => {
+                self.handle_input(Instant::ZERO, MemberInput::Persisted(transaction.applied), &[]);
             }
             (_, _) => {}
         }
+        Some(outputs)
     }
 }
 
-fn judge(outcome: Result<(), Deviation>) {
+fn check<T>(outcome: Result<T, Deviation>) {
     if let Err(deviation) = outcome {
         panic!("{deviation}");
     }

@@ -6,6 +6,8 @@
 mod clause;
 mod core;
 mod digest;
+#[doc(hidden)]
+pub mod harness;
 mod judge;
 mod serve;
 mod specification;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::{
     Command, Entry, Error, HostCommand, Input, Item, LeaseId, LogIndex, Proposal, Request,
-    RequestError, RequestId, Response, Snapshot, StateAt, Term,
+    RequestError, RequestId, Response, Snapshot, Term,
 };
 use lessor_spec::Core;
 
@@ -60,14 +60,6 @@ impl History {
 
     pub(crate) fn state(&self, index: u64) -> &Snapshot {
         &self.states[position(index)]
-    }
-
-    pub(crate) fn state_at(&self, index: u64) -> StateAt {
-        StateAt {
-            applied: LogIndex(index),
-            snapshot: self.state(index).clone(),
-            ..StateAt::default()
-        }
     }
 }
 

@@ -54,7 +54,7 @@ const STEPS: std::ops::RangeInclusive<usize> = 60..=120;
 
 /// What the cases must come to.
 const REACHED: [&str; 27] = [
-    "left",
+    "cancelled",
     "waits",
     "granted",
     "renewed",

@@ -8,10 +8,10 @@ use lessor::{
     Command, Config, Confirmation, Digest, Entry, Error, Instant, LeaseId, LogIndex, Member,
     MemberInput, Output, Proposal, Request, RequestError, Response, Role, StateAt, Ticket, Ttl,
 };
-use lessor_spec::{Clause, MILLI};
+use lessor_spec::harness::Subject;
+use lessor_spec::{Clause, Deviation, MILLI, Specification};
 
-use super::group::Settings;
-use super::history::{History, is_picked};
+use super::history::is_picked;
 
 /// A bug between a member and its host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -108,7 +108,7 @@ impl Planted {
 #[derive(Clone)]
 /// A member whose inputs and outputs pass through a planted bug.
 pub(crate) struct Adapter {
-    pub(crate) member: Member,
+    member: Member,
     planted: Planted,
     as_data: bool,
     /// The renews of which a lookup was made.
@@ -119,15 +119,97 @@ pub(crate) struct Adapter {
 }
 
 impl Adapter {
-    pub(crate) fn new(planted: Planted, settings: &Settings, stored: &StateAt) -> Self {
-        let config = planted.config(settings.config.clone());
+    pub(crate) fn new(planted: Planted, as_data: bool, config: &Config, stored: &StateAt) -> Self {
+        let config = planted.config(config.clone());
         let member = Member::new(&config, stored).expect("what is stored is consistent");
-        let as_data = settings.as_data;
         Self { member, planted, as_data, looks: BTreeSet::new(), question: 0, picked: None }
     }
 
-    pub(crate) fn input(&mut self, now: u64, mut input: MemberInput, history: &History) {
-        let mut at = Instant::from_nanos(now);
+    fn make(&mut self, now: Instant, input: MemberInput) {
+        if self.as_data {
+            return self.member.handle_input(now, input).expect("what is installed is consistent");
+        }
+        match input {
+            MemberInput::Request { ticket, request } => self.member.request(now, ticket, request),
+            MemberInput::Committed(entries) => self.member.handle_committed(now, entries),
+            MemberInput::Role(role) => self.member.handle_role(now, role),
+            MemberInput::Confirmed { confirmation, committed } => {
+                self.member.handle_confirmed(now, confirmation, committed);
+            }
+            MemberInput::Installed(state) => {
+                self.member.handle_installed(now, &state).expect("what is installed is consistent");
+            }
+            MemberInput::GoOn => self.member.go_on(now),
+            MemberInput::Persisted(applied) => self.member.handle_persisted(now, applied),
+            MemberInput::Forget(ticket) => self.member.forget(now, ticket),
+            MemberInput::HoldExpired(hold) => self.member.hold_expired(now, hold),
+            MemberInput::Timeout => self.member.handle_timeout(now),
+            MemberInput::Stop => self.member.stop(now),
+        }
+    }
+
+    /// What the member has to say yet.
+    fn outputs(&self) -> Vec<Output> {
+        let shown = |output: &&Output| match (self.planted, output) {
+            (Planted::HiddenQuestion, Output::Confirm(_))
+            | (Planted::SilentWait, Output::Waits(_)) => false,
+            (_, _) => true,
+        };
+        self.member.outputs().filter(shown).map(|output| self.look(output.clone())).collect()
+    }
+
+    /// What is seen of an output.
+    fn look(&self, mut output: Output) -> Output {
+        if let Output::Propose(Proposal { command: Command::Grant { id, .. }, .. }) = &mut output
+            && self.planted == Planted::PickedAgain
+            && let Some(first) = self.picked
+            && is_picked(*id)
+        {
+            *id = first;
+        }
+        if let Output::Propose(Proposal { command: Command::Checkpoint { checkpoints }, .. }) =
+            &mut output
+            && self.planted == Planted::ShortCheckpoint
+        {
+            for checkpoint in checkpoints {
+                checkpoint.remaining = checkpoint.remaining.map(|_| Ttl::MIN);
+            }
+        }
+        let Output::Answer { ticket, answer } = output else { return output };
+        let not_found = Err(RequestError::Refused(Error::LeaseNotFound));
+        let answer = match (self.planted, answer) {
+            (Planted::UnknownIsDone, Err(RequestError::Unknown)) => Ok(Response::Done),
+            (Planted::UnknownIsRefused, Err(RequestError::Unknown)) => not_found,
+            (_, Ok(Response::Lookup(found))) if self.looks.contains(&ticket) => {
+                let ttl = found.map(|status| status.record.ttl);
+                ttl.map_or(not_found, |ttl| Ok(Response::Renewed { ttl }))
+            }
+            (_, answer) => answer,
+        };
+        Output::Answer { ticket, answer }
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let timeout = self.member.poll_timeout();
+        if self.planted == Planted::NoSleep {
+            return timeout.map(|_| Instant::ZERO);
+        }
+        let late = Duration::from_nanos(u64::from(self.planted == Planted::LateWake));
+        timeout.map(|at| at.saturating_add(late))
+    }
+}
+
+impl Subject for Adapter {
+    fn member(&self) -> &Member {
+        &self.member
+    }
+
+    fn restart(&mut self, config: &Config, stored: &StateAt) {
+        *self = Self::new(self.planted, self.as_data, config, stored);
+    }
+
+    fn handle_input(&mut self, mut at: Instant, mut input: MemberInput, log: &[Entry]) {
+        let now = at.as_nanos();
         match (self.planted, &mut input) {
             (Planted::FastClock, MemberInput::Timeout) => {
                 at = Instant::from_nanos(now.saturating_add(MILLI));
@@ -147,7 +229,7 @@ impl Adapter {
             (Planted::AppliedTwice, MemberInput::Committed(entries)) => {
                 // In place of an entry that only opens a term.
                 for entry in entries.iter_mut().filter(|entry| entry.proposal.is_none()) {
-                    let before = history.behind(0).iter().rev();
+                    let before = log.iter().rev();
                     let mut before = before.skip_while(|old| old.index >= entry.index).skip(1);
                     if let Some(first) = before.find(|old| old.proposal.is_some()) {
                         *entry = Entry { index: entry.index, ..first.clone() };
@@ -185,41 +267,7 @@ impl Adapter {
         }
     }
 
-    fn make(&mut self, now: Instant, input: MemberInput) {
-        if self.as_data {
-            return self.member.handle_input(now, input).expect("what is installed is consistent");
-        }
-        match input {
-            MemberInput::Request { ticket, request } => self.member.request(now, ticket, request),
-            MemberInput::Committed(entries) => self.member.handle_committed(now, entries),
-            MemberInput::Role(role) => self.member.handle_role(now, role),
-            MemberInput::Confirmed { confirmation, committed } => {
-                self.member.handle_confirmed(now, confirmation, committed);
-            }
-            MemberInput::Installed(state) => {
-                self.member.handle_installed(now, &state).expect("what is installed is consistent");
-            }
-            MemberInput::GoOn => self.member.go_on(now),
-            MemberInput::Persisted(applied) => self.member.handle_persisted(now, applied),
-            MemberInput::Forget(ticket) => self.member.forget(now, ticket),
-            MemberInput::HoldExpired(hold) => self.member.hold_expired(now, hold),
-            MemberInput::Timeout => self.member.handle_timeout(now),
-            MemberInput::Stop => self.member.stop(now),
-        }
-    }
-
-    /// What the member has to say yet.
-    pub(crate) fn outputs(&self) -> Vec<Output> {
-        let shown = |output: &&Output| match (self.planted, output) {
-            (Planted::HiddenQuestion, Output::Confirm(_))
-            | (Planted::SilentWait, Output::Waits(_)) => false,
-            (_, _) => true,
-        };
-        self.member.outputs().filter(shown).map(|output| self.look(output.clone())).collect()
-    }
-
-    /// What its host hears next, if anything.
-    pub(crate) fn poll(&mut self) -> Option<Vec<Output>> {
+    fn poll_output(&mut self) -> Option<Vec<Output>> {
         let mut output = self.member.poll_output()?;
         output = self.look(output);
         match (self.planted, &mut output) {
@@ -252,43 +300,7 @@ impl Adapter {
         Some(vec![output])
     }
 
-    /// What is seen of an output.
-    fn look(&self, mut output: Output) -> Output {
-        if let Output::Propose(Proposal { command: Command::Grant { id, .. }, .. }) = &mut output
-            && self.planted == Planted::PickedAgain
-            && let Some(first) = self.picked
-            && is_picked(*id)
-        {
-            *id = first;
-        }
-        if let Output::Propose(Proposal { command: Command::Checkpoint { checkpoints }, .. }) =
-            &mut output
-            && self.planted == Planted::ShortCheckpoint
-        {
-            for checkpoint in checkpoints {
-                checkpoint.remaining = checkpoint.remaining.map(|_| Ttl::MIN);
-            }
-        }
-        let Output::Answer { ticket, answer } = output else { return output };
-        let not_found = Err(RequestError::Refused(Error::LeaseNotFound));
-        let answer = match (self.planted, answer) {
-            (Planted::UnknownIsDone, Err(RequestError::Unknown)) => Ok(Response::Done),
-            (Planted::UnknownIsRefused, Err(RequestError::Unknown)) => not_found,
-            (_, Ok(Response::Lookup(found))) if self.looks.contains(&ticket) => {
-                let ttl = found.map(|status| status.record.ttl);
-                ttl.map_or(not_found, |ttl| Ok(Response::Renewed { ttl }))
-            }
-            (_, answer) => answer,
-        };
-        Output::Answer { ticket, answer }
-    }
-
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let timeout = self.member.poll_timeout();
-        if self.planted == Planted::NoSleep {
-            return timeout.map(|_| Instant::ZERO);
-        }
-        let late = Duration::from_nanos(u64::from(self.planted == Planted::LateWake));
-        timeout.map(|at| at.saturating_add(late))
+    fn check(&self, specification: &mut Specification) -> Result<(), Deviation> {
+        specification.seen(&self.member, self.outputs().iter(), self.poll_timeout())
     }
 }

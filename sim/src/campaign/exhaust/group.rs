@@ -1,16 +1,16 @@
-//! A small group of members around one log, moved a step at a time. Each member runs beside its specification.
+//! Coarse steps for the [fake-log harness](lessor_spec::harness), few enough to try in every order.
 //!
-//! Whatever is on its way arrives before the next step, unless a step has held it up.
+//! Everything in flight arrives before the next step, unless a step has stalled it.
 
 use std::fmt;
 use std::time::Duration;
 
-use lessor::backend::{Backend as _, MemoryBackend};
 use lessor::{
-    Config, Confirmation, Entry, Instant, Item, LeaseId, LeaseOrder, LogIndex, Member, MemberId,
-    MemberInput, Output, Proposal, Request, Role, StateAt, Term, Ticket, Transaction, Ttl,
+    Config, Entry, Instant, Item, LeaseId, LeaseOrder, Member, MemberInput, Output, Request, Role,
+    StateAt, Ttl,
 };
-use lessor_spec::{Deviation, Specification};
+use lessor_spec::Deviation;
+use lessor_spec::harness::{self, Action, Proposals, Subject};
 use postcard::ser_flavors::Flavor;
 use postcard::serialize_with_flavor;
 use serde::Serialize;
@@ -20,23 +20,23 @@ use serde::Serialize;
 pub enum GroupStep {
     /// A request to a member.
     Ask(u8, SmallRequest),
-    /// A second passes, and timers come when they are due.
+    /// A second passes, and timers fire when due.
     Second,
-    /// A second passes, and nobody looks at a clock meanwhile.
+    /// A second passes, but no timer fires.
     Pause,
     /// This member is elected.
     Elect(u8),
-    /// The log commits nothing and answers nothing any more, or goes on.
+    /// The log stalls commits and ReadIndex requests, or resumes.
     HoldLog,
-    /// What was proposed and not committed is lost.
+    /// Uncommitted proposals are lost.
     Lose,
-    /// Disks take what is written and never finish, or go on.
+    /// All fsyncs stall, or resume.
     HoldDisks,
-    /// Subscribers have no more room for expired leases, or have it again.
+    /// Subscribers of expired leases apply backpressure, or release it.
     HoldExpired,
     /// All clocks show the second before, for a moment.
     StepBack,
-    /// This member hears nothing of the log any more, or catches up by a whole state.
+    /// This member is partitioned from the log, or catches up by a snapshot.
     Cut(u8),
     /// This member starts again from what was durable.
     Crash(u8),
@@ -67,52 +67,52 @@ pub enum SmallRequest {
     Leases,
 }
 
-/// Members, their log, and what is on its way between them.
 #[derive(Clone)]
 pub(super) struct Group {
     now: Instant,
-    members: Vec<Node>,
-    leader: Option<usize>,
-    term: u64,
-    log: Vec<Entry>,
-    /// What the leader has proposed and nobody has committed.
-    proposed: Vec<Proposal>,
-    log_holds: bool,
-    disks_hold: bool,
-    subscribers_hold: bool,
-    /// How many leases had a grant asked for: one stands for another until then.
+    harness: harness::Group<Tampered>,
+    links: Vec<Link>,
+    stalled: Stalled,
+    /// How many leases a grant has named. The others are interchangeable.
     leases_named: u8,
     leases: u8,
-    tickets: u64,
-    /// What members are told in place of the truth, to plant a bug.
-    tamper: fn(MemberInput) -> MemberInput,
 }
 
-#[derive(Clone)]
-struct Node {
-    member: Member,
-    specification: Specification,
-    store: MemoryBackend,
-    committing: Option<Transaction>,
-    questions: Vec<Confirmation>,
-    /// What it was not told yet.
-    role: Option<Role>,
+/// The connection between the log and one member.
+#[derive(Clone, Default, Serialize)]
+struct Link {
+    undelivered_role: Option<Role>,
     is_cut: bool,
 }
 
-impl Node {
-    fn start(mut store: MemoryBackend) -> Self {
-        let stored = store.load().expect("memory can be read");
-        let stored = StateAt::from(stored);
-        Self {
-            member: Member::new(&config(), &stored).expect("it was stored so"),
-            specification: Specification::new(&config(), &stored),
-            store,
-            committing: None,
-            questions: Vec::new(),
-            role: None,
-            is_cut: false,
-        }
+#[derive(Clone, Default, Serialize)]
+struct Stalled {
+    log: bool,
+    disks: bool,
+    subscribers: bool,
+}
+
+/// Alters a member's inputs, to inject a bug.
+type Tamper = fn(MemberInput) -> MemberInput;
+
+#[derive(Clone)]
+struct Tampered(Member, Tamper);
+
+impl Subject for Tampered {
+    fn member(&self) -> &Member {
+        &self.0
+    }
+
+    fn restart(&mut self, config: &Config, stored: &StateAt) {
+        self.0 = Member::new(config, stored).expect("the stored state is valid");
+    }
+
+    fn handle_input(&mut self, now: Instant, input: MemberInput, _: &[Entry]) {
+        self.0.handle_input(now, self.1(input)).expect("a member's snapshot is valid");
+    }
+
+    fn poll_output(&mut self) -> Option<Vec<Output>> {
+        self.0.poll_output().map(|output| vec![output])
     }
 }
 
@@ -129,71 +129,52 @@ fn config() -> Config {
 
 impl Group {
     /// A group whose first member leads: any other would do as well.
-    pub(super) fn new(
-        members: u8,
-        leases: u8,
-        tamper: fn(MemberInput) -> MemberInput,
-    ) -> Result<Self, Deviation> {
+    pub(super) fn new(members: u8, leases: u8, tamper: Tamper) -> Result<Self, Deviation> {
+        let member = Member::new(&config(), &StateAt::default()).expect("an empty state is valid");
         let mut group = Self {
             now: Instant::ZERO,
-            members: (0..members).map(|_| Node::start(MemoryBackend::new())).collect(),
-            leader: None,
-            term: 0,
-            log: Vec::new(),
-            proposed: Vec::new(),
-            log_holds: false,
-            disks_hold: false,
-            subscribers_hold: false,
+            harness: harness::Group::new(&config(), vec![Tampered(member, tamper); members.into()]),
+            links: vec![Link::default(); members.into()],
+            stalled: Stalled::default(),
             leases_named: 0,
             leases,
-            tickets: 0,
-            tamper,
         };
         group.step(GroupStep::Elect(0))?;
         Ok(group)
     }
 
-    /// What may happen next. What would change nothing is left out.
+    /// The steps that may follow, without no-ops.
     pub(super) fn steps(&self) -> Vec<GroupStep> {
         let mut steps =
             vec![GroupStep::Second, GroupStep::Pause, GroupStep::HoldLog, GroupStep::HoldDisks];
         steps.extend([GroupStep::HoldExpired, GroupStep::StepBack]);
-        for (number, node) in (0..).zip(&self.members) {
-            steps.extend(self.asks(node).into_iter().map(|ask| GroupStep::Ask(number, ask)));
-            if !node.is_cut && self.leader != Some(usize::from(number)) {
+        for (number, link) in (0..).zip(&self.links) {
+            let asks = self.asks(self.member(number.into()));
+            steps.extend(asks.into_iter().map(|ask| GroupStep::Ask(number, ask)));
+            if !link.is_cut && self.harness.log.leader != Some(usize::from(number)) {
                 steps.push(GroupStep::Elect(number));
             }
             steps.extend([GroupStep::Cut(number), GroupStep::Crash(number)]);
         }
-        if !self.proposed.is_empty() {
+        if !self.harness.log.in_flight.is_empty() {
             steps.push(GroupStep::Lose);
         }
         steps
     }
 
-    /// Whether others are tried after this step: not after one that only looks.
+    /// Whether the search continues after this step: not after a read or a request to a follower.
     pub(super) fn goes_on_after(&self, step: GroupStep) -> bool {
-        match step {
-            GroupStep::Ask(
-                _,
-                SmallRequest::Lookup(_) | SmallRequest::LeaseOf | SmallRequest::Leases,
-            ) => false,
-            GroupStep::Ask(member, _) => self.members[usize::from(member)].member.is_primary(),
-            GroupStep::Second
-            | GroupStep::Pause
-            | GroupStep::Elect(_)
-            | GroupStep::HoldLog
-            | GroupStep::Lose
-            | GroupStep::HoldDisks
-            | GroupStep::HoldExpired
-            | GroupStep::StepBack
-            | GroupStep::Cut(_)
-            | GroupStep::Crash(_) => true,
-        }
+        let GroupStep::Ask(member, ask) = step else { return true };
+        !matches!(ask, SmallRequest::Lookup(_) | SmallRequest::LeaseOf | SmallRequest::Leases)
+            && self.member(member.into()).is_primary()
     }
 
-    fn asks(&self, node: &Node) -> Vec<SmallRequest> {
-        let lessor = node.member.lessor();
+    fn member(&self, number: usize) -> &Member {
+        self.harness.nodes[number].member()
+    }
+
+    fn asks(&self, member: &Member) -> Vec<SmallRequest> {
+        let lessor = member.lessor();
         let mut asks = vec![SmallRequest::LeaseOf, SmallRequest::Leases];
         for number in 0..self.leases.min(self.leases_named + 1) {
             let id = lease(number);
@@ -201,7 +182,7 @@ impl Group {
             if is_there {
                 asks.extend([SmallRequest::Renew(number), SmallRequest::Lookup(number)]);
             }
-            if node.member.is_primary() {
+            if member.is_primary() {
                 let holds = lessor.lease_of(&item()) == Some(id);
                 let moves =
                     if holds { SmallRequest::Detach(number) } else { SmallRequest::Attach(number) };
@@ -212,243 +193,146 @@ impl Group {
                 }
             }
         }
-        if node.member.is_primary() {
+        if member.is_primary() {
             asks.extend([SmallRequest::Promote, SmallRequest::Demote]);
         }
         asks
     }
 
-    /// Does a step, and lets all that follows from it come.
-    ///
-    /// # Errors
-    ///
-    /// How a member does not do what its specification says.
+    /// Performs a step, and delivers all that follows from it.
     pub(super) fn step(&mut self, step: GroupStep) -> Result<(), Deviation> {
         match step {
             GroupStep::Ask(member, ask) => {
-                self.tickets += 1;
                 if let SmallRequest::Grant(number) = ask {
                     self.leases_named = self.leases_named.max(number + 1);
                 }
-                let (ticket, request) = (Ticket(self.tickets), ask.request());
-                self.tell(member.into(), MemberInput::Request { ticket, request })?;
+                self.perform(member.into(), Action::Request(ask.request()))?;
             }
-            GroupStep::Second => self.pass(SECOND)?,
+            GroupStep::Second => self.run_until(self.now.saturating_add(SECOND))?,
             GroupStep::Pause => self.now = self.now.saturating_add(SECOND),
-            GroupStep::Elect(member) => self.elect(member.into()),
-            GroupStep::HoldLog => self.log_holds ^= true,
-            GroupStep::Lose => self.proposed.clear(),
-            GroupStep::HoldDisks => self.disks_hold ^= true,
+            GroupStep::Elect(member) => self.elect(member.into())?,
+            GroupStep::HoldLog => self.stalled.log ^= true,
+            GroupStep::Lose => self.perform(0, LOSE_ALL)?,
+            GroupStep::HoldDisks => self.stalled.disks ^= true,
             GroupStep::HoldExpired => {
-                self.subscribers_hold ^= true;
-                for number in 0..self.members.len() {
-                    self.tell(number, MemberInput::HoldExpired(self.subscribers_hold))?;
-                }
+                self.stalled.subscribers ^= true;
+                self.broadcast(&MemberInput::HoldExpired(self.stalled.subscribers))?;
             }
             GroupStep::StepBack => {
                 let now = self.now;
                 self.now = now - SECOND;
-                for number in 0..self.members.len() {
-                    self.tell(number, MemberInput::Timeout)?;
-                }
+                self.broadcast(&MemberInput::Timeout)?;
                 self.now = now;
             }
-            GroupStep::Cut(member) => {
-                self.members[usize::from(member)].is_cut ^= true;
-                self.install(member.into())?;
-            }
+            GroupStep::Cut(member) => self.toggle_cut(member.into())?,
             GroupStep::Crash(member) => self.crash(member.into())?,
         }
         self.settle()
     }
 
-    /// Time goes on, from one timer to the next.
-    fn pass(&mut self, span: Duration) -> Result<(), Deviation> {
-        let until = self.now.saturating_add(span);
+    fn run_until(&mut self, until: Instant) -> Result<(), Deviation> {
         loop {
-            let timers = self.members.iter().enumerate();
-            let due =
-                timers.filter_map(|(number, node)| Some((node.member.poll_timeout()?, number)));
-            let Some((at, number)) = due.min().filter(|(at, _)| *at <= until) else { break };
+            let timer = |number| Some((self.member(number).poll_timeout()?, number));
+            let next = (0..self.links.len()).filter_map(timer).min();
+            let Some((at, number)) = next.filter(|(at, _)| *at <= until) else { break };
             self.now = self.now.max(at);
-            self.tell(number, MemberInput::Timeout)?;
+            self.perform(number, Action::Input(MemberInput::Timeout))?;
             self.settle()?;
         }
         self.now = until;
         Ok(())
     }
 
-    fn elect(&mut self, leader: usize) {
-        // What the leader before has proposed is in the logs of others, unless it was lost.
-        self.commit_proposed();
-        let barrier = LogIndex(self.log.len() as u64);
-        self.term += 1;
-        let term = Term(self.term);
-        self.log.push(Entry { index: barrier.next(), term, proposal: None });
-        self.leader = Some(leader);
-        let id = MemberId(leader as u64 + 1);
-        for node in &mut self.members {
-            node.role = Some(Role::Follower { leader: Some(id) });
+    fn elect(&mut self, leader: usize) -> Result<(), Deviation> {
+        self.perform(leader, Action::Elect { survive: usize::MAX })?;
+        for (number, link) in self.links.iter_mut().enumerate() {
+            link.undelivered_role = Some(self.harness.log.role(number));
         }
-        self.members[leader].role = Some(Role::Leader { term, barrier });
+        Ok(())
     }
 
     fn crash(&mut self, number: usize) -> Result<(), Deviation> {
-        self.members[number] = Node::start(self.members[number].store.clone());
-        if self.leader == Some(number) {
-            self.leader = None;
-            self.proposed.clear();
+        if self.harness.log.leader == Some(number) {
+            self.perform(number, LOSE_ALL)?;
         }
-        if self.subscribers_hold {
-            self.tell(number, MemberInput::HoldExpired(true))?;
+        self.links[number] = Link::default();
+        self.perform(number, Action::Restart { kept: false })?;
+        if self.stalled.subscribers {
+            self.perform(number, Action::Input(MemberInput::HoldExpired(true)))?;
         }
         Ok(())
     }
 
-    /// A member that is behind and not cut off gets the state of one that is not, if there is one.
-    fn install(&mut self, number: usize) -> Result<(), Deviation> {
-        let node = &self.members[number];
-        let states = self.members.iter().filter_map(|node| node.member.state());
-        let latest = states.max_by_key(|state| state.applied);
-        match latest.filter(|state| !node.is_cut && state.applied > node.member.applied()) {
-            Some(state) => self.tell(number, MemberInput::Installed(state)),
-            None => Ok(()),
-        }
+    /// A member that reconnects gets a snapshot from the member furthest ahead of it, if any.
+    fn toggle_cut(&mut self, number: usize) -> Result<(), Deviation> {
+        self.links[number].is_cut ^= true;
+        let (is_cut, applied) = (self.links[number].is_cut, self.member(number).applied());
+        let states = self.harness.nodes.iter().filter_map(|node| node.member().state());
+        let ahead = states.filter(|state| !is_cut && state.applied > applied);
+        let Some(state) = ahead.max_by_key(|state| state.applied) else { return Ok(()) };
+        self.perform(number, Action::Input(MemberInput::Installed(state)))
     }
 
-    fn commit_proposed(&mut self) {
-        for proposal in std::mem::take(&mut self.proposed) {
-            let index = LogIndex(self.log.len() as u64 + 1);
-            self.log.push(Entry { index, term: Term(self.term), proposal: Some(proposal) });
-        }
-    }
-
-    /// Lets everything arrive that is on its way and not held up.
+    /// Delivers everything in flight that is not stalled.
     fn settle(&mut self) -> Result<(), Deviation> {
-        loop {
-            let before = self.progress();
-            if !self.log_holds {
-                self.commit_proposed();
+        let mut is_busy = true;
+        while std::mem::take(&mut is_busy) {
+            if !self.stalled.log {
+                self.perform(0, Action::Commit(Proposals::Current, usize::MAX))?;
             }
-            for number in 0..self.members.len() {
-                self.hear(number)?;
-                self.sync(number)?;
-            }
-            if before == self.progress() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// What there is that a member is to be told. Once it stands still, all is quiet.
-    fn progress(&self) -> (usize, usize, bool) {
-        let waits = |node: &Node| {
-            let may_hear = !node.is_cut
-                && (node.role.is_some() || !self.log_holds && !node.questions.is_empty());
-            may_hear || !self.disks_hold && node.committing.is_some() || node.member.is_applying()
-        };
-        (self.log.len(), self.proposed.len(), self.members.iter().any(waits))
-    }
-
-    /// A member hears what the log has for it.
-    fn hear(&mut self, number: usize) -> Result<(), Deviation> {
-        if self.members[number].is_cut {
-            return Ok(());
-        }
-        if let Some(role) = self.members[number].role.take() {
-            self.tell(number, MemberInput::Role(role))?;
-        }
-        let has = usize::try_from(self.members[number].member.applied().0).expect("a short log");
-        if has < self.log.len() {
-            // The one before comes again, as a log may repeat itself.
-            let entries = self.log[has.saturating_sub(1)..].to_vec();
-            self.tell(number, MemberInput::Committed(entries))?;
-        }
-        if !self.log_holds {
-            for confirmation in std::mem::take(&mut self.members[number].questions) {
-                let leads = self.leader == Some(number);
-                let committed = leads.then_some(LogIndex(self.log.len() as u64));
-                self.tell(number, MemberInput::Confirmed { confirmation, committed })?;
-            }
-        }
-        Ok(())
-    }
-
-    /// The disk of a member finishes.
-    fn sync(&mut self, number: usize) -> Result<(), Deviation> {
-        while !self.disks_hold
-            && let Some(transaction) = self.members[number].committing.take()
-        {
-            let applied = transaction.applied;
-            self.members[number].store.commit(transaction).expect("it follows the last one");
-            self.tell(number, MemberInput::Persisted(applied))?;
-        }
-        Ok(())
-    }
-
-    /// Tells a member something, and takes what it says.
-    fn tell(&mut self, number: usize, input: MemberInput) -> Result<(), Deviation> {
-        let now = self.now;
-        let node = &mut self.members[number];
-        node.specification.input(now, &input);
-        node.member.handle_input(now, (self.tamper)(input)).expect("a member had that state");
-        node.specification.handled(&node.member)?;
-        node.member.lessor().check();
-        loop {
-            while let Some(output) = self.members[number].member.poll_output() {
-                self.members[number].specification.output(&output)?;
-                self.carry_out(number, output);
-            }
-            let node = &mut self.members[number];
-            if !node.member.is_applying() {
-                return node.specification.settled();
-            }
-            node.specification.input(now, &MemberInput::GoOn);
-            node.member.go_on(now);
-            node.specification.handled(&node.member)?;
-        }
-    }
-
-    fn carry_out(&mut self, number: usize, output: Output) {
-        let node = &mut self.members[number];
-        match output {
-            Output::Propose(proposal) => {
-                // Others refuse what a leader of before proposes, and a majority does not hear one that is cut off.
-                if self.leader == Some(number) && !node.is_cut && proposal.term.0 == self.term {
-                    self.proposed.push(proposal);
+            for number in 0..self.links.len() {
+                while let Some(action) = self.next_delivery(number) {
+                    self.perform(number, action)?;
+                    is_busy = true;
                 }
             }
-            Output::Confirm(confirmation) => node.questions.push(confirmation),
-            Output::Commit(transaction) => node.committing = Some(transaction),
-            Output::Campaign if !node.is_cut => self.elect(number),
-            Output::Resign => {
-                self.leader = None;
-                node.role = Some(Role::Follower { leader: None });
-            }
-            Output::Campaign | Output::Waits(_) | Output::Answer { .. } | Output::Expired(_) => {}
+        }
+        Ok(())
+    }
+
+    fn next_delivery(&mut self, number: usize) -> Option<Action> {
+        let (node, link) = (&self.harness.nodes[number], &mut self.links[number]);
+        if let Some(role) = link.undelivered_role.take_if(|_| !link.is_cut) {
+            Some(Action::Input(MemberInput::Role(role)))
+        } else if !link.is_cut && node.member().applied() < self.harness.log.last_index() {
+            Some(Action::Deliver { entries: u64::MAX, again: 1 })
+        } else if !link.is_cut && !self.stalled.log && !node.reads.is_empty() {
+            Some(Action::Confirm { which: 0, late: false, again: false })
+        } else {
+            (!self.stalled.disks && node.committing.is_some()).then_some(Action::Fsync)
         }
     }
 
-    /// Equal for groups of which nobody can tell one from the other.
+    fn broadcast(&mut self, input: &MemberInput) -> Result<(), Deviation> {
+        (0..self.links.len()).try_for_each(|to| self.perform(to, Action::Input(input.clone())))
+    }
+
+    fn perform(&mut self, number: usize, action: Action) -> Result<(), Deviation> {
+        let accepted = self.harness.log.in_flight.len();
+        let outputs = self.harness.step(self.now, number, action)?;
+        let (log, link) = (&mut self.harness.log, &mut self.links[number]);
+        // Only a connected leader of the current term reaches a quorum.
+        if log.leader != Some(number) || link.is_cut {
+            log.in_flight.truncate(accepted);
+        }
+        log.in_flight.retain(|(_, proposal)| proposal.term == log.term);
+        if outputs.contains(&Output::Resign) {
+            log.leader = None;
+            link.undelivered_role = Some(log.role(number));
+        }
+        if outputs.contains(&Output::Campaign) && !link.is_cut {
+            self.elect(number)?;
+        }
+        Ok(())
+    }
+
+    /// Equal for groups that no further step can tell apart.
     pub(super) fn hash(&self) -> u64 {
-        let Self {
-            subscribers_hold,
-            now,
-            members,
-            leader,
-            term,
-            log,
-            proposed,
-            log_holds,
-            disks_hold,
-            leases_named,
-            ..
-        } = self;
-        let place = (now, leader, term, log_holds, disks_hold, subscribers_hold, leases_named);
-        let mut hash = Hash(0).of(&(place, log, proposed));
-        for node in members {
-            let Node { member, specification, committing, questions, role, is_cut, .. } = node;
-            hash = hash.of(member).of(&(specification, committing, questions, role, is_cut));
+        let Self { now, harness, links, stalled, leases_named, .. } = self;
+        let mut hash = Hash(0).of(&(now, &harness.log, links, stalled, leases_named));
+        for node in &harness.nodes {
+            let reads: Vec<_> = node.reads.iter().map(|read| read.confirmation).collect();
+            hash = hash.of(&(node.member(), &node.specification, node.committing, reads));
         }
         hash.0
     }
@@ -537,3 +421,4 @@ impl fmt::Display for GroupStep {
 }
 
 const SECOND: Duration = Duration::from_secs(1);
+const LOSE_ALL: Action = Action::Lose(Proposals::Current, usize::MAX);

@@ -1,0 +1,125 @@
+//! The members around the log, and the actions that move them.
+
+use lessor::{Command, Config, Instant, MemberInput, Output, Proposal, Request, Ticket};
+
+use super::log::{FakeLog, Proposals};
+use super::node::Node;
+use super::subject::Subject;
+use crate::Deviation;
+
+#[derive(Clone)]
+pub struct Group<S> {
+    pub log: FakeLog,
+    pub nodes: Vec<Node<S>>,
+    config: Config,
+    tickets: u64,
+}
+
+/// An event at one member. Indexes wrap around and an action without a target is a no-op, so that
+/// cases can be shrunk freely.
+#[derive(Clone, Debug)]
+pub enum Action {
+    /// Submits a request under a new ticket.
+    Request(Request),
+    /// Cancels the request that precedes the group's latest by `back`.
+    Cancel { back: u64 },
+    /// Passes an input as it is.
+    Input(MemberInput),
+    /// Completes the commit in flight.
+    Fsync,
+    /// Restarts from the store, which has `kept` the commit in flight or not.
+    Restart { kept: bool },
+    /// Reports the role that the log has for the member, even in a term that the member has left.
+    NotifyRole,
+    /// Responds to a ReadIndex request: if `late`, as of its own time. `again` keeps it in flight.
+    Confirm { which: usize, late: bool, again: bool },
+    /// Drops a ReadIndex request.
+    LoseRead(usize),
+    /// Delivers up to `entries` new entries, after `again` duplicates.
+    Deliver { entries: u64, again: u64 },
+    /// Installs a snapshot at the applied index of another member.
+    Install { from: usize },
+    /// Elects the member, silently. The oldest `survive` proposals of the old term commit first.
+    Elect { survive: usize },
+    /// Silently begins a term that no member of the group leads.
+    Depose,
+    /// Commits a command of a leader outside the group, unless a member leads.
+    Foreign(Command),
+    /// Commits up to so many proposals, oldest first, in the current term.
+    Commit(Proposals, usize),
+    /// Drops up to so many proposals, oldest first.
+    Lose(Proposals, usize),
+}
+
+impl<S: Subject> Group<S> {
+    /// A group without a leader. The subjects must have started from an empty store.
+    pub fn new(config: &Config, subjects: Vec<S>) -> Self {
+        let nodes = subjects.into_iter().map(|subject| Node::new(config, subject)).collect();
+        Self { log: FakeLog::default(), nodes, config: config.clone(), tickets: 0 }
+    }
+
+    /// Performs an action at the member's time `now`, and returns the outputs that it caused.
+    pub fn step(
+        &mut self,
+        now: Instant,
+        member: usize,
+        action: Action,
+    ) -> Result<Vec<Output>, Deviation> {
+        let input = self.perform(member, action);
+        self.nodes[member].handle_input(now, input, &self.log)?;
+        self.nodes[member].drain(now, member, &mut self.log)
+    }
+
+    /// Changes the log or the host, and returns the member's input if it notices.
+    fn perform(&mut self, member: usize, action: Action) -> Option<MemberInput> {
+        let (log, node) = (&mut self.log, &mut self.nodes[member]);
+        match action {
+            Action::Request(request) => {
+                self.tickets += 1;
+                node.pending.insert(Ticket(self.tickets));
+                return Some(MemberInput::Request { ticket: Ticket(self.tickets), request });
+            }
+            Action::Cancel { back } => {
+                return Some(MemberInput::Forget(Ticket(self.tickets.saturating_sub(back))));
+            }
+            Action::Input(input) => return Some(input),
+            Action::Fsync => return node.fsync(),
+            Action::NotifyRole => return Some(MemberInput::Role(log.role(member))),
+            Action::Confirm { which, late, again } => {
+                let which = which.checked_rem(node.reads.len())?;
+                let read = if again { node.reads[which] } else { node.reads.remove(which) };
+                let committed = read.committed.filter(|_| late).or(log.read_index(member));
+                return Some(MemberInput::Confirmed { confirmation: read.confirmation, committed });
+            }
+            Action::Deliver { entries, again } => {
+                let first = node.delivered.0.saturating_sub(again) + 1;
+                node.delivered.0 = node.delivered.0.saturating_add(entries).min(log.last_index().0);
+                let range = first..=node.delivered.0;
+                let entries = log.entries.iter().filter(|entry| range.contains(&entry.index.0));
+                return Some(MemberInput::Committed(entries.cloned().collect()));
+            }
+            Action::Install { from } => {
+                let applied = self.nodes[from % self.nodes.len()].member().applied();
+                return Some(MemberInput::Installed(log.snapshot(applied)));
+            }
+            Action::Restart { kept } => {
+                log.leader.take_if(|leader| *leader == member);
+                node.restart(&self.config, log, kept);
+            }
+            Action::LoseRead(which) => _ = node.reads.remove(which.checked_rem(node.reads.len())?),
+            Action::Elect { survive } => {
+                log.commit(member, Proposals::Current, survive);
+                log.begin_term(Some(member));
+            }
+            Action::Depose => log.begin_term(None),
+            Action::Foreign(_) if log.leader.is_some() => {}
+            Action::Foreign(command) => {
+                let (term, sequence) = (log.term, log.last_index().0);
+                log.append(Some(Proposal { term, sequence, command }));
+            }
+            Action::Commit(which, count) => log.commit(member, which, count),
+            Action::Lose(which, count) => drop(log.take(member, which, count)),
+        }
+        None
+    }
+}

@@ -1,0 +1,85 @@
+//! A log without a protocol: it commits, loses and elects on command.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use lessor::{Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
+use serde::Serialize;
+
+use crate::Core;
+
+#[derive(Clone, Default, Serialize)]
+pub struct FakeLog {
+    pub entries: Vec<Entry>,
+    /// Proposals that are neither committed nor lost, oldest first, each with its proposer.
+    pub in_flight: Vec<(usize, Proposal)>,
+    pub term: Term,
+    pub leader: Option<usize>,
+    /// The last index before the latest election.
+    barrier: LogIndex,
+}
+
+/// Selects proposals in flight.
+#[derive(Clone, Copy, Debug)]
+pub enum Proposals {
+    /// Those of the current term.
+    Current,
+    /// The member's from earlier terms. Committing one breaks the log's contract, in a way that
+    /// members must withstand.
+    Stale,
+    /// The member's from any term.
+    Own,
+}
+
+impl FakeLog {
+    pub fn last_index(&self) -> LogIndex {
+        LogIndex(self.entries.len() as u64)
+    }
+
+    /// The response that a ReadIndex request of this member would get now.
+    pub fn read_index(&self, member: usize) -> Option<LogIndex> {
+        (self.leader == Some(member)).then(|| self.last_index())
+    }
+
+    pub fn role(&self, member: usize) -> Role {
+        if self.leader == Some(member) {
+            return Role::Leader { term: self.term, barrier: self.barrier };
+        }
+        Role::Follower { leader: self.leader.map(|leader| MemberId(leader as u64 + 1)) }
+    }
+
+    pub fn snapshot(&self, applied: LogIndex) -> StateAt {
+        // Replicated state does not depend on these settings.
+        let mut core = Core::new(NonZeroU32::MIN, Duration::MAX, Duration::MAX);
+        for entry in self.entries.iter().take_while(|entry| entry.index <= applied) {
+            core.entry(0, entry);
+        }
+        StateAt { applied, snapshot: core.snapshot(), ..StateAt::default() }
+    }
+
+    pub(super) fn append(&mut self, proposal: Option<Proposal>) {
+        self.entries.push(Entry { index: self.last_index().next(), term: self.term, proposal });
+    }
+
+    pub(super) fn take(&mut self, member: usize, which: Proposals, count: usize) -> Vec<Proposal> {
+        let selected = self.in_flight.extract_if(.., |(proposer, proposal)| match which {
+            Proposals::Current => proposal.term == self.term,
+            Proposals::Stale => *proposer == member && proposal.term < self.term,
+            Proposals::Own => *proposer == member,
+        });
+        selected.take(count).map(|(_, proposal)| proposal).collect()
+    }
+
+    pub(super) fn commit(&mut self, member: usize, which: Proposals, count: usize) {
+        for proposal in self.take(member, which, count) {
+            self.append(Some(proposal));
+        }
+    }
+
+    pub(super) fn begin_term(&mut self, leader: Option<usize>) {
+        (self.term, self.leader, self.barrier) = (Term(self.term.0 + 1), leader, self.last_index());
+        if leader.is_some() {
+            self.append(None);
+        }
+    }
+}
