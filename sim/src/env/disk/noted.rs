@@ -1,58 +1,55 @@
-//! What a disk did, noted for people who look into a run. Operations are numbered from 1, so that
-//! what became of one that was not synced can be told of it.
+//! Disk events for traces. Operations are numbered from 1, so that a fate can refer to its write.
 
 use std::fmt;
 
-use super::{DiskState, Fate, Operation};
-
-/// Something that a disk did, or did not.
+/// A disk event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Noted {
-    /// It took a write.
+    /// A write.
     Write {
-        /// Of the operation.
+        /// The operation's number.
         number: u64,
-        /// Where it begins, in bytes.
+        /// The offset in bytes.
         offset: usize,
-        /// How many bytes it has.
+        /// The length in bytes.
         len: usize,
     },
-    /// It took another length, in bytes.
+    /// A length change.
     Length {
-        /// Of the operation.
+        /// The operation's number.
         number: u64,
-        /// In bytes.
+        /// The new length in bytes.
         len: usize,
     },
-    /// It made so many operations durable.
+    /// An fsync that made so many operations durable.
     Sync(usize),
-    /// It had no room.
+    /// An operation was rejected because the disk is full.
     NoRoom,
-    /// It failed to sync, with so many operations in doubt.
+    /// A failed fsync, with so many operations in doubt.
     FailedSync(usize),
-    /// An operation that was not synced had this fate.
+    /// The outcome of an unsynced operation after a power cut or a failed fsync.
     Fate {
-        /// Of the operation.
+        /// The operation's number.
         number: u64,
-        /// Where the write begins, in bytes; none if it was a change of the length.
+        /// The offset of the write in bytes; `None` for a length change.
         offset: Option<usize>,
-        /// What the platter has of it.
+        /// How much of it is durable.
         on_platter: OnPlatter,
     },
 }
 
-/// What is left of an operation that was not synced.
+/// How much of an unsynced operation became durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OnPlatter {
     /// All.
     Kept,
     /// Nothing.
     Dropped,
-    /// So many of its sectors.
+    /// Some of its sectors.
     Torn {
-        /// Those that are left.
+        /// Durable sectors.
         kept: usize,
-        /// All that it had.
+        /// All sectors of the write.
         of: usize,
     },
 }
@@ -79,50 +76,5 @@ impl fmt::Display for Noted {
                 }
             }
         }
-    }
-}
-
-impl DiskState {
-    /// Keeps a note, if somebody wants them.
-    pub(super) fn note(&mut self, noted: Noted) {
-        if let Some(notes) = &mut self.noted {
-            notes.push(noted);
-        }
-    }
-
-    /// Notes an operation that was just counted.
-    pub(super) fn note_operation(&mut self, operation: &Operation) {
-        let number = self.operations();
-        self.note(match operation {
-            Operation::Write(offset, data) => {
-                Noted::Write { number, offset: *offset, len: data.len() }
-            }
-            Operation::SetLen(len) => Noted::Length { number, len: *len },
-        });
-    }
-
-    /// Notes what became of the last operations.
-    pub(super) fn note_fates(&mut self, operations: &[Operation], fates: &[Fate]) {
-        let before = self.operations() - fates.len() as u64;
-        for ((number, operation), fate) in (before + 1..).zip(operations).zip(fates) {
-            let offset = match operation {
-                Operation::Write(offset, _) => Some(*offset),
-                Operation::SetLen(_) => None,
-            };
-            let on_platter = match fate {
-                Fate::Kept => OnPlatter::Kept,
-                Fate::Dropped => OnPlatter::Dropped,
-                Fate::Torn(sectors) => OnPlatter::Torn {
-                    kept: sectors.iter().filter(|kept| **kept).count(),
-                    of: sectors.len(),
-                },
-            };
-            self.note(Noted::Fate { number, offset, on_platter });
-        }
-    }
-
-    /// How many operations it has taken.
-    fn operations(&self) -> u64 {
-        self.counters.writes + self.counters.set_lens
     }
 }

@@ -1,0 +1,192 @@
+//! A process's view of the disk: redb's storage interface, and a file system of one file.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::io;
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::MutexGuard;
+
+use lessor::backend::{Files, OpenFile};
+use redb::{BackendError, StorageBackend};
+
+use super::directory;
+use super::handle::FaultyDisk;
+use super::operation::Operation;
+use super::state::{DiskState, out_of_range, power_lost};
+
+/// A process's access to a [`FaultyDisk`], for `redb::Builder::create_with_backend`.
+///
+/// Every method fails after a power cut or a kill. It supports only redb's exclusive whole-file
+/// lock, which detects a second open. `close`, a power cut and a kill release the lock.
+pub struct Mount {
+    disk: FaultyDisk,
+    epoch: u64,
+    id: u64,
+}
+
+impl FaultyDisk {
+    /// Gives a process access to the disk, until the next power cut or kill.
+    ///
+    /// A mount made while the power is off is never valid.
+    #[must_use]
+    pub fn mount(&self) -> Mount {
+        let mut state = self.state();
+        // An aborted engine leaves its process alive, so no kill has dropped the cache.
+        state.drop_stale_cache();
+        state.mounts += 1;
+        Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts }
+    }
+}
+
+impl Mount {
+    /// The path of a member's store.
+    pub(crate) const STORE: &str = directory::STORE;
+
+    /// Opens another descriptor, with its own lock ownership.
+    fn open_file(&self, mut state: MutexGuard<'_, DiskState>) -> OpenFile {
+        state.mounts += 1;
+        let disk = self.disk.clone();
+        OpenFile {
+            content: Box::new(Self { disk: disk.clone(), epoch: self.epoch, id: state.mounts }),
+            is_at: Box::new(move |path| {
+                let is_there = disk.state().directory.cached.contains(path);
+                if is_there { Ok(true) } else { Err(io::ErrorKind::NotFound.into()) }
+            }),
+        }
+    }
+
+    /// Locks the disk's state, if this mount is still valid.
+    fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let state = self.disk.state();
+        if state.off {
+            Err(power_lost())
+        } else if state.epoch != self.epoch {
+            Err(io::Error::other("the process that mounted this disk is dead"))
+        } else {
+            Ok(state)
+        }
+    }
+}
+
+impl StorageBackend for Mount {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.state()?.cache.len() as u64)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let mut state = self.state()?;
+        let range = state.range(offset, out.len()).map_err(|_| io::ErrorKind::UnexpectedEof)?;
+        out.copy_from_slice(&state.cache[range]);
+        state.counters.reads += 1;
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let len = usize::try_from(len).map_err(|_| out_of_range())?;
+        self.state()?.submit(Operation::SetLen(len))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.state()?.fsync()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let mut state = self.state()?;
+        let start = state.range(offset, data.len())?.start;
+        state.submit(Operation::Write(start, data.to_vec()))
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.state()?.lock.take_if(|id| *id == self.id);
+        Ok(())
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        require_whole_file(start, end)?;
+        let rival = self.state()?.poll_rival();
+        if let Some(rival) = rival {
+            rival();
+        }
+        Ok(*self.state()?.lock.get_or_insert(self.id) == self.id)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        require_whole_file(start, end)?;
+        Ok(self.close()?)
+    }
+}
+
+impl Files for Mount {
+    async fn open(&self, path: &Path) -> io::Result<OpenFile> {
+        let state = self.state()?;
+        if !state.directory.cached.contains(path) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(self.open_file(state))
+    }
+
+    /// The disk holds one file, so this discards an unfinished one.
+    async fn create(&self, path: &Path) -> io::Result<OpenFile> {
+        let mut state = self.state()?;
+        state.erase();
+        state.directory.cached.insert(path.into());
+        Ok(self.open_file(state))
+    }
+
+    async fn exists(&self, path: &Path) -> bool {
+        self.state().is_ok_and(|state| state.directory.cached.contains(path))
+    }
+
+    async fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.state()?;
+        if !state.directory.cached.contains(from) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.directory.cached.insert(to.into());
+        Ok(())
+    }
+
+    async fn rename_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
+        self.link(from, to).await?;
+        self.remove(from).await.map(|()| true)
+    }
+
+    async fn remove(&self, path: &Path) -> io::Result<()> {
+        let was_there = self.state()?.directory.cached.remove(path);
+        if was_there { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+
+    async fn names(&self, _directory: &Path) -> io::Result<Vec<OsString>> {
+        let state = self.state()?;
+        Ok(state
+            .directory
+            .cached
+            .iter()
+            .filter_map(|path| path.file_name())
+            .map(Into::into)
+            .collect())
+    }
+
+    async fn sync(&self, _directory: &Path) -> io::Result<()> {
+        let mut state = self.state()?;
+        state.fsync()?;
+        state.directory.fsync();
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Mount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mount").field("epoch", &self.epoch).field("id", &self.id).finish()
+    }
+}
+
+fn require_whole_file(start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+    match (start, end) {
+        (Bound::Unbounded | Bound::Included(0), Bound::Unbounded) => Ok(()),
+        (Bound::Unbounded | Bound::Included(_) | Bound::Excluded(_), _) => {
+            Err(BackendError::Unsupported)
+        }
+    }
+}
