@@ -1,11 +1,12 @@
-//! A store that ends with its process: for tests, and for hosts that need no more.
+//! A volatile store, for tests and for hosts that need no durability.
 
 use std::collections::BTreeMap;
 
-use super::{Backend, BackendError, Stored};
+use super::error::BackendError;
+use super::store::{Backend, Stored};
 use crate::{Change, Digest, Item, LeaseId, LeaseRecord, LogIndex, Snapshot, Transaction, Write};
 
-/// A [`Backend`] in memory. It ignores commands of the host, and replies to none.
+/// A [`Backend`] in memory. It ignores host commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemoryBackend {
     applied: LogIndex,

@@ -1,15 +1,12 @@
-//! The store on redb: one file with three tables, one durable redb transaction a commit.
+//! The redb backend: one file, and one redb transaction per commit.
 //!
-//! The one invariant: a file is written to only after everything in it was found whole. Whatever is
-//! refused is left as it was, byte for byte.
+//! A file is fully validated before the first write, so a rejected file stays unchanged.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use redb::{Builder, Database, Durability, StorageBackend, TableDefinition, WriteTransaction};
 
@@ -18,11 +15,13 @@ use self::error::{io_error, redb_error, replaced};
 use self::file::StoreFile;
 pub use self::files::{Files, IsAt, OpenFile};
 pub use self::host::HostTables;
-use self::open::{discard_half_created, is_bare, open_file, refuse_newer};
+use self::open::{discard_half_created, has_no_tables, open_file, reject_newer};
 use self::read::{Meta, begin_read, has_log, read, read_meta};
-use self::system::System;
+use self::system::{System, ready};
 use self::tables::{META, Tables, begin_write, check_meta, initialize, write_meta};
-use super::{Backend, BackendError, Stored, Undeleted};
+use self::undeleted::RangeDeleter;
+use super::error::BackendError;
+use super::store::{Backend, Stored, Undeleted};
 use crate::{Change, Digest, LeaseId, LogIndex, RangeDelete, Transaction, Write, chance};
 
 mod create;
@@ -35,6 +34,8 @@ mod overlay;
 mod read;
 mod system;
 mod tables;
+#[cfg(test)]
+mod tests;
 mod undeleted;
 
 /// A durable [`Backend`] in one file of the embedded store [redb](redb).
@@ -52,66 +53,64 @@ mod undeleted;
 /// use lessor::LogIndex;
 /// use lessor::backend::{Backend, RedbBackend};
 ///
-/// let folder = tempfile::tempdir()?;
-/// let mut backend = RedbBackend::open(folder.path().join("leases.redb"))?;
+/// let directory = tempfile::tempdir()?;
+/// let mut backend = RedbBackend::open(directory.path().join("leases.redb"))?;
 /// assert_eq!(backend.load()?.applied, LogIndex(0));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct RedbBackend {
     database: Arc<Database>,
     path: PathBuf,
-    /// Its file, unless it is in storage of the host.
+    /// `None` for storage supplied by the host.
     file: Option<StoreFile>,
-    /// What was written to `lessor.meta` last.
+    /// The values last written to `lessor.meta`.
     applied: LogIndex,
     digest: Digest,
-    /// A store of an earlier version has none in its file.
+    /// Optional in the file format.
     id_salt: Option<u64>,
-    /// Whether the file has it; if not, it gets it with the next commit.
+    /// Whether the salt is stored. If not, the next commit writes it.
     has_id_salt: bool,
-    /// What was read to open it, for the first load; a commit makes it old.
+    /// The state read during open, cached for the first load. A commit invalidates it.
     stored: Option<Stored>,
     /// Set while a commit runs, so that one that fails or panics leaves it set.
     poisoned: bool,
     undeleted: undeleted::Pending,
-    /// The lease whose items were tried again last.
-    tried: Option<LeaseId>,
-    /// Of each commit.
+    /// Round-robin cursor of deletion retries.
+    retry_cursor: Option<LeaseId>,
     durability: Durability,
-    /// Behind the database, so that who sees it dropped finds the file released.
+    /// Declared after `database`, so that the file is released before the deleter is dropped.
     range_deleter: Option<RangeDeleter>,
     host: Option<Box<dyn HostTables>>,
     /// The host's part of the snapshot that is being committed.
     host_stream: Option<Box<dyn io::BufRead + Send>>,
-    /// To the commands of the host in the last commit.
+    /// Replies to the host commands of the last commit.
     replies: Vec<(LogIndex, Vec<u8>)>,
 }
 
 impl RedbBackend {
-    /// A table for a log in the same file, which keeps there whatever it wants. While it exists, the store is only
-    /// used if it is [synced by the host](Self::synced_by_host): an engine without that log would not know its end.
-    pub const LOG: TableDefinition<'static, &'static str, &'static [u8]> =
-        TableDefinition::new("lessor.log");
+    /// A table reserved for a log in the same file. While it exists, the store loads only if it is
+    /// [synced by the host](Self::synced_by_host): an engine without that log would miss its tail.
+    pub const LOG: TableDefinition<'static, &'static str, &'static [u8]> = tables::LOG;
 
     /// Opens the store in this file, or creates it if there is no such file.
     ///
-    /// An existing file is first read completely, and redb's repairs are kept in memory. So opening costs
-    /// time and memory for the size of the file, and a refused file is not changed. The first
-    /// [`load`](Backend::load) returns what was read and costs nothing. If redb panics on a damaged file,
-    /// the file is refused too, but the message of the panic appears on standard error; with
-    /// `panic = "abort"` the process ends.
+    /// An existing file is first validated in full, with redb's repairs kept in memory. So opening
+    /// costs time and memory in proportion to the file, and a rejected file is not changed. The
+    /// first [`load`](Backend::load) reuses what was read. If redb panics on a corrupt file, the
+    /// file is rejected too, but the panic message appears on standard error; with `panic =
+    /// "abort"` the process ends.
     ///
-    /// A new store is created as `<file>.new.<process>.<number>` and renamed when it is complete. Leftovers
-    /// of interrupted attempts are removed then. If several create the same store at once, in one process
-    /// or in many, one gets it, and all others find it [locked](BackendError::Locked).
+    /// A new store is created as `<file>.new.<process>.<number>` and renamed when complete.
+    /// Leftovers of interrupted attempts are removed then. Of several threads or processes that
+    /// create a store concurrently, one succeeds and the others get [`BackendError::Locked`].
     ///
     /// # Errors
     ///
     /// - [`BackendError::Foreign`]: the file is something else, or empty.
     /// - [`BackendError::Newer`]: its format is newer than this version's.
-    /// - [`BackendError::Damaged`]: it is a lease store, but not with the content that was written.
+    /// - [`BackendError::Damaged`]: it is a lease store, but corrupt.
     /// - [`BackendError::Locked`]: it is open already, in this process or another.
-    /// - [`BackendError::Io`]: the system refuses to open, create, read or write it.
+    /// - [`BackendError::Io`]: opening, creating, reading or writing it failed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         ready(Self::open_in(&System::new(), path.as_ref(), chance::draw))
     }
@@ -128,8 +127,8 @@ impl RedbBackend {
         ready(Self::open_in(&System::new().with_cache(cache_bytes), path.as_ref(), chance::draw))
     }
 
-    /// [Opens](Self::open) the store with this name in another file system than the one of this machine:
-    /// a simulation opens stores by the same steps as the system does, in every order that can happen.
+    /// [Opens](Self::open) the store in a custom file system, so that a simulation can interleave
+    /// the real steps of concurrent opens.
     ///
     /// `draw` returns a random number; a new store gets one as its [salt](Stored::id_salt).
     ///
@@ -142,22 +141,23 @@ impl RedbBackend {
         mut draw: impl FnMut() -> u64,
     ) -> Result<Self, BackendError> {
         for _ in 0..ATTEMPTS {
-            if let Some(store) = open_file(files, path, &mut draw).await? {
-                return Ok(store);
+            if let Some((database, file, stored)) = open_file(files, path).await? {
+                let store = Self::new(database, path.into(), Some(file), Some(stored))?;
+                return Ok(store.with_id_salt(draw()));
             }
-            if let Some(store) = create(files, path, &mut draw).await? {
-                return Ok(store);
+            if let Some((database, file)) = create(files, path, &mut draw).await? {
+                return Self::new(database, path.into(), Some(file), None);
             }
         }
         let text = "something else takes or loses its name each time, or it is a link to nowhere; look, and open it again";
         Err(io_error(path, "create", io::Error::new(io::ErrorKind::AlreadyExists, text)))
     }
 
-    /// Opens the store in storage of the host, or creates it if the storage is empty.
+    /// Opens the store in custom storage, or creates it if the storage is empty.
     ///
-    /// Unlike [`open`](Self::open) it lets redb repair, and so write, before the content is validated, and
-    /// it does not catch redb's panics. A creation that was interrupted by a loss of power is started
-    /// again. Error messages call the storage `<storage>`.
+    /// Unlike [`open`](Self::open), it lets redb write repairs before validation, and does not
+    /// catch redb's panics. A creation interrupted by a power loss is restarted. Error messages
+    /// call the storage `<storage>`.
     ///
     /// # Errors
     ///
@@ -165,14 +165,14 @@ impl RedbBackend {
     pub fn with_storage(storage: impl StorageBackend) -> Result<Self, BackendError> {
         let path = Path::new("<storage>");
         discard_half_created(&storage, path)?;
-        refuse_newer(&storage, path)?;
-        // The file that a crash leaves is verified in any case; this verifies a closed one as well,
-        // because redb panics on some damage that it meets later.
+        reject_newer(&storage, path)?;
+        // By default redb verifies only after a crash, and may panic later on a corrupt file that
+        // was closed cleanly.
         let database = Builder::new()
             .set_check_integrity_on_open(true)
             .create_with_backend(storage)
             .map_err(|error| redb_error(path, "open", error))?;
-        if is_bare(&database).map_err(|error| redb_error(path, "read", error))? {
+        if has_no_tables(&database).map_err(|error| redb_error(path, "read", error))? {
             initialize(&database, None).map_err(|error| redb_error(path, "create", error))?;
         }
         Self::new(database, path.into(), None, None)
@@ -180,8 +180,8 @@ impl RedbBackend {
 
     /// Gives a salt to a store that has none, with the next commit. See [`Stored::id_salt`].
     ///
-    /// [`open`](Self::open) draws one from the system when it creates a store, and when it opens a store of
-    /// an earlier version. [`with_storage`](Self::with_storage) draws none.
+    /// [`open`](Self::open) generates a random salt for a store without one;
+    /// [`with_storage`](Self::with_storage) does not.
     #[must_use]
     pub fn with_id_salt(mut self, id_salt: u64) -> Self {
         self.id_salt = self.id_salt.or(Some(id_salt));
@@ -194,16 +194,15 @@ impl RedbBackend {
     /// removed. It may use every table except `lessor.*`, and must do the same on every member. Its changes
     /// are committed together with the rest, or not at all (etcd: `RangeDeleter`).
     ///
-    /// If it returns an error or panics, its changes are undone and the commit goes on without them. The
-    /// lease ends as the log says, and its items are kept in `lessor.undeleted`.
-    /// [`undeleted`](Backend::undeleted) lists them, and [`delete_again`](Backend::delete_again) tries
-    /// again, also after a restart. So the function may be called again for the same items, or for some of
-    /// them: an item that was attached to a lease meanwhile is left out. Delete by the items, because the
-    /// id of the lease may have been granted again. After three failures in one commit the other deletions
-    /// in it are kept without an attempt.
+    /// If it returns an error or panics, its changes are rolled back and the commit continues. The
+    /// lease still ends, and its items move to `lessor.undeleted`.
+    /// [`undeleted`](Backend::undeleted) lists them, and [`delete_again`](Backend::delete_again)
+    /// retries, also after a restart. A retry omits items that were attached to a lease meanwhile.
+    /// Delete by item, because the lease ID may have been reused. After three failures in one
+    /// commit, its other deletions are deferred without an attempt.
     ///
-    /// With [`host_tables`](Self::host_tables) nothing is kept for later, and such a commit fails: a command could find
-    /// the key on this member, and not on the others.
+    /// With [`host_tables`](Self::host_tables) the commit fails instead: after a deferred deletion,
+    /// a command could find the key on some members only.
     ///
     /// A second function replaces the first. The default does nothing.
     #[must_use]
@@ -215,22 +214,23 @@ impl RedbBackend {
         self
     }
 
-    /// Has these tables of the host carry out its [commands](crate::HostCommand), in the transactions that store
-    /// the leases. A second call replaces the first. Without any, a commit with such a command fails.
+    /// Sets the state machine that applies [host commands](crate::HostCommand), in the same
+    /// transactions as the leases. A second call replaces the first. Without one, a commit with a
+    /// host command fails.
     #[must_use]
     pub fn host_tables(mut self, tables: impl HostTables) -> Self {
         self.host = Some(Box::new(tables));
         self
     }
 
-    /// Leaves it to the host to make commits durable: they are when the host next commits a transaction of its
-    /// own to the [database](Self::database).
+    /// Skips the fsync of each commit. Commits become durable with the host's next durable
+    /// transaction on the [database](Self::database).
     ///
-    /// This is for a log in the same file, whose transactions redb syncs
-    /// ([`Durability::Immediate`](redb::Durability::Immediate)). After a loss of power, or if the process is
-    /// killed, the store may stand at an earlier index, never at one that the file's log does not have yet. The log
-    /// must deliver the entries after it again. So it may drop only entries of which
-    /// [`Log::applied`](crate::driver::Log::applied) has spoken.
+    /// This is for a log in the same file that commits with
+    /// [`Durability::Immediate`](redb::Durability::Immediate). After a power loss or a kill the
+    /// applied index may roll back, but never exceeds the last log index. The log must redeliver
+    /// the entries after it, so it may compact only entries reported by
+    /// [`Log::applied`](crate::driver::Log::applied).
     ///
     /// The default is that each commit is durable when it returns.
     #[must_use]
@@ -242,7 +242,7 @@ impl RedbBackend {
     /// The redb database, for the host's own tables in the same file. It can be used while a driver has the
     /// store. The file is released when both this and the store are dropped.
     ///
-    /// Do not change the tables `lessor.*`, which would damage the store; only [`LOG`](Self::LOG) is the host's.
+    /// Do not change the tables `lessor.*`, which would corrupt the store; only [`LOG`](Self::LOG) is the host's.
     /// End transactions soon: while a write transaction is open, commits wait; while a read transaction is
     /// open, redb frees nothing that it could read, so the file grows with each commit and does not shrink
     /// by itself.
@@ -291,7 +291,7 @@ impl RedbBackend {
         let Meta { applied, digest, id_salt } = read_meta(&begin_read(&database, &path)?, &path)?;
         let undeleted = undeleted::Pending::read(&begin_read(&database, &path)?)
             .map_err(|error| redb_error(&path, "read", error))?;
-        // Unless somebody has written to the file since it was read.
+        // The cached state is stale if the file was written to since validation.
         let stored = stored.filter(|stored| (stored.applied, stored.digest) == (applied, digest));
         let database = Arc::new(database);
         Ok(Self {
@@ -305,7 +305,7 @@ impl RedbBackend {
             stored,
             poisoned: false,
             undeleted,
-            tried: None,
+            retry_cursor: None,
             range_deleter: None,
             host: None,
             host_stream: None,
@@ -322,12 +322,12 @@ impl RedbBackend {
         Err(io_error(&self.path, doing, error))
     }
 
-    /// Writes the transaction. What the deleter is known to fail for is kept for later.
+    /// Writes the transaction, deferring the range deletions at the positions in `deferred`.
     fn write(
         &mut self,
         transaction: &Transaction,
-        given_up: &BTreeMap<usize, String>,
-    ) -> Result<(), Unwritten> {
+        deferred: &BTreeMap<usize, String>,
+    ) -> Result<(), WriteError> {
         let Self { database, path, id_salt, range_deleter, undeleted, durability, .. } = self;
         let mut host = host::Commands::new(path, self.host.as_deref_mut());
         let failed = |error: redb::Error| redb_error(path, "write", error);
@@ -349,11 +349,11 @@ impl RedbBackend {
         for (position, change) in transaction.changes.iter().enumerate() {
             if let (Change::RangeDelete(delete), Some(deleter)) = (change, &mut *range_deleter) {
                 tables.close();
-                match given_up.get(&position) {
+                match deferred.get(&position) {
                     Some(reason) => undeleted_then.keep(&write, delete, reason).map_err(failed)?,
                     None => undeleted::call(deleter, &write, delete).map_err(|reason| {
                         host.must_delete(&reason)
-                            .map_or(Unwritten::Undeleted { position, reason }, Unwritten::Failed)
+                            .map_or(WriteError::Undeleted { position, reason }, WriteError::Failed)
                     })?,
                 }
             }
@@ -376,21 +376,21 @@ impl RedbBackend {
         Ok(())
     }
 
-    /// Writes the transaction, and if the deleter fails for a lease, begins anew without that one.
-    fn write_what_can_be(&mut self, transaction: &Transaction) -> Result<(), BackendError> {
-        let mut given_up = BTreeMap::new();
+    /// Writes the transaction. If a range deletion fails, starts over with that one deferred.
+    fn write_deferring_failures(&mut self, transaction: &Transaction) -> Result<(), BackendError> {
+        let mut deferred = BTreeMap::new();
         loop {
-            match self.write(transaction, &given_up) {
+            match self.write(transaction, &deferred) {
                 Ok(()) => return Ok(()),
-                Err(Unwritten::Failed(error)) => return Err(error),
-                Err(Unwritten::Undeleted { position, reason }) => {
-                    given_up.insert(position, reason);
-                    if given_up.len() == MOST_FAILURES {
-                        // Were each tried, a deleter that is broken would cost the square of them.
+                Err(WriteError::Failed(error)) => return Err(error),
+                Err(WriteError::Undeleted { position, reason }) => {
+                    deferred.insert(position, reason);
+                    if deferred.len() == MAX_DELETER_FAILURES {
+                        // Trying every deletion would take quadratic time with a broken deleter.
                         for (position, change) in transaction.changes.iter().enumerate() {
                             if matches!(change, Change::RangeDelete(_)) {
                                 let reason = "not tried, because too many others failed".to_owned();
-                                given_up.entry(position).or_insert(reason);
+                                deferred.entry(position).or_insert(reason);
                             }
                         }
                     }
@@ -399,8 +399,8 @@ impl RedbBackend {
         }
     }
 
-    /// Tries again to delete the items of one lease, in a transaction of its own.
-    fn delete_again_of(&mut self, lease: LeaseId) -> Result<(), BackendError> {
+    /// Retries the deletion of one lease's items, in its own transaction.
+    fn retry_deletion(&mut self, lease: LeaseId) -> Result<(), BackendError> {
         let Self { database, path, range_deleter, undeleted, durability, .. } = self;
         let Some(deleter) = range_deleter else { return Ok(()) };
         let failed = |error: redb::Error| redb_error(path, "write", error);
@@ -413,16 +413,16 @@ impl RedbBackend {
         if deleted.is_ok() {
             write.commit().map_err(|error| failed(error.into()))?;
         }
-        undeleted.note(lease, deleted);
+        undeleted.record_attempt(lease, deleted);
         Ok(())
     }
 
-    /// Does this unless the file was taken away, before or meanwhile.
+    /// Runs `work`, and fails if the file was replaced before or during it.
     ///
-    /// Before, because what was put in its place would be written over, which a new file under its name
-    /// is not. After, because what is written to a file that has lost its name meanwhile must not be
-    /// acknowledged. After a failure both, because it is better told by its cause.
-    fn watched(
+    /// An overwrite must be detected first, or `work` would clobber the new content. A rename is
+    /// checked afterwards, so that writes to an unlinked file are never acknowledged. After a
+    /// failure both checks run, to report the root cause.
+    fn with_file_checks(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<(), BackendError>,
     ) -> Result<(), BackendError> {
@@ -439,12 +439,12 @@ impl RedbBackend {
         })
     }
 
-    /// Whether the file still is what this backend has made of it.
+    /// Turns a finding of `check` into [`BackendError::Replaced`].
     fn check_file(
         &self,
-        look: impl FnOnce(&StoreFile) -> io::Result<Option<&'static str>>,
+        check: impl FnOnce(&StoreFile) -> io::Result<Option<&'static str>>,
     ) -> Result<(), BackendError> {
-        match self.file.as_ref().map_or(Ok(None), look) {
+        match self.file.as_ref().map_or(Ok(None), check) {
             Ok(None) => Ok(()),
             Ok(Some(what)) => Err(replaced(&self.path, what)),
             Err(error) => Err(io_error(&self.path, "read", error)),
@@ -475,7 +475,7 @@ impl Backend for RedbBackend {
         }
         self.stored = None;
         self.poisoned = true;
-        self.watched(|store| store.write_what_can_be(&transaction))?;
+        self.with_file_checks(|store| store.write_deferring_failures(&transaction))?;
         self.poisoned = false;
         self.applied = transaction.applied;
         self.digest = transaction.digest;
@@ -500,10 +500,10 @@ impl Backend for RedbBackend {
     fn delete_again(&mut self) -> Result<(), BackendError> {
         self.check_poisoned("write")?;
         self.poisoned = true;
-        self.watched(|store| {
-            for lease in store.undeleted.behind(store.tried, MOST_TRIED) {
-                store.delete_again_of(lease)?;
-                store.tried = Some(lease);
+        self.with_file_checks(|store| {
+            for lease in store.undeleted.next_batch(store.retry_cursor, MAX_RETRY_BATCH) {
+                store.retry_deletion(lease)?;
+                store.retry_cursor = Some(lease);
             }
             Ok(())
         })?;
@@ -522,8 +522,7 @@ impl fmt::Debug for RedbBackend {
     }
 }
 
-/// Why a transaction is not written.
-enum Unwritten {
+enum WriteError {
     /// The deleter has failed for the change at this position.
     Undeleted {
         position: usize,
@@ -532,27 +531,16 @@ enum Unwritten {
     Failed(BackendError),
 }
 
-impl From<BackendError> for Unwritten {
+impl From<BackendError> for WriteError {
     fn from(error: BackendError) -> Self {
         Self::Failed(error)
     }
 }
 
-/// After so many failures in one commit the deleter is not asked any more.
-const MOST_FAILURES: usize = 3;
-/// The most leases whose items are tried again at a time, so that no commit waits for long.
-const MOST_TRIED: usize = 16;
+/// Deleter failures in one commit after which its other deletions are deferred.
+const MAX_DELETER_FAILURES: usize = 3;
+/// Leases per deletion retry. Bounds how long a commit waits behind one.
+const MAX_RETRY_BATCH: usize = 16;
 
-type RangeDeleter =
-    Box<dyn FnMut(&WriteTransaction, &RangeDelete) -> Result<(), String> + Send + 'static>;
-
-/// The result of a future that never waits, as those of the files of the system.
-fn ready<T>(future: impl Future<Output = T>) -> T {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result,
-        Poll::Pending => unreachable!("the system's own files answer at once"),
-    }
-}
-
-/// How often an opening is begun anew when the name of the store is given and taken under it.
+/// Bounds the retries when the path keeps appearing and disappearing during an open.
 const ATTEMPTS: usize = 16;

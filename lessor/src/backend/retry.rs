@@ -1,14 +1,13 @@
-//! The schedule of further attempts to delete what a range deleter could not.
+//! Exponential backoff for failed range deletions.
 
 use core::time::Duration;
 
 use crate::Instant;
 
-/// Decides when to call [`delete_again`](super::Backend::delete_again): 1 s after something was left
-/// undeleted, then after twice the time for each attempt, up to 5 min. An attempt that deletes something
-/// resets the delay to 1 s.
+/// Schedules [`delete_again`](super::Backend::delete_again). The delay starts at 1 s and doubles
+/// with each attempt, up to 5 min. An attempt that deletes something resets it.
 ///
-/// The driver does this by itself. This type is for hosts that drive a backend by hand.
+/// The driver has one built in. Hosts that call a backend directly need their own.
 ///
 /// ```
 /// use std::time::Duration;
@@ -26,7 +25,7 @@ use crate::Instant;
 pub struct DeletionRetry {
     wait: Duration,
     at: Option<Instant>,
-    /// An attempt is under way.
+    /// An attempt is in flight.
     trying: bool,
     undeleted: usize,
 }
@@ -81,29 +80,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_waits_twice_as_long_each_time_up_to_five_minutes() {
+    fn backoff_doubles_up_to_five_minutes() {
         let mut retry = DeletionRetry::default();
         let mut now = Instant::ZERO;
         retry.handle_committed(now, 2);
         let mut waits = Vec::new();
         for _ in 0..11 {
-            // What is committed meanwhile changes nothing.
+            // Commits do not move the timer.
             retry.handle_committed(now.saturating_add(Duration::from_millis(1)), 2);
             let at = retry.poll_timeout().unwrap();
             assert!(!retry.handle_timeout(now));
             waits.push(at.saturating_since(now).as_secs());
             now = at;
             assert!(retry.handle_timeout(now));
-            assert!(!retry.handle_timeout(now), "it is under way");
+            assert!(!retry.handle_timeout(now), "an attempt is in flight");
             retry.handle_committed(now, 2);
-            assert_eq!(retry.poll_timeout(), None, "it is under way");
+            assert_eq!(retry.poll_timeout(), None, "an attempt is in flight");
             retry.handle_tried(now, 2);
         }
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
     }
 
     #[test]
-    fn it_begins_anew_once_something_was_deleted() {
+    fn progress_resets_the_backoff() {
         let mut retry = DeletionRetry::default();
         let mut now = Instant::ZERO;
         retry.handle_committed(now, 20);

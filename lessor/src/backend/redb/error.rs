@@ -1,10 +1,10 @@
-//! What redb and the system say, as errors of a backend.
+//! Conversion of redb and I/O errors to [`BackendError`].
 
 use std::any::Any;
 use std::io;
 use std::path::Path;
 
-use super::BackendError;
+use crate::backend::error::BackendError;
 
 pub(super) fn redb_error(
     path: &Path,
@@ -21,20 +21,20 @@ pub(super) fn redb_error(
         Error::DatabaseAlreadyOpen | Error::LockProtocolMismatch => {
             BackendError::Locked { path: path.into() }
         }
-        Error::Corrupted(what) => damaged(path, format!("redb: {what}")),
+        Error::Corrupted(what) => corrupt(path, format!("redb: {what}")),
         Error::UpgradeRequired(found) => {
             foreign(path, format!("a redb file of the old format {found}"))
         }
         Error::TableTypeMismatch { .. }
         | Error::TableIsMultimap(_)
         | Error::TypeDefinitionChanged { .. }
-        | Error::TableDoesNotExist(_) => damaged(path, format!("redb: {error}")),
-        // redb says so of a file that does not begin with its magic number.
+        | Error::TableDoesNotExist(_) => corrupt(path, format!("redb: {error}")),
+        // This is how redb reports a wrong magic number.
         Error::Io(error) if doing == "open" && error.kind() == io::ErrorKind::InvalidData => {
             foreign(path, "no redb file")
         }
         Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            damaged(path, "the file ends too early")
+            corrupt(path, "the file ends too early")
         }
         Error::Io(error) => io_error(path, doing, error),
         error => io_error(path, doing, io::Error::other(error)),
@@ -56,12 +56,11 @@ pub(super) fn replaced(path: &Path, what: impl Into<String>) -> BackendError {
     BackendError::Replaced { path: path.into(), what: what.into() }
 }
 
-pub(super) fn damaged(path: &Path, what: impl Into<String>) -> BackendError {
+pub(super) fn corrupt(path: &Path, what: impl Into<String>) -> BackendError {
     BackendError::Damaged { path: path.into(), what: what.into() }
 }
 
-/// The message of a panic.
-pub(super) fn text_of(panic: &(dyn Any + Send)) -> &str {
+pub(super) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic
         .downcast_ref::<&str>()
         .copied()

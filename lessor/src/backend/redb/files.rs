@@ -1,46 +1,47 @@
-//! Names of files, as the opening of a store by its path uses them: those of the system, or of a simulation.
+//! The file-system interface for opening a store by path.
 
 use std::ffi::OsString;
 use std::fmt;
 use std::future::Future;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use redb::StorageBackend;
 
-/// A file system in which [`RedbBackend::open_in`](super::RedbBackend::open_in) opens a store by its name.
+/// A file system for [`RedbBackend::open_in`](super::RedbBackend::open_in).
 ///
-/// [`RedbBackend::open`](super::RedbBackend::open) uses that of the system. A simulation has one of its own, in
-/// which a call waits until it is its turn, so that several openings meet in every order.
+/// [`RedbBackend::open`](super::RedbBackend::open) uses the real one. A simulated one can suspend
+/// each call, to interleave concurrent opens.
 ///
 /// Each call is atomic, and its errors are those of [`std::fs`].
 pub trait Files {
-    /// Opens a file for reading and writing. What is no regular file is [`io::ErrorKind::InvalidInput`].
+    /// Opens a regular file for reading and writing. Other file types give
+    /// [`io::ErrorKind::InvalidInput`].
     fn open(&self, path: &Path) -> impl Future<Output = io::Result<OpenFile>>;
 
-    /// Creates a file. If something has the name already, the error is [`io::ErrorKind::AlreadyExists`].
+    /// Creates a file, or fails with [`io::ErrorKind::AlreadyExists`].
     fn create(&self, path: &Path) -> impl Future<Output = io::Result<OpenFile>>;
 
-    /// Whether something has this name, even if it is a link to nowhere.
+    /// Whether the path exists, even as a dangling symlink.
     fn exists(&self, path: &Path) -> impl Future<Output = bool>;
 
-    /// Gives a file a second name. If something has that name already, the error is
-    /// [`io::ErrorKind::AlreadyExists`]; any other error means that this file system has no such links.
+    /// Creates a hard link, or fails with [`io::ErrorKind::AlreadyExists`]. Any other error means
+    /// that hard links are unsupported.
     fn link(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
 
-    /// Renames a file unless something has the new name, and says whether it did; for file systems without
-    /// links. Of all who do this for the same new name, one succeeds.
+    /// Renames a file unless `to` exists, and returns whether it did. Of concurrent calls with the
+    /// same `to`, one succeeds. The fallback where hard links are unsupported.
     fn rename_unless_taken(&self, from: &Path, to: &Path)
     -> impl Future<Output = io::Result<bool>>;
 
-    /// Takes a name away. Who has the file open keeps it.
+    /// Unlinks a file. Open descriptors stay valid.
     fn remove(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
 
-    /// All names in a folder, in any order.
-    fn names(&self, folder: &Path) -> impl Future<Output = io::Result<Vec<OsString>>>;
+    /// Lists a directory, in any order.
+    fn names(&self, directory: &Path) -> impl Future<Output = io::Result<Vec<OsString>>>;
 
-    /// Makes the names in a folder durable.
-    fn sync(&self, folder: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Fsyncs a directory.
+    fn sync(&self, directory: &Path) -> impl Future<Output = io::Result<()>>;
 
     /// How many bytes of an open file redb may cache. The default is 1 GiB.
     fn cache_bytes(&self) -> usize {
@@ -48,7 +49,7 @@ pub trait Files {
     }
 }
 
-/// A file that is open, whatever its name is by now.
+/// An open file, which may have been renamed or unlinked since.
 pub struct OpenFile {
     /// Its content, and its locks.
     pub content: Box<dyn StorageBackend>,
@@ -66,3 +67,14 @@ impl fmt::Debug for OpenFile {
 }
 
 pub(super) const DEFAULT_CACHE_BYTES: usize = 1 << 30;
+
+pub(super) fn temporary_path(path: &Path, end: &str) -> PathBuf {
+    let mut name = OsString::from(path.file_name().unwrap_or_default());
+    name.push(TEMPORARY_SUFFIX);
+    name.push(".");
+    name.push(end);
+    path.with_file_name(name)
+}
+
+/// Follows the store's file name in the names of temporary files.
+pub(super) const TEMPORARY_SUFFIX: &str = ".new";

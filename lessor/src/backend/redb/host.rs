@@ -1,4 +1,4 @@
-//! Tables of the host that change by its commands, in the transactions of the leases.
+//! The host's replicated tables, updated in the same transactions as the leases.
 
 use std::io::{BufRead, Write};
 use std::panic::{self, AssertUnwindSafe};
@@ -6,18 +6,18 @@ use std::path::Path;
 
 use redb::{ReadTransaction, WriteTransaction};
 
-use super::error::{redb_error, text_of};
-use crate::backend::BackendError;
+use super::error::{panic_message, redb_error};
+use crate::backend::error::BackendError;
 use crate::{Change, HostCommand, LogIndex};
 
-/// What a host keeps beside its leases, in tables of its own, and changes by
-/// [commands](crate::HostCommand) in their log.
+/// The host's state machine: its own tables, changed by [commands](crate::HostCommand) in the lease
+/// log.
 ///
-/// Every member carries out the same commands in the same order, so they must come to the same on each: nothing
-/// in them may depend on a clock, on chance, or on what is not in these tables. An error fails the commit and
-/// ends the engine. What the host refuses is a reply.
+/// Every member applies the same commands in the same order, so they must be deterministic: no
+/// clock, no randomness, no state outside these tables. An error fails the commit and stops the
+/// engine. To reject a command, return a reply that says so.
 ///
-/// A number that each command raises, and that is its reply. `docs/EMBEDDING.md` has values that go with their lease.
+/// This example is a counter that each command increments and returns:
 ///
 /// ```
 /// use lessor::backend::{Backend, HostTables, RedbBackend};
@@ -59,8 +59,8 @@ use crate::{Change, HostCommand, LogIndex};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let folder = tempfile::tempdir()?;
-/// # let path = folder.path().join("leases.redb");
+/// # let directory = tempfile::tempdir()?;
+/// # let path = directory.path().join("leases.redb");
 /// let mut store = RedbBackend::open(path)?.host_tables(Counter);
 /// assert_eq!(store.host_state()?, 0_u64.to_le_bytes());
 ///
@@ -69,14 +69,14 @@ use crate::{Change, HostCommand, LogIndex};
 /// # Ok(()) }
 /// ```
 pub trait HostTables: Send + 'static {
-    /// Carries out a command, and returns the reply to whoever has made it.
+    /// Applies a command, and returns the reply for its client.
     ///
-    /// The transaction may be undone and begun again, so keep nothing outside of it. It may use every table
-    /// except `lessor.*`.
+    /// The transaction may be rolled back and retried, so keep no state outside it. It may use
+    /// every table except `lessor.*`.
     ///
     /// # Errors
     ///
-    /// That of the store.
+    /// A storage error.
     fn apply(
         &mut self,
         write: &WriteTransaction,
@@ -84,20 +84,21 @@ pub trait HostTables: Send + 'static {
         command: &HostCommand,
     ) -> Result<Vec<u8>, redb::Error>;
 
-    /// Returns everything in these tables, for a member that is too far behind to carry out each command.
-    /// It may be called before any command has created a table.
+    /// Serializes these tables into a snapshot for a lagging member. It may be called before any
+    /// command has created a table.
     ///
     /// # Errors
     ///
-    /// That of the store. After an error or a panic this member keeps serving, logs the reason and retries.
+    /// A storage error. After an error or a panic this member keeps serving, logs the reason and
+    /// retries.
     fn save(&mut self, read: &ReadTransaction) -> Result<Vec<u8>, redb::Error>;
 
-    /// Puts what another member has [saved](Self::save) in place of everything in these tables. It is empty if that
-    /// member had nothing.
+    /// Replaces these tables by another member's [snapshot](Self::save). `saved` is empty if that
+    /// member had no state.
     ///
     /// # Errors
     ///
-    /// That of the store.
+    /// A storage error.
     fn restore(&mut self, write: &WriteTransaction, saved: &[u8]) -> Result<(), redb::Error>;
 
     /// Writes the same bytes as [`save`](Self::save) to a buffered stream. The default calls `save`. Implement this
@@ -105,7 +106,7 @@ pub trait HostTables: Send + 'static {
     ///
     /// # Errors
     ///
-    /// That of the store or the stream.
+    /// A storage or stream error.
     fn save_to(&mut self, read: &ReadTransaction, out: &mut dyn Write) -> Result<(), redb::Error> {
         Ok(out.write_all(&self.save(read)?)?)
     }
@@ -114,7 +115,7 @@ pub trait HostTables: Send + 'static {
     ///
     /// # Errors
     ///
-    /// That of the store or the stream.
+    /// A storage or stream error.
     fn restore_from(
         &mut self,
         write: &WriteTransaction,
@@ -126,7 +127,7 @@ pub trait HostTables: Send + 'static {
     }
 }
 
-/// The commands of the host in one transaction.
+/// The host commands of one transaction.
 pub(super) struct Commands<'a> {
     path: &'a Path,
     tables: Option<&'a mut dyn HostTables>,
@@ -149,7 +150,7 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
-    /// Puts the state of another member in place of everything.
+    /// Replaces the host's tables by a snapshot.
     pub(super) fn restore(
         &mut self,
         write: &WriteTransaction,
@@ -171,7 +172,7 @@ impl<'a> Commands<'a> {
         restored.map_err(|error| host_error(self.path, "restore", error))
     }
 
-    /// Why a deletion that has failed for this reason cannot wait, if it cannot.
+    /// The error for a failed deletion, if it cannot be deferred.
     pub(super) fn must_delete(&self, reason: &str) -> Option<BackendError> {
         self.tables.is_some().then(|| {
             let path = self.path.display();
@@ -191,7 +192,7 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// Runs a method of the host that only reads, so that a panic in it leaves the store intact.
+/// Runs a read-only host method. Catching its panic is safe, since the store is unchanged.
 pub(super) fn read_host<T>(
     path: &Path,
     method: &str,
@@ -199,7 +200,7 @@ pub(super) fn read_host<T>(
 ) -> Result<T, BackendError> {
     match panic::catch_unwind(AssertUnwindSafe(read)) {
         Ok(result) => result.map_err(|error| blame_host(path, method, &error.to_string())),
-        Err(panic) => Err(blame_host(path, method, text_of(&*panic))),
+        Err(panic) => Err(blame_host(path, method, panic_message(&*panic))),
     }
 }
 

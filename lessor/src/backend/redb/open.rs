@@ -1,4 +1,4 @@
-//! The opening of a store that is there. Nothing is written before everything in it was found whole.
+//! Opening an existing store. Nothing is written before all of it is validated.
 
 use std::io;
 use std::ops::Bound;
@@ -7,20 +7,19 @@ use std::path::Path;
 
 use redb::{Builder, Database, ReadableDatabase, StorageBackend};
 
-use super::error::{REDB_FORMAT, damaged, foreign, io_error, redb_error, text_of};
-use super::file::StoreFile;
+use super::error::{REDB_FORMAT, corrupt, foreign, io_error, panic_message, redb_error};
+use super::file::{StoreFile, lock_whole};
 use super::files::Files;
 use super::overlay::{BLOCK, Overlay};
 use super::read::read;
-use super::{BackendError, RedbBackend};
-use crate::backend::Stored;
+use crate::backend::error::BackendError;
+use crate::backend::store::Stored;
 
-/// Opens the store that has this name; `None` if there is none, or another one meanwhile.
+/// Opens the store at `path`. `None` if there is none, or if it was replaced meanwhile.
 pub(super) async fn open_file(
     files: &impl Files,
     path: &Path,
-    draw: &mut impl FnMut() -> u64,
-) -> Result<Option<RedbBackend>, BackendError> {
+) -> Result<Option<(Database, StoreFile, Stored)>, BackendError> {
     let failed = |error| io_error(path, "open", error);
     let file = match files.open(path).await {
         Ok(file) => file,
@@ -36,7 +35,7 @@ pub(super) async fn open_file(
     };
     let file = StoreFile::new(file, path).map_err(failed)?;
     let stored = probe(&file, path)?;
-    // It is locked by now; before that its name could have been taken from it.
+    // The file may have been renamed before `probe` locked it.
     if file.renamed().is_some() {
         return Ok(None);
     }
@@ -44,18 +43,15 @@ pub(super) async fn open_file(
         .set_cache_size(files.cache_bytes())
         .create_with_backend(file.clone())
         .map_err(|error| redb_error(path, "open", error))?;
-    let store = RedbBackend::new(database, path.into(), Some(file), Some(stored))?;
-    // A no-op but for a store of an earlier version.
-    Ok(Some(store.with_id_salt(draw())))
+    Ok(Some((database, file, stored)))
 }
 
 /// Reads and validates everything in this file, and writes nothing.
 pub(super) fn probe(file: &StoreFile, path: &Path) -> Result<Stored, BackendError> {
-    refuse_newer(file, path)?;
+    reject_newer(file, path)?;
     let verdict = panic::catch_unwind(AssertUnwindSafe(|| {
-        // First every page of every table is verified, so that no damage can show up later. This
-        // takes another way through redb than an ordinary opening, which comes next: it meets the
-        // very bytes that the one afterwards will.
+        // Verify every page first, so that no corruption shows up later. An ordinary open takes a
+        // different path through redb, so rehearse that too, on the same bytes.
         drop(open_in_memory(file, path, true)?);
         if file.len().map_err(|error| io_error(path, "read", error))? == 0 {
             return Err(foreign(path, "an empty file"));
@@ -64,13 +60,15 @@ pub(super) fn probe(file: &StoreFile, path: &Path) -> Result<Stored, BackendErro
     }));
     match verdict {
         Ok(stored) => stored,
-        Err(panic) => Err(damaged(path, format!("redb cannot read it: {}", text_of(&*panic)))),
+        Err(panic) => {
+            Err(corrupt(path, format!("redb cannot read it: {}", panic_message(&*panic))))
+        }
     }
 }
 
-/// Refuses a redb file of a format that is newer than what this version reads, which redb itself calls corrupted. The
-/// format stands in both commit slots, so one flipped bit does not make a newer file.
-pub(super) fn refuse_newer(storage: &impl StorageBackend, path: &Path) -> Result<(), BackendError> {
+/// Rejects a newer redb format, which redb itself would report as corruption. Both commit slots
+/// must agree, so that a bit flip does not pass for a newer format.
+pub(super) fn reject_newer(storage: &impl StorageBackend, path: &Path) -> Result<(), BackendError> {
     let failed = |error| io_error(path, "read", error);
     let mut header = [0; 193];
     if storage.len().map_err(failed)? < header.len() as u64 {
@@ -85,7 +83,7 @@ pub(super) fn refuse_newer(storage: &impl StorageBackend, path: &Path) -> Result
     Ok(())
 }
 
-/// Opens the database in this file with all that redb writes to it kept in memory.
+/// Opens the database with all of redb's writes kept in memory.
 pub(super) fn open_in_memory(
     file: &StoreFile,
     path: &Path,
@@ -99,7 +97,7 @@ pub(super) fn open_in_memory(
         .map_err(|error| redb_error(path, "open", error))
 }
 
-/// Empties storage in which redb was creating a database when it lost its power.
+/// Truncates storage whose creation was interrupted by a power loss.
 ///
 /// redb writes its magic number last, and a database without it was never committed to.
 pub(super) fn discard_half_created(
@@ -124,7 +122,7 @@ pub(super) fn discard_half_created(
         .map_err(|error| redb_error(path, "open", redb::StorageError::from(error)))
 }
 
-/// Whether this may be the beginning of a creation: no magic number, and nothing but a header.
+/// Whether the storage holds at most a header, without the magic number.
 pub(super) fn is_half_created(storage: &impl StorageBackend) -> io::Result<bool> {
     let len = storage.len()?;
     let mut bytes = [0; BLOCK];
@@ -143,15 +141,7 @@ pub(super) fn is_half_created(storage: &impl StorageBackend) -> io::Result<bool>
 /// The length of the magic number that a redb file begins with.
 pub(super) const MAGIC_LEN: usize = 9;
 
-/// Whether this is a database that has no table at all, as redb makes one.
-pub(super) fn is_bare(database: &Database) -> Result<bool, redb::Error> {
+pub(super) fn has_no_tables(database: &Database) -> Result<bool, redb::Error> {
     let read = database.begin_read()?;
     Ok(read.list_tables()?.next().is_none() && read.list_multimap_tables()?.next().is_none())
-}
-
-/// Takes redb's lock of a whole file; false if somebody has it.
-pub(super) fn lock_whole(storage: &impl StorageBackend) -> Result<bool, redb::Error> {
-    storage
-        .try_lock_range(Bound::Unbounded, Bound::Unbounded)
-        .map_err(|error| redb::StorageError::from(error).into())
 }

@@ -1,4 +1,4 @@
-//! A look at a file that changes nothing in it: what redb would repair is repaired in memory only.
+//! A copy-on-write view of a file, so that redb's repairs stay in memory during validation.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use super::file::StoreFile;
 #[derive(Debug)]
 pub(super) struct Overlay {
     file: StoreFile,
-    /// Made by the first use, which is after redb has taken its lock.
+    /// Initialized on first use, after redb has taken its lock.
     image: Mutex<Option<Image>>,
 }
 
@@ -56,7 +56,7 @@ impl StorageBackend for Overlay {
         self.with_image(|image| image.write(&self.file, offset, data))
     }
 
-    /// The file is opened again at once, and nobody is to come in between.
+    /// Keeps the lock, because the file is reopened immediately.
     fn close(&self) -> io::Result<()> {
         Ok(())
     }
@@ -74,17 +74,17 @@ impl StorageBackend for Overlay {
     }
 }
 
-/// What an [`Overlay`] looks like.
+/// The content of an [`Overlay`].
 #[derive(Debug)]
 struct Image {
     len: u64,
-    /// How much of the file shows through; what is beyond and not written is zero.
+    /// Length of the file's visible prefix. Unwritten bytes beyond it read as zero.
     base: u64,
-    /// What was written, by the offset of the block.
+    /// Modified blocks, by offset.
     blocks: BTreeMap<u64, Box<[u8; BLOCK]>>,
 }
 
-/// The size of a page of redb, which is what it mostly writes.
+/// redb's page size, the size of most of its writes.
 pub(super) const BLOCK: usize = 4096;
 
 impl Image {

@@ -1,4 +1,4 @@
-//! The reading of a store, which validates all of it.
+//! Reading and validating a store.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use redb::{
     TableHandle,
 };
 
-use super::error::{damaged, foreign, redb_error};
-use super::tables::{FORMAT, ITEMS, LEASES, META, NONE};
-use super::{BackendError, RedbBackend};
-use crate::backend::Stored;
+use super::error::{corrupt, foreign, redb_error};
+use super::tables::{FORMAT, ITEMS, LEASES, LOG, META, NONE};
+use crate::backend::error::BackendError;
+use crate::backend::store::Stored;
 use crate::{Digest, Item, LeaseId, LeaseRecord, LogIndex, Snapshot, Ttl};
 
 /// Reads and validates everything.
@@ -24,7 +24,7 @@ pub(super) fn read(database: &Database, path: &Path) -> Result<Stored, BackendEr
         let (id, value) = row.map_err(failed)?;
         let (id, (ttl, remaining)) = (id.value(), value.value());
         let record = lease_record(id, ttl, remaining)
-            .map_err(|what| damaged(path, format!("{}, key {id}: {what}", LEASES.name())))?;
+            .map_err(|what| corrupt(path, format!("{}, key {id}: {what}", LEASES.name())))?;
         computed.add_lease(&record);
         snapshot.leases.push(record);
     }
@@ -36,7 +36,7 @@ pub(super) fn read(database: &Database, path: &Path) -> Result<Stored, BackendEr
         let Some(holder) = holder else {
             let what =
                 format!("{}, key \"{item}\": its lease {number} does not exist", ITEMS.name());
-            return Err(damaged(path, what));
+            return Err(corrupt(path, what));
         };
         computed.add_item(&item, holder);
         snapshot.items.push((item, holder));
@@ -46,14 +46,14 @@ pub(super) fn read(database: &Database, path: &Path) -> Result<Stored, BackendEr
             "{}, key \"digest\": {digest} is stored, but the leases and items give {computed}",
             META.name()
         );
-        return Err(damaged(path, what));
+        return Err(corrupt(path, what));
     }
     Ok(Stored { applied, digest, id_salt: id_salt.unwrap_or_default(), snapshot })
 }
 
 /// Whether the log of the leases is in the same file.
 pub(super) fn has_log(read: &ReadTransaction, path: &Path) -> Result<bool, BackendError> {
-    match read.open_table(RedbBackend::LOG) {
+    match read.open_table(LOG) {
         Ok(_) => Ok(true),
         Err(TableError::TableDoesNotExist(_)) => Ok(false),
         Err(error) => Err(redb_error(path, "read", error)),
@@ -63,7 +63,7 @@ pub(super) fn has_log(read: &ReadTransaction, path: &Path) -> Result<bool, Backe
 pub(super) struct Meta {
     pub(super) applied: LogIndex,
     pub(super) digest: Digest,
-    /// Stores of earlier versions have none.
+    /// Optional in the file format.
     pub(super) id_salt: Option<u64>,
 }
 
@@ -77,12 +77,12 @@ pub(super) fn read_meta(read: &ReadTransaction, path: &Path) -> Result<Meta, Bac
     };
     let number = |key| match table.get(key) {
         Ok(Some(value)) => Ok(value.value()),
-        Ok(None) => Err(damaged(path, format!("{}, key \"{key}\": missing", META.name()))),
+        Ok(None) => Err(corrupt(path, format!("{}, key \"{key}\": missing", META.name()))),
         Err(error) => Err(redb_error(path, "read", error)),
     };
     match number("format")? {
         FORMAT => {}
-        0 => return Err(damaged(path, format!("{}, key \"format\": 0 is no format", META.name()))),
+        0 => return Err(corrupt(path, format!("{}, key \"format\": 0 is no format", META.name()))),
         found => {
             return Err(BackendError::Newer { path: path.into(), found, supported: FORMAT });
         }

@@ -1,22 +1,23 @@
-//! The files of the system.
+//! [`Files`] on the operating system.
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::path::Path;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 use redb::backends::FileBackend;
 
-use super::create::beside;
-use super::files::{DEFAULT_CACHE_BYTES, Files, OpenFile};
+use super::files::{DEFAULT_CACHE_BYTES, Files, OpenFile, temporary_path};
 
-/// The file system of this machine. Its calls block, and none of its futures ever waits.
+/// The real file system. Its calls block, so its futures are always ready.
 pub(super) struct System {
     link: Link,
     cache_bytes: usize,
 }
 
-/// How a file gets a second name, which must be free.
+/// Creates a hard link.
 type Link = fn(&Path, &Path) -> io::Result<()>;
 
 impl System {
@@ -28,7 +29,7 @@ impl System {
         Self { cache_bytes, ..self }
     }
 
-    /// One without hard links.
+    /// A file system without hard links.
     #[cfg(test)]
     pub(super) fn without_links() -> Self {
         Self { link: |_, _| Err(io::ErrorKind::Unsupported.into()), ..Self::new() }
@@ -62,12 +63,12 @@ impl Files for System {
     }
 
     async fn rename_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
-        let lock_path = beside(to, "lock");
+        let lock_path = temporary_path(to, "lock");
         let held = lock_file(&lock_path)?;
         let free =
             fs::symlink_metadata(to).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         let renamed = if free { fs::rename(from, to).map(|()| true) } else { Ok(false) };
-        // Where one file cannot be told from another it stays, so that all go on to mean the same one.
+        // Without file identities the lock file must stay, so that all creators lock the same one.
         if cfg!(unix) {
             let _ = fs::remove_file(&lock_path);
         }
@@ -79,17 +80,25 @@ impl Files for System {
         fs::remove_file(path)
     }
 
-    async fn names(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect()
+    async fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
     }
 
-    /// Where a folder cannot be opened as a file, the system keeps its names durable.
-    async fn sync(&self, folder: &Path) -> io::Result<()> {
-        if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
+    /// Only Unix can fsync a directory. Elsewhere we rely on the file system.
+    async fn sync(&self, directory: &Path) -> io::Result<()> {
+        if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
     }
 }
 
-/// Waits until this file is locked, and still is the one with this name.
+/// Polls a future once. Those of [`System`] are always ready.
+pub(super) fn ready<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("blocking file operations never yield"),
+    }
+}
+
+/// Blocks until it holds the lock of the file that is currently at `path`.
 fn lock_file(path: &Path) -> io::Result<File> {
     loop {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
@@ -100,7 +109,7 @@ fn lock_file(path: &Path) -> io::Result<File> {
                     return Ok(file);
                 }
             }
-            // Then nothing keeps two from opening the same store either.
+            // Without locks, nothing prevents opening a store twice either.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(file),
             Err(error) => return Err(error),
         }
@@ -115,12 +124,14 @@ fn open_file(file: File) -> io::Result<OpenFile> {
     })
 }
 
-/// Which file of all that there are one is, for as long as somebody has it open: its device and its inode.
+/// Device and inode, which identify a file while it is open.
+///
+/// Every commit checks this, so the `same-file` crate does not fit: it reads timestamps (see
+/// `linux`), and it opens the path, which needs a descriptor and blocks on a FIFO.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Identity(u64, u64);
 
 impl Identity {
-    /// Of the file that this path names.
     fn of(path: &Path) -> io::Result<Self> {
         #[cfg(target_os = "linux")]
         if let Some(identity) = linux::identity(rustix::fs::CWD, path)? {
@@ -129,7 +140,6 @@ impl Identity {
         fs::metadata(path).map(|metadata| Self::in_metadata(&metadata))
     }
 
-    /// Of this open file.
     fn of_file(file: &File) -> io::Result<Self> {
         #[cfg(target_os = "linux")]
         if let Some(identity) = linux::identity(file, Path::new(""))? {
@@ -144,15 +154,15 @@ impl Identity {
         Self(metadata.dev(), metadata.ino())
     }
 
-    /// Elsewhere std cannot tell one file from another; that there is one is all it can say.
+    /// Outside Unix, std has no file identity, so all regular files compare equal.
     #[cfg(not(unix))]
     fn in_metadata(metadata: &Metadata) -> Self {
         Self(metadata.is_file().into(), 0)
     }
 }
 
-/// Without asking for the times of the file, as std does: since version 6.13 Linux then gives the next
-/// write a new time, which the next sync has to write too, at half its price once more.
+/// Avoids `fs::metadata`, which reads timestamps. Since Linux 6.13 that gives the next write a
+/// fine-grained timestamp, which makes the next fsync about 50 % more expensive.
 #[cfg(target_os = "linux")]
 mod linux {
     use std::os::fd::AsFd;
@@ -162,7 +172,7 @@ mod linux {
 
     use super::{Identity, Path, io};
 
-    /// `None` if the system cannot be asked so.
+    /// `None` if the kernel lacks `statx`.
     pub(super) fn identity(at: impl AsFd, path: &Path) -> io::Result<Option<Identity>> {
         match statx(at, path, AtFlags::EMPTY_PATH, StatxFlags::INO) {
             Ok(found) => {

@@ -5,23 +5,26 @@ use std::path::Path;
 
 use redb::{Database, Durability, ReadableTable, Table, TableDefinition, WriteTransaction};
 
-use super::BackendError;
 use super::error::{redb_error, replaced};
+use crate::backend::error::BackendError;
 use crate::{Change, Digest, LeaseRecord, LogIndex, Ttl, Write};
 
 /// The newest format that is read, and the one that is written.
 pub(super) const FORMAT: u64 = 1;
-/// `format`, `applied`, `digest` and, except in stores of earlier versions, `id_salt`; that of a newer format must have its `format` here as well.
+/// Keys: `format`, `applied`, `digest` and optionally `id_salt`. Every future format must keep
+/// `format` here.
 pub(super) const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
 /// By id: the ttl, and what remained of it at the last checkpoint, both in milliseconds.
 pub(super) const LEASES: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.leases");
 /// By key: the lease that holds the item.
 pub(super) const ITEMS: TableDefinition<&[u8], i64> = TableDefinition::new("lessor.items");
-/// Stands for a lease that has no checkpoint; no ttl is that long.
+/// Reserved for a log in the same file.
+pub(super) const LOG: TableDefinition<&str, &[u8]> = TableDefinition::new("lessor.log");
+/// The remaining TTL of a lease without a checkpoint. No valid TTL is that long.
 pub(super) const NONE: u64 = u64::MAX;
 
-/// The tables of leases and items in a write transaction, each opened when it is needed: that costs as
-/// much as some rows.
+/// The lease and item tables of a write transaction. Opened lazily, since an open costs as much as
+/// several rows.
 pub(super) struct Tables<'t> {
     write: &'t WriteTransaction,
     leases: Option<Table<'t, i64, (u64, u64)>>,
@@ -33,7 +36,7 @@ impl<'t> Tables<'t> {
         Self { write, leases: None, items: None }
     }
 
-    /// Closes them until they are needed again: the host can use the transaction as if it were its own.
+    /// Closes the tables until their next use, so that the host can use the transaction freely.
     pub(super) fn close(&mut self) {
         (self.leases, self.items) = (None, None);
     }
@@ -77,14 +80,14 @@ impl<'t> Tables<'t> {
                     self.items()?.remove(item.key())?;
                 }
             }
-            // What the host keeps is in tables of its own.
+            // These affect only the host's tables.
             Change::Host(..) | Change::HostState(_) => {}
         }
         Ok(())
     }
 }
 
-/// Begins a transaction as all of this backend are.
+/// Begins a write transaction with this backend's settings.
 pub(super) fn begin_write(
     database: &Database,
     path: &Path,
@@ -93,21 +96,19 @@ pub(super) fn begin_write(
     let failed = |error: redb::Error| redb_error(path, "write", error);
     let mut write = database.begin_write().map_err(|error| failed(error.into()))?;
     write.set_durability(durability).map_err(|error| failed(error.into()))?;
-    // Two phases, though redb's single one is safe in a loss of power as well: there a commit
-    // whose pages do not verify may be a torn one, which never was answered, or a damaged one,
-    // which was; redb takes the commit before it in both cases, and answered leases are gone
-    // without a word. With two phases the pages are durable before one byte makes them the
-    // commit, so what does not verify is damaged, and is refused. It costs a second sync.
-    // What cannot be found is a flip of that one bit in the file of a crash: redb has no
-    // checksum of it, and takes the commit before.
+    // A one-phase commit also survives a power loss, but cannot tell a torn, unacknowledged commit
+    // from a corrupt, acknowledged one: redb silently rolls back both. With two phases the pages
+    // are durable before one byte commits them, so a bad checksum means corruption. That costs a
+    // second fsync. A flip of the commit bit itself after a crash stays undetected, because redb
+    // has no checksum for it.
     write.set_two_phase_commit(true);
-    // No quick repair: it would write the allocator's state with every commit to save a walk
-    // through the file after a crash, and that walk verifies all checksums, which is wanted.
+    // Quick repair would write the allocator state with every commit to skip the scan after a
+    // crash. We want that scan: it verifies all checksums.
     write.set_quick_repair(false);
     Ok(write)
 }
 
-/// Makes the tables of an empty store.
+/// Creates the tables of an empty store.
 pub(super) fn initialize(database: &Database, id_salt: Option<u64>) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_durability(Durability::Immediate)?;
@@ -122,10 +123,9 @@ pub(super) fn initialize(database: &Database, id_salt: Option<u64>) -> Result<()
     Ok(())
 }
 
-/// The table of what the store says of itself, in a write transaction.
 pub(super) type MetaTable<'t> = Table<'t, &'static str, u64>;
 
-/// Whether the tables are where the last commit has put them.
+/// Checks that the applied index and the digest are those of the last commit.
 pub(super) fn check_meta(
     meta: &MetaTable<'_>,
     path: &Path,
@@ -136,13 +136,13 @@ pub(super) fn check_meta(
     if found == (Some(applied), Some(digest)) {
         return Ok(());
     }
-    let stands = format!("it stands at {}, digest {}", told(found.0), told(found.1));
+    let stands = format!("it stands at {}, digest {}", or_missing(found.0), or_missing(found.1));
     let was = format!("{applied} with {digest} was committed last");
     let host = "has the host restored a savepoint, or written to a table `lessor.*`?";
     Err(replaced(path, format!("{stands}, but {was}; {host}")))
 }
 
-pub(super) fn told(number: Option<impl fmt::Display>) -> String {
+pub(super) fn or_missing(number: Option<impl fmt::Display>) -> String {
     number.map_or_else(|| "nothing".into(), |number| number.to_string())
 }
 

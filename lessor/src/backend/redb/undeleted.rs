@@ -1,27 +1,28 @@
-//! What the host's range deleter could not delete yet: the items of leases that have ended.
+//! Deferred deletions: items of ended leases that the host's range deleter failed to delete.
 //!
-//! They are no part of what the store holds for its reader: the lease is gone, and its items with it.
-//! An item that is attached again is no longer here, because it is somebody's.
+//! They are not part of the replicated state. Attaching an item again cancels its deletion.
 
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 
 use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
 
-use super::RangeDeleter;
-use super::error::text_of;
-use crate::backend::Undeleted;
+use super::error::panic_message;
+use crate::backend::store::Undeleted;
 use crate::{Item, LeaseId, RangeDelete};
+
+pub(super) type RangeDeleter =
+    Box<dyn FnMut(&WriteTransaction, &RangeDelete) -> Result<(), String> + Send + 'static>;
 
 /// By key and former lease.
 const UNDELETED: TableDefinition<(&[u8], i64), ()> = TableDefinition::new("lessor.undeleted");
 
-/// What is in the table, and why, by the lease.
+/// A summary of the table by lease, with the last failure of each.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pending(BTreeMap<LeaseId, Undeleted>);
 
 impl Pending {
-    /// What an earlier opening has left.
+    /// Loads the deletions that were pending at the last shutdown.
     pub(super) fn read(read: &ReadTransaction) -> Result<Self, redb::Error> {
         let table = match read.open_table(UNDELETED) {
             Ok(table) => table,
@@ -47,14 +48,14 @@ impl Pending {
         self.0.is_empty()
     }
 
-    /// So many leases behind this one, and again from the first one on.
-    pub(super) fn behind(&self, last: Option<LeaseId>, count: usize) -> Vec<LeaseId> {
-        let behind = self.0.keys().filter(|lease| Some(**lease) > last);
+    /// Up to `count` leases after `last`, wrapping around.
+    pub(super) fn next_batch(&self, last: Option<LeaseId>, count: usize) -> Vec<LeaseId> {
+        let after = self.0.keys().filter(|lease| Some(**lease) > last);
         let rest = self.0.keys().filter(|lease| Some(**lease) <= last);
-        behind.chain(rest).take(count).copied().collect()
+        after.chain(rest).take(count).copied().collect()
     }
 
-    /// Keeps the items of a lease for later.
+    /// Defers the deletion of a lease's items.
     pub(super) fn keep(
         &mut self,
         write: &WriteTransaction,
@@ -69,7 +70,7 @@ impl Pending {
         Ok(())
     }
 
-    /// Forgets an item that somebody has attached: it is to be deleted when *that* lease ends.
+    /// Cancels the deletion of an item that has a new owner.
     pub(super) fn forget(
         &mut self,
         write: &WriteTransaction,
@@ -89,7 +90,7 @@ impl Pending {
         Ok(())
     }
 
-    /// Forgets everything.
+    /// Cancels all deletions.
     pub(super) fn clear(&mut self, write: &WriteTransaction) -> Result<(), redb::Error> {
         if !self.is_empty() {
             write.open_table(UNDELETED)?.retain(|_, ()| false)?;
@@ -111,8 +112,7 @@ impl Pending {
         Ok(RangeDelete { lease, items })
     }
 
-    /// Notes that the items of a lease are deleted, or why they are not.
-    pub(super) fn note(&mut self, lease: LeaseId, result: Result<(), String>) {
+    pub(super) fn record_attempt(&mut self, lease: LeaseId, result: Result<(), String>) {
         match (result, self.0.get_mut(&lease)) {
             (Ok(()), _) => drop(self.0.remove(&lease)),
             (Err(reason), Some(undeleted)) => undeleted.reason = reason,
@@ -139,12 +139,12 @@ impl Pending {
     }
 }
 
-/// Has the host delete; if it panics it has failed.
+/// Calls the deleter. A panic counts as a failure.
 pub(super) fn call(
     deleter: &mut RangeDeleter,
     write: &WriteTransaction,
     delete: &RangeDelete,
 ) -> Result<(), String> {
     let result = panic::catch_unwind(AssertUnwindSafe(|| deleter(write, delete)));
-    result.unwrap_or_else(|panic| Err(format!("it panicked: {}", text_of(&*panic))))
+    result.unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_message(&*panic))))
 }

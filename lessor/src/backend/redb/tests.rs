@@ -1,0 +1,99 @@
+//! Tests of the whole backend that need its private parts.
+
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, thread};
+
+use redb::backends::InMemoryBackend;
+
+use super::*;
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "races threads, and demands the same of all orders")]
+fn where_there_are_no_hard_links_one_of_three_creates_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let barrier = Barrier::new(3);
+    for round in 0..100 {
+        let directory = directory.path().join(round.to_string());
+        fs::create_dir(&directory).unwrap();
+        let path = directory.join("leases.redb");
+        let race = || {
+            barrier.wait();
+            ready(create(&System::without_links(), &path, &mut || 0)).unwrap()
+        };
+        let mut created: Vec<_> = thread::scope(|scope| {
+            let threads = [(); 3].map(|()| scope.spawn(race));
+            threads.into_iter().filter_map(|thread| thread.join().unwrap()).collect()
+        });
+        assert_eq!(created.len(), 1, "round {round}");
+        let (database, file) = created.remove(0);
+        assert!(file.is_at(&path));
+        let mut store = RedbBackend::new(database, path.clone(), Some(file), None).unwrap();
+        let stored = store.load().unwrap();
+        store.commit(empty_after(&stored)).unwrap();
+        let entries = fs::read_dir(&directory).unwrap();
+        let entries: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+        assert_eq!(entries, [path], "round {round}");
+    }
+}
+
+fn empty_after(stored: &Stored) -> Transaction {
+    Transaction {
+        after: stored.applied,
+        applied: stored.applied.next(),
+        digest: stored.digest,
+        reset: false,
+        changes: Vec::new(),
+    }
+}
+
+/// A disk that can be made full.
+#[derive(Debug, Default)]
+struct Disk {
+    content: InMemoryBackend,
+    is_full: Arc<AtomicBool>,
+}
+
+impl StorageBackend for Disk {
+    fn len(&self) -> io::Result<u64> {
+        self.content.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.content.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.content.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if self.is_full.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.content.write(offset, data)
+    }
+}
+
+#[test]
+fn a_commit_names_the_cause_when_a_transaction_of_the_host_has_failed_before() {
+    let disk = Disk::default();
+    let is_full = disk.is_full.clone();
+    let file = OpenFile { content: Box::new(disk), is_at: Box::new(|_| Ok(true)) };
+    let path = Path::new("leases.redb");
+    let file = StoreFile::new(file, path).unwrap();
+    let database = Builder::new().create_with_backend(file.clone()).unwrap();
+    initialize(&database, None).unwrap();
+    let mut store = RedbBackend::new(database, path.into(), Some(file), None).unwrap();
+    is_full.store(true, Ordering::Relaxed);
+    store.database().begin_write().unwrap().commit().unwrap_err();
+    is_full.store(false, Ordering::Relaxed);
+    let (after, applied, digest) = (LogIndex(0), LogIndex(1), Digest::default());
+    let transaction = Transaction { after, applied, digest, changes: Vec::new(), reset: false };
+    let error = store.commit(transaction).unwrap_err().to_string();
+    assert_eq!(error, "leases.redb: cannot write the lease store: no storage space");
+}
