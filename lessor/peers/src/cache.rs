@@ -6,6 +6,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
+use foldhash::fast::RandomState;
 use lessor::{Instant, LeaseId, Ttl};
 use moka::Expiry;
 use moka::sync::Cache;
@@ -13,7 +14,7 @@ use moka::sync::Cache;
 use crate::Peer;
 
 /// A lessor of one cache.
-pub struct Moka(Cache<LeaseId, Ttl>);
+pub struct Moka(Cache<LeaseId, Ttl, RandomState>);
 
 struct Expiries;
 
@@ -21,7 +22,7 @@ impl Peer for Moka {
     const NAME: &str = "moka";
 
     fn new() -> Self {
-        Self(Cache::builder().expire_after(Expiries).build())
+        Self(Cache::builder().expire_after(Expiries).build_with_hasher(RandomState::default()))
     }
 
     fn grant(&mut self, _: Instant, id: LeaseId, ttl: Ttl) {

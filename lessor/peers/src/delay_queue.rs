@@ -1,12 +1,12 @@
 //! tokio-util's `DelayQueue`, a timing wheel of milliseconds, beside a hash table from the id to its key.
 //!
-//! Tokio's clock is paused and moved by hand. It has no role, no retry, no items, no checkpoints, no digest and
+//! Tokio's clock is paused and advanced explicitly. It has no role, no retry, no items, no checkpoints, no digest and
 //! no writes to hand out.
 
-use std::collections::HashMap;
 use std::hint::black_box;
 use std::task::{Context, Poll, Waker};
 
+use foldhash::HashMap;
 use lessor::{Instant, LeaseId, Ttl};
 use tokio::runtime::Runtime;
 use tokio_util::time::DelayQueue;
@@ -34,7 +34,7 @@ impl Peer for Delays {
         let now = (tokio::time::Instant::now(), START);
         let deadlines = DelayQueue::new();
         drop(entered);
-        Self { runtime, now, leases: HashMap::new(), deadlines }
+        Self { runtime, now, leases: HashMap::default(), deadlines }
     }
 
     fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {

@@ -5,23 +5,42 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
+use std::hash::{BuildHasher, RandomState};
 use std::hint::black_box;
 
 use lessor::{Instant, LeaseId, Ttl};
 
+use crate::samples::SIP_HEAP;
 use crate::{BATCH, Clocked, EXTEND, Peer};
 
 /// A lessor of a hash table and a heap.
-pub struct Heap {
-    leases: HashMap<LeaseId, (Ttl, Instant)>,
+pub struct Heap<S = foldhash::fast::RandomState> {
+    leases: HashMap<LeaseId, (Ttl, Instant), S>,
     deadlines: BinaryHeap<Reverse<(Instant, LeaseId)>>,
 }
 
-impl Peer for Heap {
-    const NAME: &str = "heap";
+/// The heap with std's default hasher.
+pub type SipHeap = Heap<RandomState>;
+
+/// A hasher that the heap is measured with.
+pub trait HeapHasher: BuildHasher + Default {
+    /// The heap's column in the table.
+    const COLUMN: &str;
+}
+
+impl HeapHasher for foldhash::fast::RandomState {
+    const COLUMN: &str = "heap";
+}
+
+impl HeapHasher for RandomState {
+    const COLUMN: &str = SIP_HEAP;
+}
+
+impl<S: HeapHasher> Peer for Heap<S> {
+    const NAME: &'static str = S::COLUMN;
 
     fn new() -> Self {
-        Self { leases: HashMap::new(), deadlines: BinaryHeap::new() }
+        Self { leases: HashMap::default(), deadlines: BinaryHeap::new() }
     }
 
     fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {
@@ -44,7 +63,7 @@ impl Peer for Heap {
     }
 }
 
-impl Clocked for Heap {
+impl<S: HeapHasher> Clocked for Heap<S> {
     fn expire(&mut self, now: Instant) -> usize {
         let mut batch = Vec::new();
         while batch.len() < BATCH
@@ -65,16 +84,17 @@ impl Clocked for Heap {
     fn promote(&mut self, now: Instant) {
         let base = now.saturating_add(EXTEND);
         let mut deadlines = core::mem::take(&mut self.deadlines).into_vec();
-        for Reverse((expiry, id)) in &mut deadlines {
-            let lease = self.leases.get_mut(id).expect("it was granted and never renewed");
-            *expiry = base.saturating_add(lease.0.as_duration());
-            lease.1 = *expiry;
-        }
+        deadlines.clear();
+        // A scan of the table needs no hashing and no random access.
+        deadlines.extend(self.leases.iter_mut().map(|(id, (ttl, expiry))| {
+            *expiry = base.saturating_add(ttl.as_duration());
+            Reverse((*expiry, *id))
+        }));
         self.deadlines = deadlines.into();
     }
 }
 
-impl Heap {
+impl<S: HeapHasher> Heap<S> {
     fn compact(&mut self) {
         if self.deadlines.len() > 2 * self.leases.len() + BATCH {
             self.deadlines.retain(|Reverse((expiry, id))| {

@@ -3,10 +3,11 @@
 //!
 //! They check no items of a claim, keep no digest, and hand out no writes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use lessor::{Command, Instant, Item, LeaseId, Ttl};
 
 use crate::{BTree, Heap, Ours, Peer};
@@ -43,10 +44,10 @@ macro_rules! with_items {
             }
 
             impl Peer for $name {
-                const NAME: &str = $peer::NAME;
+                const NAME: &str = <$peer>::NAME;
 
                 fn new() -> Self {
-                    Self { peer: $peer::new(), holders: $map::new(), items: $map::new() }
+                    Self { peer: <$peer>::new(), holders: $map::default(), items: $map::default() }
                 }
 
                 fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {

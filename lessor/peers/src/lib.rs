@@ -2,6 +2,9 @@
 //!
 //! A peer keeps no more than its calls need: what of a lease engine it lacks is said in its file. Ids, ttls and
 //! the order are the same for all, and for etcd in `etcd/peers_test.go`.
+//!
+//! Every peer that hashes uses foldhash, since lessor has a fast keyed hash too. [`SipHeap`] shows
+//! what std's default hasher costs. No contestant preallocates.
 
 use std::time::Duration;
 
@@ -19,7 +22,7 @@ pub mod samples;
 pub use btree::BTree;
 pub use cache::Moka;
 pub use delay_queue::Delays;
-pub use heap::Heap;
+pub use heap::{Heap, SipHeap};
 pub use items::{BTreeWithItems, HeapWithItems, Holds};
 pub use ours::Ours;
 pub use priority::Priorities;
@@ -155,6 +158,7 @@ mod tests {
         keeps_leases::<Delays>();
         keeps_leases::<BTree>();
         keeps_leases::<Heap>();
+        keeps_leases::<SipHeap>();
         keeps_leases::<Priorities>();
     }
 

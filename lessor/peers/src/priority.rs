@@ -5,13 +5,14 @@
 use std::cmp::{Ordering, Reverse};
 use std::hint::black_box;
 
+use foldhash::fast::RandomState;
 use lessor::{Instant, LeaseId, Ttl};
 use priority_queue::PriorityQueue;
 
 use crate::{BATCH, Clocked, EXTEND, Peer};
 
 /// A lessor of one queue.
-pub struct Priorities(PriorityQueue<LeaseId, Lease>);
+pub struct Priorities(PriorityQueue<LeaseId, Lease, RandomState>);
 
 /// A lease; the earlier it expires, the greater it is.
 struct Lease {
@@ -23,7 +24,7 @@ impl Peer for Priorities {
     const NAME: &str = "priority-queue";
 
     fn new() -> Self {
-        Self(PriorityQueue::new())
+        Self(PriorityQueue::with_default_hasher())
     }
 
     fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {

@@ -86,8 +86,10 @@ pub const ETCD_ALONE: &str = "etcd, no store";
 pub const ETCD_SAME_IDS: &str = "etcd, same ids";
 /// What memory allows.
 pub const TWO_READS: &str = "two reads";
+/// The heap with std's default hasher. The other Rust peers that hash use foldhash.
+pub const SIP_HEAP: &str = "heap, SipHash";
 /// What a Rust program would use instead.
-pub const RUST: [&str; 5] = ["DelayQueue", "BTree", "heap", "priority-queue", "moka"];
+pub const RUST: [&str; 6] = ["DelayQueue", "BTree", "heap", SIP_HEAP, "priority-queue", "moka"];
 
 /// In the order of the rows.
 pub const OPERATIONS: [(&str, &str); 15] = [

@@ -6,7 +6,7 @@
 use lessor::Ttl;
 use lessor_peers::{
     BTree, BTreeWithItems, Delays, Heap, HeapWithItems, Holds, Moka, Ours, Peer, Priorities, START,
-    grant_all, items_for, long_ttl, short_ttl,
+    SipHeap, grant_all, items_for, long_ttl, short_ttl,
 };
 
 fn main() {
@@ -19,6 +19,7 @@ fn main() {
     bytes::<Delays>("bytes", LEASES, short_ttl, |_| {});
     bytes::<BTree>("bytes", LEASES, short_ttl, |_| {});
     bytes::<Heap>("bytes", LEASES, short_ttl, |_| {});
+    bytes::<SipHeap>("bytes", LEASES, short_ttl, |_| {});
     bytes::<Priorities>("bytes", LEASES, short_ttl, |_| {});
     bytes::<Moka>("bytes", LEASES, short_ttl, |_| {});
 }

@@ -3,7 +3,7 @@
 
 use std::error::Error;
 
-use lessor_peers::samples::{ETCD_ALONE, OURS, Samples, TWO_READS, label};
+use lessor_peers::samples::{ETCD_ALONE, OURS, SIP_HEAP, Samples, TWO_READS, label};
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
@@ -35,6 +35,7 @@ fn draw(
     let lines = [
         ("lessor", RGBColor(0, 114, 178), line(&|leases| median(leases, OURS))),
         ("the best peer in Rust", RGBColor(213, 94, 0), line(&best)),
+        (SIP_HEAP, RGBColor(204, 121, 167), line(&|leases| median(leases, SIP_HEAP))),
         (ETCD_ALONE, RGBColor(0, 158, 115), line(&|leases| median(leases, ETCD_ALONE))),
         ("two reads of memory", RGBColor(130, 130, 130), line(&|leases| median(leases, TWO_READS))),
     ];

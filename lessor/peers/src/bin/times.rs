@@ -10,7 +10,7 @@ use lessor::Ttl;
 use lessor_peers::samples::TWO_READS;
 use lessor_peers::{
     BTree, BTreeWithItems, Clocked, Delays, Heap, HeapWithItems, Holds, Moka, Ours, Peer,
-    Priorities, at, grant_all, id, items_for, long_ttl, piled_ttl, short_ttl, shuffled,
+    Priorities, SipHeap, at, grant_all, id, items_for, long_ttl, piled_ttl, short_ttl, shuffled,
 };
 
 fn main() {
@@ -27,6 +27,7 @@ fn main() {
             peer::<Delays>(leases);
             peer::<BTree>(leases);
             peer::<Heap>(leases);
+            peer::<SipHeap>(leases);
             peer::<Priorities>(leases);
             for each in [1, 10].into_iter().filter(|each| leases * each <= 1_000_000) {
                 with_items::<Ours>(leases, each);
@@ -38,6 +39,7 @@ fn main() {
     // Beside the fastest renew of all with a million.
     life::<Ours>(10_000_000);
     life::<Heap>(10_000_000);
+    life::<SipHeap>(10_000_000);
     // The slowest of all by far.
     for (leases, samples) in [(100_000, 7), (1_000_000, 1)] {
         for _ in 0..samples {
