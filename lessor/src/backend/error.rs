@@ -13,7 +13,7 @@ use crate::LogIndex;
 #[non_exhaustive]
 pub enum BackendError {
     /// The file is not a lease store.
-    #[error("{}: not a lease store ({found}); name another file, or move this one away", path.display())]
+    #[error("{}: not a lease store ({found}); use a different path, or move this one away", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -34,7 +34,7 @@ pub enum BackendError {
         supported: u64,
     },
     /// The file is a lease store, but corrupt.
-    #[error("{}: damaged lease store ({what}); restore it from a copy, nothing was changed", path.display())]
+    #[error("{}: corrupt lease store ({what}); restore it from a backup, nothing was changed", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub enum BackendError {
     /// The file was removed, renamed, overwritten or restored from a backup while the store was
     /// open, so further commits would be lost. Earlier commits may be gone with the file.
     #[error(
-        "{}: the lease store was taken away while it was open ({what}); find out by whom, and open it again",
+        "{}: the lease store was removed or modified while open ({what}); find the cause, then reopen it",
         path.display()
     )]
     Replaced {
@@ -56,7 +56,7 @@ pub enum BackendError {
     /// The store belongs to a cluster member: its log is [in the same
     /// file](super::RedbBackend::LOG), but this engine would use a different log.
     #[error(
-        "{}: the lease store is that of a member of a group; open it as one, or take it out of the group first",
+        "{}: the lease store belongs to a member of a group; open it as one, or take it out of the group first",
         path.display()
     )]
     OfGroup {
@@ -81,7 +81,7 @@ pub enum BackendError {
         error: io::Error,
     },
     /// The transaction does not follow the last one, which is a bug of the caller.
-    #[error("transaction after {after} refused: the lease store stands at {stored}")]
+    #[error("transaction after {after} rejected: the lease store's applied index is {stored}")]
     OutOfOrder {
         /// The index that the transaction starts at.
         after: LogIndex,

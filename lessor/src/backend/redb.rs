@@ -149,7 +149,7 @@ impl RedbBackend {
                 return Self::new(database, path.into(), Some(file), None);
             }
         }
-        let text = "something else takes or loses its name each time, or it is a link to nowhere; look, and open it again";
+        let text = "the path is a dangling symlink, or keeps being created and removed; check it and retry";
         Err(io_error(path, "create", io::Error::new(io::ErrorKind::AlreadyExists, text)))
     }
 

@@ -480,15 +480,15 @@ fn a_store_that_is_taken_away_while_it_is_open_fails_the_next_commit() {
     let faults: [(&str, Fault); 5] = [
         ("removed", |store| fs::remove_file(&store.path).unwrap()),
         ("renamed", |store| fs::rename(&store.path, store.beside("moved")).unwrap()),
-        ("another file has its name", |store| {
+        ("was replaced", |store| {
             fs::rename(store.beside("copy"), &store.path).unwrap();
         }),
-        ("another file has its name", |store| {
+        ("was replaced", |store| {
             fs::remove_file(&store.path).unwrap();
             drop(store.open());
         }),
         // This one keeps the file and puts an older content into it.
-        ("something else was written", |store| {
+        ("was overwritten", |store| {
             fs::copy(store.beside("copy"), &store.path).unwrap();
         }),
     ];
@@ -521,7 +521,7 @@ fn a_store_that_was_put_back_in_place_is_noticed_behind_a_transaction_of_the_hos
     let database = backend.database();
     let write = database.begin_write().unwrap();
     write.open_table(HOSTS).unwrap().insert("a", 1).unwrap();
-    assert!(write.commit().unwrap_err().to_string().contains("something else was written"));
+    assert!(write.commit().unwrap_err().to_string().contains("was overwritten"));
     let failed = backend.commit(model.step([put(3, 10, None)])).unwrap_err();
     assert!(matches!(failed, BackendError::Replaced { .. }), "{failed}");
 }

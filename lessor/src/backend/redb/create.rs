@@ -71,7 +71,7 @@ impl Attempt {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let directory = parent_of(path).display();
-                    let text = format!("its folder {directory} does not exist; make it first");
+                    let text = format!("directory {directory} does not exist; create it first");
                     return Err(io_error(path, "create", io::Error::new(error.kind(), text)));
                 }
                 Err(error) => return Err(io_error(path, "create", error)),

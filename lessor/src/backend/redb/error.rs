@@ -31,10 +31,10 @@ pub(super) fn redb_error(
         | Error::TableDoesNotExist(_) => corrupt(path, format!("redb: {error}")),
         // This is how redb reports a wrong magic number.
         Error::Io(error) if doing == "open" && error.kind() == io::ErrorKind::InvalidData => {
-            foreign(path, "no redb file")
+            foreign(path, "not a redb file")
         }
         Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            corrupt(path, "the file ends too early")
+            corrupt(path, "the file is truncated")
         }
         Error::Io(error) => io_error(path, doing, error),
         error => io_error(path, doing, io::Error::other(error)),

@@ -74,7 +74,7 @@ impl StoreFile {
     pub(super) fn renamed(&self) -> Option<&'static str> {
         match (self.0.file.is_at)(&self.0.path) {
             Ok(true) => None,
-            Ok(false) => Some("another file has its name"),
+            Ok(false) => Some("its file was replaced"),
             Err(error) if is_missing(&error) => Some("its file was removed or renamed"),
             // For example, the process has dropped its permission to search the directory.
             Err(_) => None,
@@ -106,7 +106,7 @@ impl StoreFile {
     }
 }
 
-const OVERWRITTEN: &str = "something else was written to its file";
+const OVERWRITTEN: &str = "its file was overwritten";
 
 impl StorageBackend for StoreFile {
     fn len(&self) -> io::Result<u64> {

@@ -184,8 +184,8 @@ impl<'a> Commands<'a> {
         match &mut self.tables {
             Some(tables) => Ok(&mut **tables),
             None => Err(BackendError::other(format!(
-                "{}: the log has a command of the host, and nobody to carry it out; open the store with \
-                 `RedbBackend::host_tables`, as on the member that has taken the command",
+                "{}: the log has a host command, but no host tables are set; open the store with \
+                 `RedbBackend::host_tables`, as on the member that proposed it",
                 self.path.display()
             ))),
         }

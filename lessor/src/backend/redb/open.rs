@@ -25,11 +25,11 @@ pub(super) async fn open_file(
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
-            let text = "it is a folder; name a file in it";
+            let text = "it is a directory; name a file in it";
             return Err(failed(io::Error::new(error.kind(), text)));
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            return Err(foreign(path, "no regular file"));
+            return Err(foreign(path, "not a regular file"));
         }
         Err(error) => return Err(failed(error)),
     };

@@ -82,7 +82,9 @@ pub(super) fn read_meta(read: &ReadTransaction, path: &Path) -> Result<Meta, Bac
     };
     match number("format")? {
         FORMAT => {}
-        0 => return Err(corrupt(path, format!("{}, key \"format\": 0 is no format", META.name()))),
+        0 => {
+            return Err(corrupt(path, format!("{}, key \"format\": invalid format 0", META.name())));
+        }
         found => {
             return Err(BackendError::Newer { path: path.into(), found, supported: FORMAT });
         }
@@ -96,13 +98,13 @@ pub(super) fn read_meta(read: &ReadTransaction, path: &Path) -> Result<Meta, Bac
 }
 
 pub(super) fn lease_record(id: i64, ttl: u64, remaining: u64) -> Result<LeaseRecord, String> {
-    let id = LeaseId::new(id).ok_or("no lease has the id 0")?;
+    let id = LeaseId::new(id).ok_or("invalid lease ID 0")?;
     let max = Ttl::MAX.as_millis();
     if ttl == 0 || ttl > max {
-        return Err(format!("its ttl of {ttl} ms is not within 1 and {max}"));
+        return Err(format!("TTL of {ttl} ms is outside 1..={max}"));
     }
     if remaining != NONE && (remaining == 0 || remaining > ttl) {
-        return Err(format!("its remaining {remaining} ms are not within 1 and its ttl of {ttl}"));
+        return Err(format!("remaining TTL of {remaining} ms is outside 1..={ttl}"));
     }
     let ttl = Ttl::from_millis(ttl);
     let remaining = (remaining != NONE).then(|| Ttl::from_millis(remaining));

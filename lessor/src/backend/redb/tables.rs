@@ -136,14 +136,15 @@ pub(super) fn check_meta(
     if found == (Some(applied), Some(digest)) {
         return Ok(());
     }
-    let stands = format!("it stands at {}, digest {}", or_missing(found.0), or_missing(found.1));
+    let found =
+        format!("found applied index {}, digest {}", or_missing(found.0), or_missing(found.1));
     let was = format!("{applied} with {digest} was committed last");
     let host = "has the host restored a savepoint, or written to a table `lessor.*`?";
-    Err(replaced(path, format!("{stands}, but {was}; {host}")))
+    Err(replaced(path, format!("{found}, but {was}; {host}")))
 }
 
 pub(super) fn or_missing(number: Option<impl fmt::Display>) -> String {
-    number.map_or_else(|| "nothing".into(), |number| number.to_string())
+    number.map_or_else(|| "missing".into(), |number| number.to_string())
 }
 
 pub(super) fn meta_of(

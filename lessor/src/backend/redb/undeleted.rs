@@ -33,7 +33,7 @@ impl Pending {
         for row in table.iter()? {
             let (_, number) = row?.0.value();
             let lease = LeaseId::new(number).ok_or_else(|| {
-                redb::Error::Corrupted(format!("{UNDELETED} has an item of a lease 0"))
+                redb::Error::Corrupted(format!("{UNDELETED} has an item with invalid lease ID 0"))
             })?;
             pending.add(lease, 1, "it has not been tried since the store was opened");
         }
