@@ -23,8 +23,7 @@ fn main() {
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn renew(bencher: Bencher<'_, '_>, leases: u64) {
     let (mut lessor, mut random) = (primary(leases, short), Random::default());
-    bencher
-        .bench_local(|| lessor.renew_at_once(NOW, id(random.below(leases))).expect("it is there"));
+    bencher.bench_local(|| lessor.try_renew(NOW, id(random.below(leases))).expect("it is there"));
 }
 
 /// The same while somebody lists by expiry.
@@ -34,7 +33,7 @@ fn renew_while_listed(bencher: Bencher<'_, '_>, leases: u64) {
     let mut now = NOW;
     bencher.bench_local(|| {
         now += Duration::from_micros(1);
-        lessor.renew_at_once(now, id(random.below(leases))).expect("it is there")
+        lessor.try_renew(now, id(random.below(leases))).expect("it is there")
     });
 }
 
@@ -106,7 +105,7 @@ fn page(bencher: Bencher<'_, '_>, leases: u64, order: LeaseOrder) {
 
 fn in_order(leases: u64, order: LeaseOrder) -> Lessor {
     let mut lessor = primary(leases, short);
-    while !lessor.put_in_order(NOW, order) {
+    while !lessor.prepare_listing(NOW, order) {
         lessor.handle_timeout(NOW);
     }
     lessor
@@ -132,7 +131,7 @@ fn piece_of_an_attach(bencher: Bencher<'_, '_>) {
     lessor.begin(NOW, Command::Attach { id: id(0), items: many(1_000_000) }).expect("it is there");
     drain(&mut lessor);
     bencher.bench_local(|| {
-        assert!(lessor.go_on(NOW) == Ok(false), "there are a thousand pieces");
+        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand pieces");
         drain(&mut lessor);
     });
 }
@@ -144,7 +143,9 @@ fn piece_of_a_revoke(bencher: Bencher<'_, '_>) {
     lessor.apply(NOW, Command::Attach { id: id(0), items: many(1_000_000) }).expect("it is there");
     drain(&mut lessor);
     lessor.begin(NOW, Command::Revoke { id: id(0) }).expect("it is there");
-    bencher.bench_local(|| assert!(lessor.go_on(NOW) == Ok(false), "there are a thousand pieces"));
+    bencher.bench_local(|| {
+        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand pieces")
+    });
 }
 
 /// The end of a lease with so many items.

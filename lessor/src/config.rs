@@ -82,6 +82,8 @@ pub struct Config {
     /// Default 10 s (etcd: none, it drops at once). With zero a subscriber without room misses batches at
     /// once; with [`Duration::MAX`] it can hold up revokes for ever.
     #[cfg_attr(feature = "serde", serde(with = "millis"))]
+    #[doc(alias = "subscriber_timeout")]
+    #[cfg_attr(feature = "serde", serde(alias = "subscriber_timeout"))]
     pub subscriber_patience: Duration,
     /// The largest number of requests in a driver at a time. Further ones wait. Renews do not count, and never
     /// wait: a lease must not end because changes wait for a disk.
@@ -93,6 +95,8 @@ pub struct Config {
     /// long they wait.
     ///
     /// Default 1000, a few milliseconds (etcd: none, a large command holds up all others).
+    #[doc(alias = "chunk_size")]
+    #[cfg_attr(feature = "serde", serde(alias = "chunk_size"))]
     pub piece: NonZeroU32,
     /// The secret key of the hash index, which protects against ids that are chosen to collide. Nothing
     /// observable depends on it.
@@ -157,7 +161,7 @@ impl Config {
 
     /// Sets [`subscriber_patience`](Self::subscriber_patience).
     #[must_use]
-    pub fn with_subscriber_patience(mut self, subscriber_patience: Duration) -> Self {
+    pub fn with_subscriber_timeout(mut self, subscriber_patience: Duration) -> Self {
         self.subscriber_patience = subscriber_patience;
         self
     }
@@ -171,7 +175,7 @@ impl Config {
 
     /// Sets [`piece`](Self::piece).
     #[must_use]
-    pub fn with_piece(mut self, piece: NonZeroU32) -> Self {
+    pub fn with_chunk_size(mut self, piece: NonZeroU32) -> Self {
         self.piece = piece;
         self
     }

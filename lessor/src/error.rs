@@ -1,5 +1,4 @@
-//! Refusals of commands and renews: etcd's four errors, in etcd's words, and two of our own. And the
-//! errors of snapshots, and of texts that are read as an id or a ttl.
+//! Why a command, a renew or a snapshot is rejected. The four errors shared with etcd keep its texts.
 
 use core::fmt;
 
@@ -71,28 +70,3 @@ impl fmt::Display for SnapshotError {
 }
 
 impl core::error::Error for SnapshotError {}
-
-/// Why a text or a number cannot be read as an id or a ttl.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ParseError {
-    /// It is no [`LeaseId`].
-    LeaseId,
-    /// It is no [`MemberId`](crate::MemberId).
-    MemberId,
-    /// It is no [`Ttl`](crate::Ttl).
-    Ttl,
-}
-
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::LeaseId => "a lease id is a whole number of 64 bits, such as 7 or -7, and not 0",
-            Self::MemberId => "a member id is a whole number from 0 to 18446744073709551615",
-            Self::Ttl => {
-                "a ttl is a time of at least 1ms in whole milliseconds, such as 10s, 1.5s or 250ms"
-            }
-        })
-    }
-}
-
-impl core::error::Error for ParseError {}

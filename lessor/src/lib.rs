@@ -35,7 +35,7 @@
 //!    they stand if there is a log.
 //! 4. **Answer after the commit.** [`Renewed`](Effect::Renewed) and the results of
 //!    [`apply`](Lessor::apply) leave the host only when that transaction is durable.
-//!    [`renew_at_once`](Lessor::renew_at_once) returns most answers without an effect.
+//!    [`try_renew`](Lessor::try_renew) returns most answers without an effect.
 //! 5. **Expired is a request.** For each lease of an [`Expired`](Effect::Expired) batch, apply a
 //!    [`Command::Revoke`]. Until then the lease and its items exist, and a lease that is not revoked
 //!    comes again. [`Checkpoint`](Effect::Checkpoint) is a request of the same kind.
@@ -107,8 +107,6 @@
 //! - `metrics`: the driver counts and measures through the facade [`metrics`](https://docs.rs/metrics).
 //!   The program must install a recorder before it opens an engine; without one nothing is recorded.
 
-// The table "Layers" in docs/ARCHITECTURE.md says what each file is for.
-
 #![cfg_attr(not(feature = "std"), no_std)]
 #![forbid(unsafe_code)]
 
@@ -116,57 +114,42 @@ extern crate alloc;
 
 #[cfg(any(feature = "redb", feature = "tokio"))]
 pub mod backend;
-#[cfg(test)]
-mod canary;
-#[cfg(feature = "redb")]
-mod chance;
-mod command;
+mod compat;
 mod config;
-mod deadline;
-mod digest;
 #[cfg(feature = "tokio")]
 pub mod driver;
-mod effect;
+#[cfg(feature = "redb")]
+mod entropy;
 mod error;
-mod hash;
-mod index;
-mod items;
-mod lease;
 mod lessor;
-mod limit;
-mod log;
 mod member;
-mod near;
-mod order;
-mod outputs;
 #[cfg(feature = "recording")]
 pub mod recording;
-mod request_id;
-mod spread;
-mod table;
-#[cfg(feature = "metrics")]
-mod tally;
+#[cfg(test)]
+mod test_util;
 pub mod testing;
-mod time;
-mod transaction;
-mod words;
+mod types;
 
-pub use self::command::{Checkpoint, Command, HostCommand, Input};
 pub use self::config::{Config, ConfigError};
-pub use self::digest::Digest;
 #[cfg(all(feature = "redb", feature = "tokio"))]
 pub use self::driver::{open, open_observed, open_store};
-pub use self::effect::{Effect, ExpiredBatch, RangeDelete, Ticket, Write};
-pub use self::error::{Error, ParseError, SnapshotError};
-pub use self::lease::{Item, Lease, LeaseId, LeaseRecord, Snapshot, Ttl};
-pub use self::lessor::{LeaseOrder, Lessor};
-pub use self::log::{Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
-pub use self::member::{
-    LeaseStatus, Member, MemberInput, Output, Request, RequestError, Response, TimeToLive,
+pub use self::error::{Error, SnapshotError};
+pub use self::lessor::Lessor;
+pub use self::member::{Member, MemberInput, Output};
+pub use self::types::command::{Checkpoint, Command, HostCommand, Input};
+pub use self::types::digest::Digest;
+pub use self::types::effect::{Effect, ExpiredBatch, RangeDelete, Write};
+pub use self::types::lease::{Item, Lease, LeaseId, LeaseRecord, Snapshot, Ttl};
+pub use self::types::listing::LeaseOrder;
+pub use self::types::log::{
+    Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term,
 };
-pub use self::request_id::RequestId;
-pub use self::time::Instant;
-pub use self::transaction::{Change, Transaction};
+pub use self::types::parse_error::ParseError;
+pub use self::types::request::{LeaseStatus, Request, RequestError, Response, TimeToLive};
+pub use self::types::request_id::RequestId;
+pub use self::types::ticket::Ticket;
+pub use self::types::time::Instant;
+pub use self::types::transaction::{Change, Transaction};
 
 /// The version of redb whose types appear in this crate's API. Use it instead of a dependency of your own.
 #[cfg(feature = "redb")]

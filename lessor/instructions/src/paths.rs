@@ -58,7 +58,7 @@ fn from_grant_to_revoke(leases: u64, slow_renew: bool, count: &mut dyn Count) {
     });
     count.measure("renew-at-once", leases, &mut || {
         for id in &ids {
-            black_box(lessor.renew_at_once(later, *id));
+            black_box(lessor.try_renew(later, *id));
         }
     });
     let end = later.saturating_add(TTL.as_duration());

@@ -22,7 +22,7 @@ use self::tables::{META, Tables, begin_write, check_meta, initialize, write_meta
 use self::undeleted::RangeDeleter;
 use super::error::BackendError;
 use super::store::{Backend, Stored, Undeleted};
-use crate::{Change, Digest, LeaseId, LogIndex, RangeDelete, Transaction, Write, chance};
+use crate::{Change, Digest, LeaseId, LogIndex, RangeDelete, Transaction, Write, entropy};
 
 mod create;
 mod error;
@@ -112,7 +112,7 @@ impl RedbBackend {
     /// - [`BackendError::Locked`]: it is open already, in this process or another.
     /// - [`BackendError::Io`]: opening, creating, reading or writing it failed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, BackendError> {
-        ready(Self::open_in(&System::new(), path.as_ref(), chance::draw))
+        ready(Self::open_in(&System::new(), path.as_ref(), entropy::random))
     }
 
     /// [Opens](Self::open) the store with a page cache of at most `cache_bytes`, instead of redb's 1 GiB.
@@ -124,7 +124,7 @@ impl RedbBackend {
         path: impl AsRef<Path>,
         cache_bytes: usize,
     ) -> Result<Self, BackendError> {
-        ready(Self::open_in(&System::new().with_cache(cache_bytes), path.as_ref(), chance::draw))
+        ready(Self::open_in(&System::new().with_cache(cache_bytes), path.as_ref(), entropy::random))
     }
 
     /// [Opens](Self::open) the store in a custom file system, so that a simulation can interleave

@@ -1,19 +1,22 @@
 //! The asking side of a driver: cheap to clone, safe to share, async.
 
 use std::fmt;
-use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_core::Stream;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
-use super::{DriverError, RequestTooLarge, Runtime, request_size};
+use super::call::{Call, Caller};
+use super::error::{CallError, DriverError};
+use super::exit::{self, ExitReceiver, ExitSender};
+use super::expired::Expired;
+use super::forward::{Forward, Forwarder};
+use super::request_size::{self, RequestTooLarge};
+use super::runtime::Runtime;
 use crate::{
-    Error, ExpiredBatch, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus,
-    LogIndex, MemberId, Request, RequestError, RequestId, Response, Ticket, Ttl,
+    Error, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus, LogIndex, Request,
+    RequestError, RequestId, Response, Ticket, Ttl,
 };
 
 /// A handle to a running lease engine.
@@ -44,27 +47,8 @@ struct Engine {
     numbers: Arc<AtomicU64>,
     clock: Clock,
     aborted: Arc<AtomicBool>,
-    ended: Ended,
+    ended: ExitReceiver,
     max_request_bytes: usize,
-}
-
-/// Takes requests to the member that leads, for a [`Handle`] of another one.
-pub trait Forward: Send + Sync + 'static {
-    /// Has `leader` carry out a request, and returns its answer. Without one it returns [`RequestError::Unknown`] if
-    /// the request may have arrived, else [`RequestError::NotPrimary`].
-    fn forward(&self, leader: MemberId, request: Request) -> Forwarded<'_>;
-}
-
-/// The answer to a request that was [forwarded](Forward).
-pub type Forwarded<'a> = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send + 'a>>;
-
-#[derive(Clone)]
-struct Forwarder(Arc<dyn Forward>);
-
-impl fmt::Debug for Forwarder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Forwarder")
-    }
 }
 
 impl WeakHandle {
@@ -96,117 +80,6 @@ pub struct Replied {
     pub index: LogIndex,
     /// What the host replied. Empty if the store carries out no commands.
     pub reply: Vec<u8>,
-}
-
-/// Why a call through a [`Handle`] failed.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum CallError {
-    /// The engine answered with an error.
-    #[error(transparent)]
-    Request(#[from] RequestError),
-    /// The engine has ended with this error. The request may or may not have been carried out.
-    #[error("the lease engine has failed: {0}")]
-    Failed(Arc<DriverError>),
-    /// The task that renews the lease of a [`KeepAlive`](super::KeepAlive) is gone, for instance with its
-    /// runtime.
-    #[error(
-        "the lease is no longer renewed: the task that renewed it is gone; keep it alive again"
-    )]
-    Unattended,
-}
-
-/// Answers are equal by value. Failures are equal if they are the same error of the same engine, because
-/// errors of the system cannot be compared.
-impl PartialEq for CallError {
-    fn eq(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Request(one), Self::Request(other)) => one == other,
-            (Self::Failed(one), Self::Failed(other)) => Arc::ptr_eq(one, other),
-            (Self::Unattended, Self::Unattended) => true,
-            (Self::Request(_) | Self::Failed(_) | Self::Unattended, _) => false,
-        }
-    }
-}
-
-impl Eq for CallError {}
-
-impl CallError {
-    /// The refusal of the lessor, if that is the reason.
-    #[must_use]
-    pub fn refusal(&self) -> Option<Error> {
-        match self {
-            Self::Request(RequestError::Refused(error)) => Some(*error),
-            Self::Request(RequestError::NotPrimary { .. }) => Some(Error::NotPrimary),
-            Self::Request(RequestError::Unknown | RequestError::Stopped)
-            | Self::Failed(_)
-            | Self::Unattended => None,
-        }
-    }
-}
-
-/// What the caller of another member is told, which has [forwarded](super::Forward) the request to this engine.
-impl From<CallError> for RequestError {
-    fn from(error: CallError) -> Self {
-        match error {
-            CallError::Request(error) => error,
-            CallError::Failed(_) | CallError::Unattended => Self::Unknown,
-        }
-    }
-}
-
-/// The stream of expired batches of an engine, in order, each before its leases are revoked (etcd:
-/// `ExpiredLeasesC`).
-///
-/// The engine revokes the leases by itself. A lease whose revoke was lost comes again. While 16 batches
-/// wait here, no further lease is revoked for up to
-/// [`Config::subscriber_patience`](crate::Config::subscriber_patience). Batches after that are missed, and
-/// [`Missed`] counts them. So take the batches, or drop the stream.
-#[derive(Debug)]
-pub struct Expired {
-    batches: mpsc::Receiver<Result<ExpiredBatch, Missed>>,
-    subscriber: u64,
-    calls: mpsc::WeakUnboundedSender<Call>,
-}
-
-/// The batches that a subscriber has missed, because it did not take earlier ones in time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, thiserror::Error)]
-#[error("{leases} expired leases in {batches} batches were missed; take batches sooner")]
-pub struct Missed {
-    /// The number of batches.
-    pub batches: u64,
-    /// The number of leases in them. A lease that came again counts again.
-    pub leases: u64,
-}
-
-impl Missed {
-    pub(super) fn and(self, batch: &ExpiredBatch) -> Self {
-        Self { batches: self.batches + 1, leases: self.leases + batch.leases.len() as u64 }
-    }
-}
-
-impl Expired {
-    /// Returns the next batch, or the number of those missed since the last one. `None` when the engine has
-    /// ended.
-    pub async fn recv(&mut self) -> Option<Result<ExpiredBatch, Missed>> {
-        self.batches.recv().await
-    }
-}
-
-impl Stream for Expired {
-    type Item = Result<ExpiredBatch, Missed>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.batches.poll_recv(cx)
-    }
-}
-
-impl Drop for Expired {
-    fn drop(&mut self) {
-        if let Some(calls) = self.calls.upgrade() {
-            // The engine may have ended.
-            let _ = calls.send(Call::Unsubscribe { subscriber: self.subscriber });
-        }
-    }
 }
 
 impl Handle {
@@ -555,10 +428,10 @@ impl Handle {
         let ticket = Ticket(self.number());
         let (reply, answer) = oneshot::channel();
         let caller = Caller { reply, has_permit };
-        self.send(Call::Request { asked: self.engine.clock.now(), ticket, request, caller })?;
-        let mut patience = Patience { calls: &self.calls, ticket, ended: false };
+        self.send(Call::Request { received: self.engine.clock.now(), ticket, request, caller })?;
+        let mut cancel = CancelOnDrop { calls: &self.calls, ticket, ended: false };
         let answer = answer.await;
-        patience.ended = true;
+        cancel.ended = true;
         Ok(answer.map_err(|_| self.engine.ended.torn_down())??)
     }
 
@@ -570,13 +443,13 @@ impl Handle {
         tokio::select! {
             biased;
             permit = self.engine.permits.acquire() => Ok(permit.expect("it is never closed")),
-            () = self.engine.ended.gone.closed() => Err(self.engine.ended.error()),
+            () = self.engine.ended.closed() => Err(self.engine.ended.error()),
         }
     }
 
     /// Returns when the engine has ended, and says how.
     pub(super) async fn ended(&self) -> CallError {
-        self.engine.ended.gone.closed().await;
+        self.engine.ended.closed().await;
         self.engine.ended.torn_down()
     }
 
@@ -611,45 +484,14 @@ impl Handle {
     }
 }
 
-/// What a handle sends to its driver.
-#[derive(Debug)]
-pub(super) enum Call {
-    Request {
-        /// When it came, on the clock of the engine.
-        asked: Instant,
-        ticket: Ticket,
-        request: Request,
-        caller: Caller,
-    },
-    /// Nobody waits for this answer any more.
-    Forget(Ticket),
-    Subscribe {
-        subscriber: u64,
-        sender: mpsc::Sender<Result<ExpiredBatch, Missed>>,
-        reply: oneshot::Sender<()>,
-    },
-    /// This subscriber is gone.
-    Unsubscribe { subscriber: u64 },
-    /// The engine is to end, when all that came before is served.
-    Stop,
-}
-
-/// Who waits for an answer.
-#[derive(Debug)]
-pub(super) struct Caller {
-    pub(super) reply: oneshot::Sender<Result<Response, RequestError>>,
-    /// Whether it still holds a permit.
-    pub(super) has_permit: bool,
-}
-
 /// Somebody who waits for an answer; gone before it came, it has the request forgotten.
-struct Patience<'a> {
+struct CancelOnDrop<'a> {
     calls: &'a mpsc::UnboundedSender<Call>,
     ticket: Ticket,
     ended: bool,
 }
 
-impl Drop for Patience<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.ended {
             // The engine may have ended.
@@ -679,69 +521,18 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// The end of a driver, as its handles see it.
-#[derive(Clone, Debug)]
-struct Ended {
-    outcome: Arc<OnceLock<Result<(), Arc<DriverError>>>>,
-    /// Closed when the driver is gone.
-    gone: mpsc::Sender<()>,
-}
-
-/// The end of a driver, as the driver declares it; dropping it wakes those who wait.
-#[derive(Debug)]
-pub(super) struct End {
-    outcome: Arc<OnceLock<Result<(), Arc<DriverError>>>>,
-    _gone: mpsc::Receiver<()>,
-}
-
-impl Ended {
-    async fn wait(&self) -> Result<(), Arc<DriverError>> {
-        self.gone.closed().await;
-        self.outcome()
-    }
-
-    /// How a driver that is gone has ended; one that said nothing was torn down.
-    fn outcome(&self) -> Result<(), Arc<DriverError>> {
-        self.outcome.get_or_init(|| Err(Arc::new(DriverError::Aborted))).clone()
-    }
-
-    /// Why a call was not taken: the driver has ended, or takes no more calls.
-    fn error(&self) -> CallError {
-        match self.outcome.get() {
-            None if !self.gone.is_closed() => CallError::Request(RequestError::Stopped),
-            Some(_) | None => self.torn_down(),
-        }
-    }
-
-    /// Why a call that was taken has no answer.
-    fn torn_down(&self) -> CallError {
-        match self.outcome() {
-            Err(error) => CallError::Failed(error),
-            Ok(()) => CallError::Request(RequestError::Stopped),
-        }
-    }
-}
-
-impl End {
-    pub(super) fn declare(&self, outcome: Result<(), Arc<DriverError>>) {
-        // Only the one driver declares, and once.
-        let _ = self.outcome.set(outcome);
-    }
-}
-
 /// The driver's ends of its handle.
-pub(super) struct Ends {
+pub(super) struct DriverSide {
     pub(super) calls: mpsc::UnboundedReceiver<Call>,
     pub(super) permits: Arc<Semaphore>,
     pub(super) aborted: Arc<AtomicBool>,
-    pub(super) end: End,
+    pub(super) end: ExitSender,
 }
 
 /// A handle, and its other ends.
-pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, Ends) {
+pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, DriverSide) {
     let (sender, calls) = mpsc::unbounded_channel();
-    let (gone, receiver) = mpsc::channel(1);
-    let outcome = Arc::new(OnceLock::new());
+    let (end, ended) = exit::channel();
     let permits = Arc::new(Semaphore::new(queue.min(Semaphore::MAX_PERMITS)));
     let aborted = Arc::new(AtomicBool::default());
     let engine = Engine {
@@ -749,11 +540,11 @@ pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, Ends) {
         numbers: Arc::default(),
         clock,
         aborted: aborted.clone(),
-        ended: Ended { outcome: outcome.clone(), gone },
+        ended,
         max_request_bytes: usize::MAX,
     };
     let handle = Handle { calls: sender, engine: Arc::new(engine), forwarder: None };
-    (handle, Ends { calls, permits, aborted, end: End { outcome, _gone: receiver } })
+    (handle, DriverSide { calls, permits, aborted, end })
 }
 
 /// How many batches wait for a subscriber (etcd: the channel of `ExpiredLeasesC`).

@@ -62,13 +62,13 @@ impl Metrics {
 
     /// Counts what the member has applied since this was called last.
     pub(super) fn applied(&self, member: &mut Member) {
-        let tally = member.tally();
-        self.granted.increment(tally.granted.len() as u64);
-        self.revoked.increment(tally.revoked);
-        for ttl in &tally.granted {
+        let stats = member.stats();
+        self.granted.increment(stats.granted.len() as u64);
+        self.revoked.increment(stats.revoked);
+        for ttl in &stats.granted {
             self.ttl.record(ttl.as_duration());
         }
-        tally.clear();
+        stats.clear();
     }
 
     pub(super) fn output(&self, output: &Output) {

@@ -29,7 +29,8 @@ pub enum MemberInput {
     },
     /// [`Member::handle_installed`](crate::Member::handle_installed)
     Installed(StateAt),
-    /// [`Member::go_on`](crate::Member::go_on)
+    /// [`Member::resume_apply`](crate::Member::resume_apply)
+    #[doc(alias = "ResumeApply")]
     GoOn,
     /// [`Member::handle_persisted`](crate::Member::handle_persisted)
     Persisted(LogIndex),

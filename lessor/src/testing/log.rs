@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::digest::mix;
 use crate::driver::{Log, LogError, LogEvent, Runtime};
+use crate::types::digest::mix;
 use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
 
 /// Judges the logs of a group by the contract of [`Log`], whatever happens to them.
@@ -21,7 +21,7 @@ use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, St
 /// use lessor::testing::{LogBreach, LogJudge};
 /// use lessor::{LogIndex, MemberId, Role, Term};
 ///
-/// let mut judge = LogJudge::new();
+/// let mut judge = LogChecker::new();
 /// let leads = LogEvent::Role(Role::Leader { term: Term(4), barrier: LogIndex(0) });
 /// judge.handle_event(MemberId(1), &leads)?;
 /// let breach = judge.handle_event(MemberId(2), &leads).unwrap_err();
@@ -29,7 +29,7 @@ use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, St
 /// # Ok::<(), LogBreach>(())
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct LogJudge {
+pub struct LogChecker {
     members: BTreeMap<MemberId, Seen>,
     history: BTreeMap<LogIndex, Entry>,
     proposed: BTreeMap<(Term, u64), Command>,
@@ -53,7 +53,7 @@ struct Seen {
 /// A rule of [`Log`] that is broken.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum LogBreach {
+pub enum LogViolation {
     /// Entries are missing.
     #[error("member {member} has the log up to {applied} and gets {index} next")]
     Gap {
@@ -157,7 +157,7 @@ pub enum LogBreach {
     },
 }
 
-impl LogJudge {
+impl LogChecker {
     /// Has seen nothing yet. The log of each member begins after index 0.
     #[must_use]
     pub fn new() -> Self {
@@ -206,7 +206,7 @@ impl LogJudge {
     /// # Errors
     ///
     /// The rule that it breaks.
-    pub fn handle_event(&mut self, member: MemberId, event: &LogEvent) -> Result<(), LogBreach> {
+    pub fn handle_event(&mut self, member: MemberId, event: &LogEvent) -> Result<(), LogViolation> {
         let seen = self.members.entry(member).or_default();
         match event {
             LogEvent::Committed(entries) => {
@@ -227,9 +227,9 @@ impl LogJudge {
                 if let Some((known, led)) = seen.questions.remove(confirmation)
                     && let Some(committed) = *committed
                 {
-                    let term = seen.leads.ok_or(LogBreach::NoLeader { member })?;
+                    let term = seen.leads.ok_or(LogViolation::NoLeader { member })?;
                     if committed < known || term < led {
-                        return Err(LogBreach::Stale { member, committed, known });
+                        return Err(LogViolation::Stale { member, committed, known });
                     }
                 }
             }
@@ -244,14 +244,14 @@ impl LogJudge {
         member: MemberId,
         term: Term,
         barrier: LogIndex,
-    ) -> Result<(), LogBreach> {
+    ) -> Result<(), LogViolation> {
         if let Some((one, _)) = self.leaders.get(&term)
             && *one != member
         {
-            return Err(LogBreach::TwoLeaders { term, one: *one, other: member });
+            return Err(LogViolation::TwoLeaders { term, one: *one, other: member });
         }
         if self.leaders.range(term..).any(|(_, (leader, _))| *leader == member) {
-            return Err(LogBreach::LeadsAgain { member, term });
+            return Err(LogViolation::LeadsAgain { member, term });
         }
         self.leaders.insert(term, (member, barrier));
         let mut of_term = self.history.values().filter(|entry| entry.term == term);
@@ -259,29 +259,29 @@ impl LogJudge {
     }
 
     /// Whether the leader of an entry's term was told rightly where earlier terms end.
-    fn check_barrier(&self, entry: &Entry) -> Result<(), LogBreach> {
+    fn check_barrier(&self, entry: &Entry) -> Result<(), LogViolation> {
         let Entry { index, term, .. } = *entry;
         let Some(&(_, barrier)) = self.leaders.get(&term) else { return Ok(()) };
         let before = self.history.range(..index).next_back();
         let is_too_early = before.is_some_and(|(at, before)| *at > barrier && before.term < term);
         if index <= barrier || is_too_early {
-            return Err(LogBreach::Barrier { term, barrier, index });
+            return Err(LogViolation::Barrier { term, barrier, index });
         }
         Ok(())
     }
 
-    fn handle_entry(&mut self, member: MemberId, entry: &Entry) -> Result<(), LogBreach> {
+    fn handle_entry(&mut self, member: MemberId, entry: &Entry) -> Result<(), LogViolation> {
         let seen = self.members.entry(member).or_default();
         let (applied, index) = (seen.applied, entry.index);
         if index > applied.next() {
-            return Err(LogBreach::Gap { member, applied, index });
+            return Err(LogViolation::Gap { member, applied, index });
         }
         seen.applied = applied.max(index);
         if let Some(known) = self.history.get(&index) {
             return if known == entry {
                 Ok(())
             } else {
-                Err(LogBreach::OtherHistory { member, index })
+                Err(LogViolation::OtherHistory { member, index })
             };
         }
         self.check_barrier(entry)?;
@@ -289,7 +289,7 @@ impl LogJudge {
         let Some(Proposal { term, sequence, command }) = &entry.proposal else { return Ok(()) };
         let (term, sequence) = (*term, *sequence);
         if term != entry.term || self.proposed.get(&(term, sequence)) != Some(command) {
-            return Err(LogBreach::Foreign { index, term: entry.term });
+            return Err(LogViolation::Foreign { index, term: entry.term });
         }
         // Those of one term are in the same order as their numbers.
         let before = self.committed.range((term, 0)..=(term, sequence)).next_back();
@@ -297,7 +297,7 @@ impl LogJudge {
         let is_in_order = before.is_none_or(|(number, at)| number.1 < sequence && *at < index)
             && after.is_none_or(|(_, at)| *at > index);
         if !is_in_order {
-            return Err(LogBreach::Order { index, term, sequence });
+            return Err(LogViolation::Order { index, term, sequence });
         }
         self.committed.insert((term, sequence), index);
         Ok(())
@@ -333,12 +333,12 @@ pub async fn log_suite<L: Log>(
     mut logs: Vec<(MemberId, L)>,
     pace: Duration,
     seed: u64,
-) -> Result<LogJudge, LogBreach> {
-    let mut judge = LogJudge::new();
+) -> Result<LogChecker, LogViolation> {
+    let mut judge = LogChecker::new();
     for (member, log) in &mut logs {
         let member = *member;
         judge.start(member, LogIndex::default());
-        log.start(LogIndex::default()).map_err(|error| LogBreach::Ended { member, error })?;
+        log.start(LogIndex::default()).map_err(|error| LogViolation::Ended { member, error })?;
     }
     let count = logs.len() as u64;
     for step in 0..STEPS {
@@ -351,7 +351,7 @@ pub async fn log_suite<L: Log>(
     // Now one leads, and all get what it proposes.
     let before = judge.committed();
     for step in STEPS..STEPS + PATIENCE {
-        let leads = |judge: &LogJudge, member| judge.leads(member).is_some();
+        let leads = |judge: &LogChecker, member| judge.leads(member).is_some();
         match logs.iter_mut().find(|(member, _)| leads(&judge, *member)) {
             Some((member, log)) => ask(&mut judge, *member, log, PROPOSES, step),
             None => logs[usize::try_from(step % count).unwrap_or_default()].1.campaign(),
@@ -365,11 +365,11 @@ pub async fn log_suite<L: Log>(
     }
     let behind = logs.iter().map(|(member, _)| (judge.applied(*member), *member)).min();
     let (applied, member) = behind.unwrap_or((LogIndex::default(), MemberId(0)));
-    Err(LogBreach::Stuck { member, applied })
+    Err(LogViolation::Stuck { member, applied })
 }
 
 /// Has a member ask its log for something.
-fn ask(judge: &mut LogJudge, member: MemberId, log: &mut impl Log, what: u64, number: u64) {
+fn ask(judge: &mut LogChecker, member: MemberId, log: &mut impl Log, what: u64, number: u64) {
     match what {
         0..PROPOSES => {
             judge.confirm(member, Confirmation(number));
@@ -393,10 +393,10 @@ fn ask(judge: &mut LogJudge, member: MemberId, log: &mut impl Log, what: u64, nu
 /// Judges what all logs report for a while.
 async fn watch<L: Log>(
     runtime: &impl Runtime,
-    judge: &mut LogJudge,
+    judge: &mut LogChecker,
     logs: &mut [(MemberId, L)],
     span: Duration,
-) -> Result<(), LogBreach> {
+) -> Result<(), LogViolation> {
     let end = runtime.now().saturating_add(span);
     let mut over = pin!(runtime.sleep_until(end));
     loop {
@@ -414,7 +414,7 @@ async fn watch<L: Log>(
             .await
         };
         let Some((member, event)) = next else { return Ok(()) };
-        let event = event.map_err(|error| LogBreach::Ended { member, error })?;
+        let event = event.map_err(|error| LogViolation::Ended { member, error })?;
         judge.handle_event(member, &event)?;
         // A log may wait for this before it acknowledges a snapshot.
         if let LogEvent::Installed(state) = &event

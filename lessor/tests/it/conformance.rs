@@ -630,8 +630,8 @@ fn a_late_renew_keeps_no_lease() {
     host.grant(1, 10).unwrap();
     host.checkpoint(1, Some(9));
     let (now, in_time) = (Instant::from_secs(11), Instant::from_secs(9));
-    host.lessor.renew_asked(now, now, Ticket(1), id(1));
-    host.lessor.renew_asked(now, in_time, Ticket(2), id(1));
+    host.lessor.renew_received_at(now, now, Ticket(1), id(1));
+    host.lessor.renew_received_at(now, in_time, Ticket(2), id(1));
     host.to(now);
     assert_eq!(host.expired(), NONE);
     host.lessor.forget_renew(now, Ticket(2), id(1));
@@ -785,8 +785,8 @@ fn leases_come_in_pages_by_id_and_by_expiry() {
     }
     for ordered in [false, true] {
         if ordered {
-            assert!(host.lessor.put_in_order(host.now, LeaseOrder::Id));
-            assert!(host.lessor.put_in_order(host.now, LeaseOrder::Expiry));
+            assert!(host.lessor.prepare_listing(host.now, LeaseOrder::Id));
+            assert!(host.lessor.prepare_listing(host.now, LeaseOrder::Expiry));
         }
         assert_eq!(listed(&host.lessor, LeaseOrder::Id), [-5, 1, 2, 3]);
         assert_eq!(listed(&host.lessor, LeaseOrder::Expiry), [3, -5, 2, 1]);
@@ -811,7 +811,7 @@ fn many_leases_are_put_in_order_bit_by_bit() {
         host.grant(number, 100_000).unwrap();
     }
     host.take();
-    assert!(!host.lessor.put_in_order(host.now, LeaseOrder::Id));
+    assert!(!host.lessor.prepare_listing(host.now, LeaseOrder::Id));
     let mut pieces = 1;
     while is_due(&host) {
         host.revoke(pieces).unwrap();
@@ -839,7 +839,7 @@ fn many_expiries_are_put_in_order_bit_by_bit_and_given_up_in_a_minute() {
     host.take();
     let mut fork = host.lessor.clone();
     let mut pieces = 1;
-    while !host.lessor.put_in_order(host.now, LeaseOrder::Expiry) {
+    while !host.lessor.prepare_listing(host.now, LeaseOrder::Expiry) {
         host.sleep(1);
         for number in [pieces, 1_200 + pieces, 2_500 - pieces] {
             host.renew(number);
@@ -867,7 +867,7 @@ fn many_expiries_are_put_in_order_bit_by_bit_and_given_up_in_a_minute() {
         pieces += 1;
     }
     assert_eq!(pieces, 3);
-    assert!(!host.lessor.put_in_order(host.now, LeaseOrder::Expiry), "it begins anew");
+    assert!(!host.lessor.prepare_listing(host.now, LeaseOrder::Expiry), "it begins anew");
 }
 
 /// Issue 14: each page finds all leases renewed, behind what it has shown.

@@ -509,7 +509,7 @@ async fn a_request_whose_future_is_dropped_holds_up_no_stop() {
 async fn a_subscriber_that_takes_nothing_misses_batches_and_is_told_how_much() {
     let config = Config::default()
         .with_revoke_rate(2.try_into().unwrap())
-        .with_subscriber_patience(5 * SECOND);
+        .with_subscriber_timeout(5 * SECOND);
     let engine = Engine::start(&config, false).await;
     let handle = &engine.handle;
     let mut slow = handle.expired().await.unwrap();
@@ -648,7 +648,7 @@ async fn every_batch_is_shown_before_its_leases_go() {
 async fn a_subscriber_that_is_slow_loses_nothing_where_patience_has_no_end() {
     let config = Config::default()
         .with_revoke_rate(2.try_into().unwrap())
-        .with_subscriber_patience(Duration::MAX);
+        .with_subscriber_timeout(Duration::MAX);
     let engine = Engine::start(&config, false).await;
     let handle = &engine.handle;
     let (mut slow, mut fast) = (handle.expired().await.unwrap(), handle.expired().await.unwrap());

@@ -120,7 +120,7 @@ impl Ledger {
         for entries in self.history.behind(applied.saturating_sub(2)).chunks(3) {
             member.handle_committed(Instant::ZERO, planted.hand_out(entries));
             while member.is_applying() {
-                member.go_on(Instant::ZERO);
+                member.resume_apply(Instant::ZERO);
             }
             while let Some(output) = member.poll_output() {
                 let Output::Commit(transaction) = output else {

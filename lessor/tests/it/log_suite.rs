@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::driver::{LocalLog, Log, LogError, LogEvent, TokioRuntime};
-use lessor::testing::{LogBreach, LogJudge, log_suite};
+use lessor::testing::{LogChecker, LogViolation, log_suite};
 use lessor::{
     Command, Confirmation, Entry, LeaseId, LogIndex, MemberId, Proposal, Role, StateAt, Term,
 };
@@ -55,7 +55,7 @@ impl Log for Deaf {
 async fn canary_a_log_that_commits_nothing_is_found() {
     let logs = vec![(MemberId(1), Deaf::default())];
     let breach = log_suite(&TokioRuntime::new(), logs, PACE, 1).await.unwrap_err();
-    assert!(matches!(breach, LogBreach::Stuck { .. }), "{breach}");
+    assert!(matches!(breach, LogViolation::Stuck { .. }), "{breach}");
 }
 
 const ONE: MemberId = MemberId(1);
@@ -81,8 +81,8 @@ fn confirmed(committed: Option<u64>) -> LogEvent {
 
 /// Member 1 leads term 1, in which proposals 1 and 2 were made and the first was committed behind an entry of the log
 /// itself.
-fn led() -> LogJudge {
-    let mut judge = LogJudge::new();
+fn led() -> LogChecker {
+    let mut judge = LogChecker::new();
     for sequence in [1, 2] {
         judge.propose(&proposal(1, sequence));
     }
@@ -162,7 +162,10 @@ fn canary_an_answer_that_is_older_than_its_question_is_found() {
     let mut judge = led();
     judge.handle_event(TWO, &leads(2, 2)).unwrap();
     judge.confirm(ONE, Confirmation(1));
-    assert!(matches!(judge.handle_event(ONE, &confirmed(Some(2))), Err(LogBreach::Stale { .. })));
+    assert!(matches!(
+        judge.handle_event(ONE, &confirmed(Some(2))),
+        Err(LogViolation::Stale { .. })
+    ));
 }
 
 #[test]

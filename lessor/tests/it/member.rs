@@ -89,7 +89,7 @@ fn a_page_by_expiry_comes_though_its_member_is_promoted_again() {
     let record = |number| LeaseRecord { id: id(number), ttl: Ttl::from_secs(60), remaining: None };
     let snapshot = Snapshot { leases: vec![record(1), record(2)], items: Vec::new() };
     let stored = StateAt { applied: LogIndex(9), snapshot, ..StateAt::default() };
-    let mut host = Host::with(&Config::default().with_piece(NonZeroU32::MIN));
+    let mut host = Host::with(&Config::default().with_chunk_size(NonZeroU32::MIN));
     host.member.handle_installed(host.now, &stored).unwrap();
     host.member.handle_role(host.now, leader(1, 0));
     host.ask(Request::Leases { order: LeaseOrder::Expiry, after: None, limit: 2 });

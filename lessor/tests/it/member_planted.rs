@@ -249,7 +249,7 @@ impl Subject for Adapter {
         }
         self.make(at, input);
         while self.planted == Planted::WholeCommand && self.member.lessor().is_applying() {
-            self.member.go_on(at);
+            self.member.resume_apply(at);
         }
         for output in self.member.outputs() {
             if let Output::Confirm(Confirmation(number)) = output {

@@ -30,7 +30,7 @@ fn a_command_in_pieces_writes_what_it_writes_at_once() {
         while !done {
             assert!(in_pieces.is_applying());
             in_pieces.check();
-            done = in_pieces.go_on(NOW).unwrap();
+            done = in_pieces.resume_apply(NOW).unwrap();
             *calls.last_mut().unwrap() += 1;
         }
         in_pieces.check();
@@ -40,7 +40,7 @@ fn a_command_in_pieces_writes_what_it_writes_at_once() {
         assert_eq!(in_pieces.digest(), at_once.digest());
     }
     assert_eq!(calls, [5, 5, 3, 1, 3, 2, 1, 8]);
-    assert_eq!(in_pieces.go_on(NOW), Ok(true), "there is nothing to do");
+    assert_eq!(in_pieces.resume_apply(NOW), Ok(true), "there is nothing to do");
 }
 
 /// A lease is renewed, and another one expires, between the pieces of a revoke; and the role changes.
@@ -68,7 +68,7 @@ fn others_are_served_between_the_pieces() {
     effects(&mut lessor);
     lessor.check();
 
-    while lessor.go_on(later) == Ok(false) {
+    while lessor.resume_apply(later) == Ok(false) {
         assert_eq!(effects(&mut lessor), [], "all is deleted at once, at the end");
     }
     let ended = effects(&mut lessor);
@@ -104,7 +104,8 @@ fn a_claim_in_pieces_is_refused_as_a_whole() {
     let before = lessor.snapshot();
     let claim = || Command::Claim { id: id(3), items: items(0..4_500) };
     assert_eq!(lessor.begin(NOW, claim()), Ok(false));
-    let refusal = std::iter::from_fn(|| Some(lessor.go_on(NOW))).find(|one| *one != Ok(false));
+    let refusal =
+        std::iter::from_fn(|| Some(lessor.resume_apply(NOW))).find(|one| *one != Ok(false));
     assert_eq!(refusal, Some(Err(Error::ItemHeld(id(2)))));
     assert!(!lessor.is_applying());
     assert_eq!((effects(&mut lessor), lessor.snapshot()), (Vec::new(), before));
@@ -135,7 +136,7 @@ fn a_renew_goes_beside_a_command_that_is_applied_in_part() {
     let mut pieces = 0;
     while member.is_applying() {
         assert_eq!(answers(&mut member), [], "what it speaks of may be half done");
-        member.go_on(NOW);
+        member.resume_apply(NOW);
         pieces += 1;
     }
     assert_eq!(pieces, 5, "four more of the items, and one of what is behind");
@@ -180,7 +181,7 @@ fn many_entries_are_no_more_than_a_piece_together() {
     let attached = |member: &Member| member.lessor().items(id(1)).count();
     let mut applied = vec![attached(&member)];
     while member.is_applying() {
-        member.go_on(NOW);
+        member.resume_apply(NOW);
         applied.push(attached(&member));
     }
     assert_eq!(applied, [800, 1_600, 2_000]);

@@ -357,11 +357,13 @@ impl Adapter {
         }
         match input {
             Input::Apply(command) => return self.core.apply(at, command),
-            Input::Renew { ticket, id } => match self.core.renew_at_once(at, id) {
+            Input::Renew { ticket, id } => match self.core.try_renew(at, id) {
                 Some(ttl) => self.at_once = Some(Effect::Renewed { ticket, result: Ok(ttl) }),
                 None => self.core.renew(at, ticket, id),
             },
-            Input::RenewAsked { asked, ticket, id } => self.core.renew_asked(at, asked, ticket, id),
+            Input::RenewAsked { asked, ticket, id } => {
+                self.core.renew_received_at(at, asked, ticket, id)
+            }
             Input::ForgetRenew { ticket, id } => self.core.forget_renew(at, ticket, id),
             Input::Promote { extend } => self.core.promote(at, extend),
             Input::Demote => self.core.demote(at),

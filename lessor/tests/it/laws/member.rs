@@ -238,7 +238,7 @@ fn config() -> Config {
         .with_min_ttl(Ttl::from_millis(500))
         .with_checkpoint_interval(Duration::from_millis(700))
         .with_request_timeout(Duration::from_secs(2))
-        .with_piece(2.try_into().expect("it is not 0"))
+        .with_chunk_size(2.try_into().expect("it is not 0"))
 }
 
 fn replay(
@@ -268,7 +268,7 @@ fn by_methods(record: &Record) -> Vec<Seen> {
                 member.handle_confirmed(now, confirmation, committed);
             }
             MemberInput::Installed(state) => return member.handle_installed(now, &state),
-            MemberInput::GoOn => member.go_on(now),
+            MemberInput::GoOn => member.resume_apply(now),
             MemberInput::Persisted(applied) => member.handle_persisted(now, applied),
             MemberInput::Forget(ticket) => member.forget(now, ticket),
             MemberInput::HoldExpired(hold) => member.hold_expired(now, hold),

@@ -1,0 +1,96 @@
+//! Why a driver or a call failed.
+
+use std::sync::Arc;
+
+use super::log::LogError;
+use crate::backend::BackendError;
+use crate::{ConfigError, Digest, Error, RequestError, SnapshotError};
+
+/// Why a driver could not start, or has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum DriverError {
+    /// No engine can work with the settings. Nothing was opened.
+    #[error("the lease engine cannot be opened: {0}")]
+    Config(#[from] ConfigError),
+    /// The backend failed. Changes that were not durable yet may or may not be stored, and were not
+    /// acknowledged.
+    #[error(transparent)]
+    Backend(#[from] BackendError),
+    /// The stored state, or a state that the log delivered, contradicts itself.
+    #[error("the lease state is inconsistent: {0}; restore the store from a copy")]
+    State(#[from] SnapshotError),
+    /// The stored state is consistent, but does not match the stored digest.
+    #[error(
+        "the lease state has the digest {found}, but {stored} was stored with it; restore the store from a copy"
+    )]
+    Digest {
+        /// The stored digest.
+        stored: Digest,
+        /// The digest of the state.
+        found: Digest,
+    },
+    /// The log cannot start, or it has ended.
+    #[error("the log of the lease engine is out of service: {0}")]
+    Log(LogError),
+    /// The engine was ended by [`Handle::abort`](super::Handle::abort), or its task is gone: it was aborted, it panicked, or its
+    /// runtime was shut down. A commit under way may still reach the store. Until then the store stays
+    /// locked.
+    #[error("the lease engine was aborted, or its task is gone; open it again")]
+    Aborted,
+}
+
+/// Why a call through a [`Handle`](super::Handle) failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum CallError {
+    /// The engine answered with an error.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The engine has ended with this error. The request may or may not have been carried out.
+    #[error("the lease engine has failed: {0}")]
+    Failed(Arc<DriverError>),
+    /// The task that renews the lease of a [`KeepAlive`](super::KeepAlive) is gone, for instance with its
+    /// runtime.
+    #[error(
+        "the lease is no longer renewed: the task that renewed it is gone; keep it alive again"
+    )]
+    Unattended,
+}
+
+/// Answers are equal by value. Failures are equal if they are the same error of the same engine, because
+/// errors of the system cannot be compared.
+impl PartialEq for CallError {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Request(one), Self::Request(other)) => one == other,
+            (Self::Failed(one), Self::Failed(other)) => Arc::ptr_eq(one, other),
+            (Self::Unattended, Self::Unattended) => true,
+            (Self::Request(_) | Self::Failed(_) | Self::Unattended, _) => false,
+        }
+    }
+}
+
+impl Eq for CallError {}
+
+impl CallError {
+    /// The refusal of the lessor, if that is the reason.
+    #[must_use]
+    pub fn refusal(&self) -> Option<Error> {
+        match self {
+            Self::Request(RequestError::Refused(error)) => Some(*error),
+            Self::Request(RequestError::NotPrimary { .. }) => Some(Error::NotPrimary),
+            Self::Request(RequestError::Unknown | RequestError::Stopped)
+            | Self::Failed(_)
+            | Self::Unattended => None,
+        }
+    }
+}
+
+/// What the caller of another member is told, which has [forwarded](super::Forward) the request to this engine.
+impl From<CallError> for RequestError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Request(error) => error,
+            CallError::Failed(_) | CallError::Unattended => Self::Unknown,
+        }
+    }
+}

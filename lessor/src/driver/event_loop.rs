@@ -1,0 +1,588 @@
+//! The driver's event loop.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::yield_now;
+use tracing::{debug, error, info};
+
+use super::call::{Call, Caller};
+use super::error::DriverError;
+use super::exit::ExitSender;
+use super::handle::{self, Clock, Handle};
+use super::log::{Log, LogError, LogEvent};
+#[cfg(feature = "metrics")]
+use super::metrics;
+use super::observer::Observer;
+use super::runtime::Runtime;
+use super::snapshot::SnapshotRequest;
+use super::subscribers::Subscribers;
+use crate::backend::{Backend, BackendError, DeletionRetry, Undeleted};
+use crate::{
+    Config, Instant, LeaseId, LogIndex, Member, MemberInput, Output, RequestError, Response,
+    StateAt, Ticket, Transaction,
+};
+
+/// Runs one [`Member`] on a runtime, a backend and a log.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use lessor::Config;
+/// use lessor::backend::MemoryBackend;
+/// use lessor::driver::{Driver, LocalLog, TokioRuntime};
+///
+/// let (backend, log) = (MemoryBackend::new(), LocalLog::new());
+/// let (handle, driver) =
+///     Driver::open(&Config::default(), TokioRuntime::new(), backend, log).await?;
+/// tokio::spawn(driver.run());
+/// let lease = handle.grant(None, lessor::Ttl::from_secs(10)).await?;
+/// assert_eq!(handle.renew(lease.id).await?, lease.ttl);
+/// # Ok(()) }
+/// ```
+pub struct Driver<R, B, L> {
+    runtime: Arc<R>,
+    config: Config,
+    /// Away while it commits.
+    backend: Option<B>,
+    log: L,
+    member: Member,
+    observer: Option<Box<dyn Observer>>,
+    /// The time of this turn, once it was read.
+    now: Option<Instant>,
+    calls: mpsc::UnboundedReceiver<Call>,
+    permits: Arc<Semaphore>,
+    /// How many permits are to be given back, together.
+    freed_permits: usize,
+    callers: BTreeMap<Ticket, Caller>,
+    subscribers: Subscribers,
+    job: Option<BackendJob<B>>,
+    /// What has gathered for a commit is to be committed in this turn.
+    commits: bool,
+    retry: DeletionRetry,
+    /// It is time to try again to delete what is undeleted.
+    delete_again: bool,
+    snapshot: SnapshotRequest,
+    /// What the host has replied to the commands that have just become durable.
+    replies: BTreeMap<LogIndex, Vec<u8>>,
+    /// Changes were requested or done in this turn, so more may come.
+    gathers: bool,
+    /// The leases of which it was told that their items could not be deleted.
+    undeleted: Vec<LeaseId>,
+    /// Somebody has asked to stop: no request is served any more that comes now.
+    stopping: bool,
+    /// It is to end without waiting for anything.
+    aborted: Arc<AtomicBool>,
+    end: ExitSender,
+    #[cfg(feature = "metrics")]
+    metrics: metrics::Metrics,
+}
+
+impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
+    /// Loads the backend and creates a driver with its state. Nothing else happens before
+    /// [`run`](Self::run).
+    ///
+    /// # Errors
+    ///
+    /// [`DriverError::Config`], [`DriverError::Backend`], [`DriverError::State`], [`DriverError::Digest`] or
+    /// [`DriverError::Log`].
+    pub async fn open(
+        config: &Config,
+        runtime: R,
+        mut backend: B,
+        mut log: L,
+    ) -> Result<(Handle, Self), DriverError> {
+        config.check()?;
+        let load = move || (backend.load(), backend);
+        let (stored, backend) = runtime.run_blocking(load).await;
+        let stored = stored?;
+        let (digest, id_salt) = (stored.digest, config.id_salt.unwrap_or(stored.id_salt));
+        let stored = StateAt::from(stored);
+        let config = config.clone().with_id_salt(id_salt);
+        let member = Member::new(&config, &stored)?;
+        let found = member.lessor().digest();
+        if found != digest {
+            return Err(DriverError::Digest { stored: digest, found });
+        }
+        info!(target: TARGET, applied = stored.applied.0, leases = member.lessor().len(), "lease engine opened");
+        log.start(stored.applied).map_err(DriverError::Log)?;
+        let runtime = Arc::new(runtime);
+        let clock = Clock::of(&runtime);
+        let (handle, ends) = handle::handle(config.queue.get() as usize, clock);
+        let mut driver = Self {
+            runtime,
+            config,
+            backend: Some(backend),
+            log,
+            member,
+            observer: None,
+            now: None,
+            calls: ends.calls,
+            permits: ends.permits,
+            freed_permits: 0,
+            callers: BTreeMap::new(),
+            subscribers: Subscribers::default(),
+            job: None,
+            commits: false,
+            retry: DeletionRetry::default(),
+            delete_again: false,
+            snapshot: SnapshotRequest::default(),
+            replies: BTreeMap::new(),
+            gathers: false,
+            undeleted: Vec::new(),
+            stopping: false,
+            aborted: ends.aborted,
+            end: ends.end,
+            #[cfg(feature = "metrics")]
+            metrics: metrics::Metrics::new(),
+        };
+        driver.log_undeleted();
+        let undeleted = driver.undeleted.len();
+        driver.retry.handle_committed(driver.runtime.now(), undeleted);
+        Ok((handle, driver))
+    }
+
+    /// Shows every input and output of the member to `observer`.
+    #[must_use]
+    pub fn observe(mut self, mut observer: impl Observer + 'static) -> Self {
+        observer.opened(self.runtime.now(), &self.config, &self.member);
+        self.observer = Some(Box::new(observer));
+        self
+    }
+
+    /// Runs until a handle stops or aborts it, until the last handle is dropped, or until the backend or the
+    /// log fails.
+    ///
+    /// # Errors
+    ///
+    /// The reason for the failure. Open requests get the same error, and nothing is acknowledged
+    /// that is not durable.
+    pub async fn run(mut self) -> Result<(), Arc<DriverError>> {
+        let outcome = self.run_until_ended().await.map_err(Arc::new);
+        match &outcome {
+            Ok(()) => {
+                info!(target: TARGET, applied = self.member.applied().0, "lease engine stopped");
+            }
+            Err(error) => error!(target: TARGET, %error, "lease engine failed"),
+        }
+        self.end.declare(outcome.clone());
+        if outcome.as_ref().is_err_and(|error| matches!(**error, DriverError::Aborted)) {
+            return outcome;
+        }
+        // Whoever opens the store next must find it closed, even if a commit outlived the log.
+        if let Some(job) = self.job.take() {
+            self.backend = Some(job.await.1);
+        }
+        if !self.close_log().await {
+            return outcome;
+        }
+        // A flight recorder writes its last lines.
+        drop(self.observer.take());
+        let backend = self.backend.take();
+        self.runtime.run_blocking(move || drop(backend)).await;
+        outcome
+    }
+
+    /// Returns false if an abort cut it short: closing may wait for a handover. Calls fail meanwhile.
+    async fn close_log(&mut self) -> bool {
+        let aborted = async {
+            while !self.aborted.load(Ordering::Acquire) {
+                if self.calls.recv().await.is_none() {
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.log.close() => true,
+            () = aborted => false,
+        }
+    }
+
+    async fn run_until_ended(&mut self) -> Result<(), DriverError> {
+        let mut rounds = 0;
+        loop {
+            if self.aborted.load(Ordering::Acquire) {
+                return Err(DriverError::Aborted);
+            }
+            self.do_outputs();
+            let gathers = std::mem::take(&mut self.gathers) && self.is_worth_gathering();
+            if gathers && rounds < ROUNDS_TO_GATHER {
+                rounds += 1;
+                self.gather().await?;
+                continue;
+            }
+            // All else gets its turn, though somebody who is refused at once may ask again at once, for ever.
+            rounds = 0;
+            #[cfg(feature = "metrics")]
+            self.update_gauges();
+            // The last handle may be gone.
+            self.stopping |= self.calls.is_closed();
+            self.commits = self.backend.is_some() && self.member.next_commit().is_some();
+            let works = self.commits || self.job.is_some();
+            if self.stopping && self.calls.is_empty() {
+                if self.member.is_stopped() && !works {
+                    return Ok(());
+                }
+                // Even while it commits: if leases expire all the time, there is always a commit.
+                if !self.member.is_stopped() && self.member.is_idle() {
+                    self.input(MemberInput::Stop)?;
+                    continue;
+                }
+            }
+            if let Some(observer) = &mut self.observer {
+                observer.idle();
+            }
+            let wake = self.wait().await;
+            self.now = None;
+            match wake {
+                Wake::Backend(mut backend, done) => {
+                    self.replies = backend.take_replies().into_iter().collect();
+                    self.backend = Some(backend);
+                    self.job = None;
+                    let done = done?;
+                    self.log_undeleted();
+                    let now = self.now();
+                    let undeleted = self.undeleted.len();
+                    match done {
+                        Done::Committed(applied) => {
+                            #[cfg(feature = "metrics")]
+                            self.metrics.commit_ends(now);
+                            self.retry.handle_committed(now, undeleted);
+                            self.log.applied(applied);
+                            self.input(MemberInput::Persisted(applied))?;
+                            self.gathers = true;
+                        }
+                        Done::Deleted => self.retry.handle_tried(now, undeleted),
+                        Done::Read(Ok(state)) => {
+                            self.snapshot.handle_success();
+                            self.log.state(state);
+                        }
+                        Done::Read(Err(error)) => {
+                            let retry_in = self.snapshot.handle_failure(now);
+                            error!(target: TARGET, %error, ?retry_in, "cannot take a snapshot for a lagging member");
+                        }
+                    }
+                }
+                Wake::Log(event) => match event.map_err(DriverError::Log)?.into_input() {
+                    Some(input) => self.input(input)?,
+                    None => self.snapshot.request(),
+                },
+                Wake::Timeout => {
+                    // A renew that is here already may have come before its lease was due.
+                    while let Ok(call) = self.calls.try_recv() {
+                        self.take(call)?;
+                    }
+                    self.input(MemberInput::Timeout)?;
+                    // More is due at once: other tasks of this thread run in between.
+                    if self.member.poll_timeout().is_some_and(|at| at <= self.runtime.now()) {
+                        self.yield_to_callers().await;
+                    }
+                }
+                Wake::Retry => {
+                    let now = self.runtime.now();
+                    self.delete_again |= self.retry.handle_timeout(now);
+                    self.snapshot.handle_timeout(now);
+                }
+                Wake::Subscribers => self.deliver()?,
+                Wake::Calls(calls) => {
+                    for call in calls {
+                        self.take(call)?;
+                    }
+                    // However many calls come, what was begun comes to its end.
+                    if self.member.is_applying() {
+                        self.input(MemberInput::GoOn)?;
+                    }
+                }
+                Wake::Commit => {}
+                Wake::Apply => {
+                    self.input(MemberInput::GoOn)?;
+                    self.yield_to_callers().await;
+                }
+            }
+        }
+    }
+
+    /// Does what the member says, until there is nothing more that may be done now.
+    fn do_outputs(&mut self) {
+        if self.delete_again && self.backend.is_some() {
+            self.delete_again = false;
+            self.with_backend(|backend| backend.delete_again().map(|()| Done::Deleted));
+        }
+        if self.backend.is_some() && self.snapshot.poll_start() {
+            self.with_backend(|backend| match backend.whole_state() {
+                // A corrupt store must not serve. Any other failure harms only the member that needs the snapshot.
+                Err(error @ BackendError::Damaged { .. }) => Err(error),
+                read => Ok(Done::Read(read)),
+            });
+        }
+        while (self.commits && self.backend.is_some()) || self.member.next_commit().is_none() {
+            let Some(output) = self.member.poll_output() else { break };
+            if let Some(observer) = &mut self.observer {
+                observer.output(&output);
+            }
+            #[cfg(feature = "metrics")]
+            self.metrics.output(&output);
+            match output {
+                Output::Propose(proposal) => self.log.propose(proposal),
+                Output::Confirm(confirmation) => self.log.confirm(confirmation),
+                Output::Campaign => self.log.campaign(),
+                Output::Resign => self.log.resign(),
+                Output::Commit(transaction) => self.commit(transaction),
+                // A renew, which takes no room.
+                Output::Waits(_) => {}
+                Output::Answer { ticket, mut answer } => {
+                    if let Ok(Response::Host { index, reply }) = &mut answer {
+                        *reply = self.replies.remove(index).unwrap_or_default();
+                    }
+                    if let Some(caller) = self.callers.remove(&ticket) {
+                        self.freed_permits += usize::from(caller.has_permit);
+                        // Whoever asked may have gone.
+                        let _ = caller.reply.send(answer);
+                    }
+                }
+                Output::Expired(batch) => {
+                    debug!(target: TARGET, leases = batch.leases.len(), "leases expired");
+                    #[cfg(feature = "metrics")]
+                    self.metrics.missed(self.subscribers.lagging());
+                    self.subscribers.publish(&batch);
+                    self.deliver().expect("holding expired batches cannot fail");
+                }
+            }
+        }
+        self.permits.add_permits(std::mem::take(&mut self.freed_permits));
+    }
+
+    fn commit(&mut self, transaction: Transaction) {
+        let applied = transaction.applied;
+        debug!(target: TARGET, applied = applied.0, changes = transaction.changes.len(), "committing");
+        #[cfg(feature = "metrics")]
+        self.metrics.commit_begins(&*self.runtime);
+        self.with_backend(move |backend| {
+            backend.commit(transaction).map(|()| Done::Committed(applied))
+        });
+    }
+
+    /// Has the backend do this.
+    fn with_backend(
+        &mut self,
+        work: impl FnOnce(&mut B) -> Result<Done, BackendError> + Send + 'static,
+    ) {
+        let mut backend = self.backend.take().expect("it is doing nothing else");
+        let work = self.runtime.run_blocking(move || (work(&mut backend), backend));
+        self.job = Some(Box::pin(work));
+    }
+
+    /// Reports the leases whose items could not be deleted, each once.
+    fn log_undeleted(&mut self) {
+        let Some(backend) = &self.backend else { return };
+        let undeleted = backend.undeleted();
+        for Undeleted { lease, items, reason } in &undeleted {
+            if self.undeleted.binary_search(lease).is_err() {
+                error!(target: TARGET, %lease, items, reason, "the items of a lease cannot be deleted yet");
+            }
+        }
+        self.undeleted = undeleted.into_iter().map(|undeleted| undeleted.lease).collect();
+    }
+
+    /// The select is biased, so it draws no random numbers.
+    async fn wait(&mut self) -> Wake<B> {
+        let deadline = self.member.poll_timeout();
+        let timeout = async {
+            match deadline {
+                Some(deadline) => self.runtime.sleep_until(deadline).await,
+                None => std::future::pending().await,
+            }
+        };
+        let retry = async {
+            match self.retry.poll_timeout().into_iter().chain(self.snapshot.poll_timeout()).min() {
+                Some(deadline) => self.runtime.sleep_until(deadline).await,
+                None => std::future::pending().await,
+            }
+        };
+        let worked = async {
+            match &mut self.job {
+                Some(job) => job.await,
+                None => std::future::pending().await,
+            }
+        };
+        let observed = poll_fn(|cx| {
+            if let Some(observer) = &mut self.observer {
+                observer.waits(cx.waker());
+            }
+            Poll::<Infallible>::Pending
+        });
+        let no_more = self.calls.is_closed() && self.calls.is_empty();
+        let mut calls = Vec::new();
+        tokio::select! {
+            biased;
+            (done, backend) = worked => Wake::Backend(backend, done),
+            event = self.log.next() => Wake::Log(event),
+            () = std::future::ready(()), if self.commits => Wake::Commit,
+            () = timeout => Wake::Timeout,
+            () = retry => Wake::Retry,
+            () = self.subscribers.ready() => Wake::Subscribers,
+            _ = self.calls.recv_many(&mut calls, CALL_BATCH), if !no_more => Wake::Calls(calls),
+            // Last, so that whatever has come is served between two pieces.
+            () = std::future::ready(()), if self.member.is_applying() => Wake::Apply,
+            never = observed => match never {},
+        }
+    }
+
+    fn take(&mut self, call: Call) -> Result<(), DriverError> {
+        match call {
+            Call::Request { caller, .. } if self.stopping => {
+                self.freed_permits += usize::from(caller.has_permit);
+                // Whoever asked may have gone.
+                let _ = caller.reply.send(Err(RequestError::Stopped));
+                Ok(())
+            }
+            Call::Request { received, ticket, request, caller } => {
+                self.callers.insert(ticket, caller);
+                self.gathers |= request.is_change();
+                self.input_at(received, MemberInput::Request { ticket, request })
+            }
+            Call::Forget(ticket) => match self.callers.remove(&ticket) {
+                Some(caller) => {
+                    self.freed_permits += usize::from(caller.has_permit);
+                    self.input(MemberInput::Forget(ticket))
+                }
+                None => Ok(()),
+            },
+            Call::Subscribe { subscriber, sender, reply } => {
+                self.subscribers.add(subscriber, sender);
+                // Whoever asked may have gone; then the queue is closed and goes too.
+                let _ = reply.send(());
+                Ok(())
+            }
+            Call::Unsubscribe { subscriber } => {
+                let held = self.subscribers.lagging() > 0;
+                self.subscribers.remove(subscriber);
+                self.hold_expired(held)
+            }
+            Call::Stop => {
+                self.stopping = true;
+                Ok(())
+            }
+        }
+    }
+
+    /// Hands expired batches to those who watch, and holds further ones while somebody has no room.
+    fn deliver(&mut self) -> Result<(), DriverError> {
+        let held = self.subscribers.lagging() > 0;
+        self.subscribers.flush();
+        self.hold_expired(held)
+    }
+
+    /// Tells the member whether batches must wait, if they must or did before.
+    fn hold_expired(&mut self, held: bool) -> Result<(), DriverError> {
+        let hold = self.subscribers.lagging() > 0;
+        if held || hold { self.input(MemberInput::HoldExpired(hold)) } else { Ok(()) }
+    }
+
+    fn input(&mut self, input: MemberInput) -> Result<(), DriverError> {
+        let now = self.now();
+        self.input_at(now, input)
+    }
+
+    /// Takes the requests that come at the same time. Whoever was answered together often asks again together, and
+    /// a commit of many costs little more than one of a few.
+    async fn gather(&mut self) -> Result<(), DriverError> {
+        for _ in 0..TURNS_TO_GATHER {
+            self.yield_to_callers().await;
+            if self.aborted.load(Ordering::Acquire) {
+                return Err(DriverError::Aborted);
+            }
+        }
+        for _ in 0..CALL_BATCH {
+            let Ok(call) = self.calls.try_recv() else { break };
+            self.take(call)?;
+        }
+        Ok(())
+    }
+
+    /// While a commit is on its way, the next one gathers anyway. A large one costs most for its changes.
+    fn is_worth_gathering(&mut self) -> bool {
+        let is_small = |commit: &Transaction| commit.changes.len() < ENOUGH_CHANGES;
+        self.backend.is_some() && self.member.next_commit().is_none_or(is_small)
+    }
+
+    async fn yield_to_callers(&mut self) {
+        // Callers that wait for a permit are among the others.
+        self.permits.add_permits(std::mem::take(&mut self.freed_permits));
+        yield_now().await;
+        self.now = None;
+    }
+
+    fn now(&mut self) -> Instant {
+        *self.now.get_or_insert_with(|| self.runtime.now())
+    }
+
+    fn input_at(&mut self, now: Instant, input: MemberInput) -> Result<(), DriverError> {
+        if let Some(observer) = &mut self.observer {
+            observer.before(now, &input);
+        }
+        self.member.handle_input(now, input)?;
+        #[cfg(feature = "metrics")]
+        self.metrics.applied(&mut self.member);
+        if let Some(observer) = &mut self.observer {
+            observer.after(now, &self.member);
+        }
+        Ok(())
+    }
+
+    #[cfg(feature = "metrics")]
+    fn update_gauges(&mut self) {
+        self.metrics.show(&metrics::Levels {
+            leases: self.member.lessor().len(),
+            undeleted: self.undeleted.len(),
+            waiting: self.member.renews_waiting(),
+            pending: self.callers.len() + self.calls.len(),
+            held: self.subscribers.held_batches(),
+            primary: self.member.is_primary(),
+        });
+    }
+}
+
+/// Why the driver woke up.
+enum Wake<B> {
+    Backend(B, Result<Done, BackendError>),
+    Log(Result<LogEvent, LogError>),
+    Timeout,
+    Retry,
+    Subscribers,
+    Calls(Vec<Call>),
+    Commit,
+    Apply,
+}
+
+/// What a backend has done.
+enum Done {
+    /// The store now stands here.
+    Committed(LogIndex),
+    /// It has tried again to delete what is undeleted.
+    Deleted,
+    /// The whole state, for a member that is far behind.
+    Read(Result<StateAt, BackendError>),
+}
+
+/// A backend at work: it comes back with the result.
+type BackendJob<B> =
+    Pin<Box<dyn Future<Output = (Result<Done, BackendError>, B)> + Send + 'static>>;
+
+/// How many requests are taken before the member's outputs are done.
+const CALL_BATCH: usize = 256;
+/// How often all other tasks run before a commit, or a proposal to the log, begins that could hold more.
+const TURNS_TO_GATHER: usize = 3;
+/// How often that is done in a row, as long as more requests come.
+const ROUNDS_TO_GATHER: usize = 10;
+/// A commit of so many changes waits for no more.
+const ENOUGH_CHANGES: usize = 100;
+/// Log filters name the public module.
+const TARGET: &str = "lessor::driver";

@@ -1,0 +1,139 @@
+//! The invariants that span two parts of a lessor.
+
+use super::Lessor;
+use super::timer_source::{Checkpoints, Expiries};
+use crate::{Digest, Instant, Ttl};
+
+impl Lessor {
+    /// Verifies every rule that spans two parts of the state, in time linear in its size.
+    ///
+    /// # Panics
+    ///
+    /// If a rule is broken, which is a bug.
+    pub fn check(&self) {
+        self.table.check();
+        self.check_leases();
+        self.expiries.check(&Expiries(&self.table));
+        self.checkpoints.check(&Checkpoints(&self.table));
+        let leases = if self.primary { self.len() } else { 0 };
+        assert!(self.expiries.len() == leases, "a primary has one deadline a lease, others none");
+        assert!(self.checkpoints.len() <= leases, "only leases of a primary have checkpoints due");
+    }
+
+    fn check_leases(&self) {
+        let mut digest = Digest::default();
+        for (slot, row) in (0..).zip(self.table.rows()) {
+            let id = row.id;
+            digest.add_lease(&row.record());
+            assert!(row.ttl <= Ttl::MAX, "lease {id} has a ttl that can be granted");
+            assert!(row.remaining() <= Some(row.ttl), "lease {id} has no more left than its ttl");
+            for item in row.items() {
+                digest.add_item(item, id);
+            }
+            if self.primary {
+                let armed = self.expiries.armed(slot);
+                let latest = row.expiry().max(self.now.saturating_add(self.retry_interval));
+                assert!(armed.is_some_and(|at| at <= latest), "lease {id} fires at {armed:?}");
+            } else {
+                assert!(row.expiry() == Instant::MAX, "lease {id} has no expiry");
+                assert!(!row.has_waiters(), "nobody waits for lease {id}");
+            }
+            let waits_for = row.is_expired(self.now) || row.needs_reset();
+            assert!(!row.has_waiters() || waits_for, "renews of lease {id} wait for something");
+        }
+        assert!(digest == self.digest, "the digest is that of the state");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::test_util::panic_message;
+    use crate::{Command, Config, Item, LeaseId, Ticket};
+
+    type Damage = fn(&mut Lessor);
+
+    #[test]
+    fn the_check_finds_damage_of_what_is_replicated() {
+        let damages: [(&str, Damage); 4] = [
+            ("lease 2 is indexed at None, not 1", |lessor| {
+                lessor.table.row_mut(1).id = LeaseId::new(2).unwrap();
+            }),
+            ("lease 7 has a ttl that can be granted", |lessor| {
+                lessor.table.row_mut(0).ttl = Ttl::from_secs(9_000_000_001);
+            }),
+            ("lease 7 has no more left than its ttl", |lessor| {
+                lessor.table.row_mut(0).cold_mut().remaining = Some(Ttl::from_secs(11));
+            }),
+            ("the digest is that of the state", |lessor| {
+                lessor.digest = Digest::default();
+            }),
+        ];
+        for (what, damage) in damages {
+            finds(what, sound(true), damage);
+            finds(what, sound(false), damage);
+        }
+    }
+
+    #[test]
+    fn the_check_finds_damage_of_a_primary() {
+        let damages: [(&str, Damage); 4] = [
+            ("lease 7 fires at None", |lessor| lessor.expiries.clear(0, &Expiries(&lessor.table))),
+            ("lease 7 fires at Some(11.000000000s)", |lessor| {
+                lessor.expiries.set(0, Instant::from_secs(11), &Expiries(&lessor.table));
+            }),
+            ("renews of lease 7 wait for something", |lessor| {
+                lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
+            }),
+            ("a primary has one deadline a lease, others none", |lessor| {
+                lessor.expiries.set(2, Instant::MAX, &Expiries(&lessor.table));
+            }),
+        ];
+        for (what, damage) in damages {
+            finds(what, sound(true), damage);
+        }
+    }
+
+    #[test]
+    fn the_check_finds_damage_of_a_member_that_is_not_primary() {
+        let damages: [(&str, Damage); 4] = [
+            ("lease 7 has no expiry", |lessor| lessor.table.set_expiry(0, Instant::from_secs(10))),
+            ("nobody waits for lease 7", |lessor| {
+                lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
+            }),
+            ("a primary has one deadline a lease, others none", |lessor| {
+                lessor.expiries.set(0, Instant::MAX, &Expiries(&lessor.table));
+            }),
+            ("only leases of a primary have checkpoints due", |lessor| {
+                lessor.checkpoints.set(0, Instant::MAX, &Checkpoints(&lessor.table));
+            }),
+        ];
+        for (what, damage) in damages {
+            finds(what, sound(false), damage);
+        }
+    }
+
+    fn finds(what: &str, mut lessor: Lessor, damage: Damage) {
+        lessor.check();
+        damage(&mut lessor);
+        let said = panic_message(|| lessor.check());
+        assert!(said.contains(what), "{what}: {said}");
+    }
+
+    /// Two leases of ten seconds; the first one holds an item.
+    fn sound(primary: bool) -> Lessor {
+        let mut lessor = Lessor::new(&Config::default());
+        if primary {
+            lessor.promote(Instant::ZERO, Duration::ZERO);
+        }
+        for id in [7, 8] {
+            let (id, ttl) = (LeaseId::new(id).unwrap(), Ttl::from_secs(10));
+            lessor.apply(Instant::ZERO, Command::Grant { id, ttl }).unwrap();
+        }
+        let (id, items) = (LeaseId::new(7).unwrap(), alloc::vec![Item::from("a")]);
+        lessor.apply(Instant::ZERO, Command::Attach { id, items }).unwrap();
+        lessor
+    }
+}

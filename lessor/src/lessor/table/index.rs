@@ -1,0 +1,178 @@
+//! Finds the row of a lease by the hash of its id.
+//!
+//! Open addressing with linear probing, over words of four bytes. A word is the slot of a lease and, in the bits that
+//! are left, a part of its hash. So a lookup reads one cache line here, and then hardly ever a wrong row. `hashbrown`
+//! reads two, and with a million leases a renew takes 1.4 times as long over it.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+/// The slots of all leases.
+#[derive(Clone, Debug)]
+pub(crate) struct Index {
+    /// A power of two of them.
+    words: Vec<u32>,
+    /// The bits of a word that are its slot, counted from one.
+    slots: u32,
+    /// How many words are not free.
+    used: usize,
+}
+
+/// A word that holds a lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Found {
+    at: u32,
+    pub(crate) slot: u32,
+}
+
+/// A word that a lease with this hash may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Vacant {
+    at: u32,
+    hash: u64,
+}
+
+impl Index {
+    /// An empty one with room for so many leases.
+    pub(crate) fn with_capacity(leases: usize) -> Self {
+        let words = (leases * 8 / 5 + 1).next_power_of_two().max(8);
+        let slots = u32::try_from(words - 1).expect("an index has at most 2^32 words");
+        Self { words: vec![FREE; words], slots, used: 0 }
+    }
+
+    /// Whether there is room for another lease. Those that have left may take some of it.
+    pub(crate) fn has_room(&self) -> bool {
+        self.used < self.capacity()
+    }
+
+    /// How many leases it has room for: with more, a lookup passes too many others.
+    pub(crate) fn capacity(&self) -> usize {
+        self.words.len() / 8 * 5
+    }
+
+    /// The lease with this hash whose slot is the right one, or where it would be. A slot that is asked about may be none.
+    #[inline]
+    pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Result<Found, Vacant> {
+        let (mut at, part) = (lower_half(hash) & self.slots, self.part(hash));
+        let mut first_left = None;
+        loop {
+            let word = self.words[at as usize];
+            let slot = (word & self.slots).wrapping_sub(1);
+            if word & !self.slots == part && is_it(slot) {
+                return Ok(Found { at, slot });
+            }
+            if word == FREE {
+                return Err(Vacant { at: first_left.unwrap_or(at), hash });
+            }
+            if word == self.left() {
+                first_left = first_left.or(Some(at));
+            }
+            at = at.wrapping_add(1) & self.slots;
+        }
+    }
+
+    /// Adds a lease. There must be [room](Self::has_room).
+    pub(crate) fn insert(&mut self, Vacant { at, hash }: Vacant, slot: u32) {
+        let word = self.part(hash) | (slot + 1);
+        let before = core::mem::replace(&mut self.words[at as usize], word);
+        self.used += usize::from(before == FREE);
+    }
+
+    /// Adds a lease that is not there. There must be [room](Self::has_room), and nobody may have left.
+    pub(crate) fn push(&mut self, hash: u64, slot: u32) {
+        let mut at = lower_half(hash) & self.slots;
+        while self.words[at as usize] != FREE {
+            at = at.wrapping_add(1) & self.slots;
+        }
+        self.words[at as usize] = self.part(hash) | (slot + 1);
+        self.used += 1;
+    }
+
+    /// A lease moves to another slot.
+    pub(crate) fn rename(&mut self, Found { at, .. }: Found, to: u32) {
+        let word = &mut self.words[at as usize];
+        *word = *word & !self.slots | (to + 1);
+    }
+
+    /// Removes a lease.
+    pub(crate) fn remove(&mut self, Found { mut at, .. }: Found) {
+        let left = self.left();
+        self.words[at as usize] = left;
+        // If nobody is behind it, nobody needs to pass here any more.
+        if self.words[(at.wrapping_add(1) & self.slots) as usize] == FREE {
+            while self.words[at as usize] == left {
+                self.words[at as usize] = FREE;
+                self.used -= 1;
+                at = at.wrapping_sub(1) & self.slots;
+            }
+        }
+    }
+
+    /// How many leases there are, by a count.
+    pub(crate) fn count(&self) -> usize {
+        self.words.iter().filter(|word| **word != FREE && **word != self.left()).count()
+    }
+
+    /// The word of a lease that has left while others were behind it. There is no such slot.
+    fn left(&self) -> u32 {
+        self.slots
+    }
+
+    /// What a word has of a hash.
+    fn part(&self, hash: u64) -> u32 {
+        (hash >> 32) as u32 & !self.slots
+    }
+}
+
+fn lower_half(hash: u64) -> u32 {
+    (hash << 32 >> 32) as u32
+}
+
+const FREE: u32 = 0;
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeMap;
+
+    use proptest::collection::vec as vec_of;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::test_util::fixed_seed;
+
+    proptest! {
+        #![proptest_config(fixed_seed())]
+
+        /// With hashes of which many are alike, and so few words that those who leave are in the way.
+        #[test]
+        fn it_finds_what_a_map_finds(steps in vec_of((0_u64..12, 0_u32..3), 1..400)) {
+            let (mut index, mut map) = (Index::with_capacity(10), BTreeMap::new());
+            for (key, what) in steps {
+                let hash = ((key % 2) << 40) | (key % 5 * 7);
+                let slot = u32::try_from(key).unwrap();
+                match (index.find(hash, |other| other == slot), what) {
+                    (Err(vacant), 0) if index.has_room() => {
+                        index.insert(vacant, slot);
+                        map.insert(slot, hash);
+                    }
+                    (Ok(found), 1) => {
+                        index.remove(found);
+                        map.remove(&slot);
+                    }
+                    _ => {}
+                }
+                for slot in 0..12 {
+                    let found = map.get(&slot).map(|hash| index.find(*hash, |other| other == slot));
+                    prop_assert!(found.is_none_or(|found| found.is_ok_and(|it| it.slot == slot)));
+                }
+                prop_assert_eq!(index.count(), map.len());
+                let used = index.words.iter().filter(|word| **word != FREE).count();
+                prop_assert_eq!(index.used, used);
+            }
+            for (slot, hash) in map {
+                index.remove(index.find(hash, |other| other == slot).unwrap());
+            }
+            prop_assert_eq!(index.used, 0, "who has left is in nobody's way");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The deadlines that come up next, in the order (time, id).
+//!
+//! A bucket of the wheel is put in order once, in a vector. A map holds what is armed while that is worked off.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::due::{Due, Source, sort};
+use crate::Instant;
+#[cfg(feature = "recording")]
+use crate::recording::state as record;
+
+/// Deadlines with their slots.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Front {
+    /// The first is at the end. What was removed from the middle has the slot [`TOMBSTONE`].
+    bucket: Vec<Due>,
+    /// What was armed since, by time and rank.
+    late: BTreeMap<(Instant, u64), u32>,
+}
+
+impl Front {
+    /// Whether the last bucket is worked off, so that there is room for the [next](Self::gather).
+    pub(crate) fn is_drained(&self) -> bool {
+        self.bucket.is_empty()
+    }
+
+    /// Adds to the next bucket, which must be [sorted](Self::sort) before all else.
+    pub(crate) fn gather(&mut self, due: Due) {
+        self.bucket.push(due);
+    }
+
+    pub(crate) fn sort(&mut self) {
+        sort(&mut self.bucket);
+        self.bucket.reverse();
+    }
+
+    pub(crate) fn insert(&mut self, due: Due) {
+        let displaced = self.late.insert(due.key(), due.slot);
+        assert!(displaced.is_none(), "a lease has one deadline");
+    }
+
+    pub(crate) fn remove(&mut self, due: Due) {
+        if self.late.remove(&due.key()).is_none() {
+            let position = self.bucket.binary_search_by(|other| due.key().cmp(&other.key()));
+            self.bucket[position.expect("a near deadline is in one of the two")].slot = TOMBSTONE;
+        }
+        self.trim();
+    }
+
+    /// The moment of the first deadline.
+    pub(crate) fn first(&self) -> Option<Instant> {
+        let first = self.bucket.last().map(|due| due.at);
+        match self.late.first_key_value() {
+            Some(((late, _), _)) => Some(first.map_or(*late, |first| first.min(*late))),
+            None => first,
+        }
+    }
+
+    /// Takes out the first deadline if it is due.
+    pub(crate) fn pop_due(&mut self, now: Instant, source: &impl Source) -> Option<Due> {
+        if !self.late.is_empty()
+            && let Some(late) = self.late.first_entry()
+            && self.bucket.last().is_none_or(|due| *late.key() < due.key())
+        {
+            let (at, rank) = *late.key();
+            return (at <= now).then(|| Due { at, rank, slot: late.remove() });
+        }
+        let due = self.bucket.pop_if(|due| due.at <= now)?;
+        if self.bucket.len().is_multiple_of(PREFETCH) {
+            self.prefetch(now, source);
+        }
+        self.trim();
+        Some(due)
+    }
+
+    /// Finds out where the leases are now that come next. So the processor waits for the memory of all of them at once,
+    /// and not for that of each when its turn comes.
+    fn prefetch(&mut self, now: Instant, source: &impl Source) {
+        let next = self.bucket.iter_mut().rev().take(PREFETCH).take_while(|due| due.at <= now);
+        for due in next.filter(|due| due.slot != TOMBSTONE) {
+            due.slot = source.slot(due);
+        }
+    }
+
+    /// All deadlines, in no order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Due> {
+        let late = self.late.iter().map(|(&(at, rank), &slot)| Due { at, rank, slot });
+        self.bucket.iter().copied().filter(|due| due.slot != TOMBSTONE).chain(late)
+    }
+
+    /// Sees to it that the last one in the bucket is there.
+    fn trim(&mut self) {
+        while self.bucket.pop_if(|due| due.slot == TOMBSTONE).is_some() {}
+        if self.bucket.is_empty() {
+            self.bucket = Vec::new();
+        }
+    }
+}
+
+/// So many leases are found at once.
+const PREFETCH: usize = 64;
+/// In place of a slot. There are [fewer](super::wheel::MAX_SLOTS).
+const TOMBSTONE: u32 = u32::MAX;
+
+#[cfg(feature = "recording")]
+impl Front {
+    pub(super) fn to_record(&self) -> record::Front {
+        record::Front { bucket: record::all(&self.bucket), late: self.late.clone() }
+    }
+
+    pub(super) fn from_record(record: record::Front) -> Self {
+        Self { bucket: record::all(record.bucket), late: record.late }
+    }
+}

@@ -1,0 +1,5 @@
+//! Deadlines of leases.
+
+pub(super) mod due;
+mod front;
+pub(super) mod wheel;

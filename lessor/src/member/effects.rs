@@ -1,0 +1,101 @@
+//! Handles the lessor's effects: writes, expiry, checkpoints and completed renews.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Member;
+use crate::{
+    Change, Command, Effect, Error, ExpiredBatch, Instant, LeaseId, Output, Request, Response,
+    Ticket, Ttl,
+};
+
+impl Member {
+    /// Hands on the effects of the lessor outside of an apply, where there is nothing to commit.
+    pub(super) fn drain_local_effects(&mut self, now: Instant) {
+        self.drain_effects(now);
+        let entry = self.queue.partial().is_some();
+        assert!(entry || self.changes.is_empty(), "only an applied entry changes what is stored");
+    }
+
+    /// Hands on the effects of the lessor.
+    pub(super) fn drain_effects(&mut self, now: Instant) {
+        while let Some(effect) = self.lessor.poll_effect() {
+            #[cfg(feature = "metrics")]
+            self.stats.see(&effect);
+            match effect {
+                Effect::Write(write) => self.changes.push(Change::Write(write)),
+                Effect::RangeDelete(delete) => self.changes.push(Change::RangeDelete(delete)),
+                Effect::Host(command) => {
+                    self.changes.push(Change::Host(self.applied().next(), command));
+                }
+                Effect::Expired(batch) => self.expired(batch),
+                Effect::Checkpoint(checkpoints) => {
+                    self.propose(Instant::MAX, Command::Checkpoint { checkpoints }, None);
+                }
+                Effect::Renewed { ticket, result } => self.renewed(now, ticket, result),
+            }
+        }
+    }
+
+    /// Shows and revokes what has expired, but for leases whose renew is being worked on and came in
+    /// time.
+    fn expired(&mut self, mut batch: ExpiredBatch) {
+        let in_time =
+            self.read_index.renews().filter(|&(id, received)| Some(received) < self.expiry(id));
+        let in_time: BTreeSet<LeaseId> = in_time.map(|(id, _)| id).collect();
+        self.renewals.keep(batch.leases.extract_if(.., |id| in_time.contains(id)));
+        if !batch.leases.is_empty() {
+            self.outbox.push(Output::Expired(batch.clone()));
+            self.read_index.push_expired(batch);
+        }
+    }
+
+    /// Proposes the revokes of leases that have expired, and are still there.
+    ///
+    /// If a grant of the same id is on its way, a lessee has revoked the lease, and the revoke would end the new
+    /// one. So that lease is left to the next retry. An entry that does nothing shows by then whether the grant
+    /// was lost.
+    pub(super) fn revoke(&mut self, now: Instant, batch: &ExpiredBatch) {
+        let granting = self.proposals.grants();
+        let due = |id: &&LeaseId| self.lessor.remaining(now, **id) == Some(Duration::ZERO);
+        let due: Vec<LeaseId> = batch.leases.iter().filter(due).copied().collect();
+        let (deferred, due): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|id| granting.contains(id));
+        for id in due {
+            self.propose(Instant::MAX, Command::Revoke { id }, None);
+        }
+        if !deferred.is_empty() {
+            let nothing = Command::Checkpoint { checkpoints: Vec::new() };
+            self.propose(Instant::MAX, nothing, None);
+        }
+    }
+
+    /// A renew that waited is given up. A lease that was kept for it leaves, unless another renew of it waits
+    /// that came in time.
+    pub(super) fn abandon_renew(&mut self, request: &Request) {
+        let Request::Renew { id } = *request else { return };
+        let expiry = self.expiry(id);
+        let in_time = |(other, received)| other == id && Some(received) < expiry;
+        if !self.read_index.renews().any(in_time) && self.renewals.release(id) {
+            self.lessor.release(id);
+        }
+    }
+
+    fn expiry(&self, id: LeaseId) -> Option<Instant> {
+        self.lessor.lookup(id)?.expiry
+    }
+
+    fn renewed(&mut self, now: Instant, ticket: Ticket, result: Result<Ttl, Error>) {
+        let (id, deadline) =
+            self.renewals.remove(ticket).expect("every renew is noted before it is made");
+        let answer = match result {
+            Ok(ttl) => Ok(Response::Renewed { ttl }),
+            Err(Error::NotPrimary) => return self.fail(ticket, self.not_primary()),
+            Err(error) => Err(error.into()),
+        };
+        let after = self.outbox.touched(id);
+        let deadline = deadline.unwrap_or(now.saturating_add(self.settings.request_timeout));
+        self.outbox.answer(ticket, answer, after, deadline);
+    }
+}

@@ -1,0 +1,340 @@
+//! What a member's host has yet to do. An answer is held back until what it speaks of is durable, and a
+//! commit while another one is on its way; nothing else waits for a disk.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use crate::{
+    Command, Instant, LeaseId, LogIndex, Output, RequestError, Response, Ticket, Transaction,
+};
+
+/// The outputs of a member, in the order in which they were decided.
+#[derive(Clone, Debug)]
+pub(crate) struct Outbox {
+    queue: VecDeque<Queued>,
+    /// What is before this position in the queue is held back.
+    position: usize,
+    /// The first moment at which an answer that is held back may have to be given up.
+    first_deadline: Option<Instant>,
+    /// What gathers for the next commits: each an [`Output::Commit`].
+    batched: VecDeque<Output>,
+    /// Up to where the commit on its way goes.
+    committing: Option<LogIndex>,
+    durable: LogIndex,
+    /// The most leases, or changes, that are moved at once.
+    batch_limit: usize,
+    /// Where each lease was changed last, if that is not durable yet.
+    touched: BTreeMap<LeaseId, LogIndex>,
+    /// Up to where `touched` was looked through for what is durable by now; all of it if `None`.
+    prune_cursor: Option<LeaseId>,
+    /// Where a lease lost an item last, and where everything may have changed.
+    detached: LogIndex,
+    replaced: LogIndex,
+}
+
+#[derive(Clone, Debug)]
+struct Queued {
+    output: Output,
+    /// What must be durable before it leaves.
+    after: LogIndex,
+    /// When it is given up, if it is an answer.
+    deadline: Instant,
+}
+
+impl Outbox {
+    /// No outputs of a member whose store stands here, and which [applies](crate::Config::piece) so much at
+    /// once.
+    pub(crate) fn new(durable: LogIndex, chunk_size: usize) -> Self {
+        Self {
+            queue: VecDeque::new(),
+            position: 0,
+            first_deadline: None,
+            batched: VecDeque::new(),
+            committing: None,
+            durable,
+            batch_limit: chunk_size.saturating_mul(10),
+            touched: BTreeMap::new(),
+            prune_cursor: None,
+            detached: LogIndex::default(),
+            replaced: LogIndex::default(),
+        }
+    }
+
+    pub(crate) fn push(&mut self, output: Output) {
+        let (after, deadline) = (LogIndex::default(), Instant::MAX);
+        self.queue.push_back(Queued { output, after, deadline });
+    }
+
+    /// Answers a request with what is true whatever becomes of the store.
+    pub(crate) fn answer_now(&mut self, ticket: Ticket, answer: Result<Response, RequestError>) {
+        self.push(Output::Answer { ticket, answer });
+    }
+
+    /// Answers a request when everything up to `after` is durable; at `deadline` its fate is unknown.
+    pub(crate) fn answer(
+        &mut self,
+        ticket: Ticket,
+        answer: Result<Response, RequestError>,
+        after: LogIndex,
+        deadline: Instant,
+    ) {
+        let output = Output::Answer { ticket, answer };
+        self.queue.push_back(Queued { output, after, deadline });
+        if after > self.durable {
+            self.first_deadline =
+                Some(self.first_deadline.map_or(deadline, |first| first.min(deadline)));
+        }
+    }
+
+    /// Asks for a commit, or adds it to the last one that was not handed out yet, unless it is so large
+    /// that moving it would take long.
+    pub(crate) fn commit(&mut self, mut transaction: Transaction) {
+        if transaction.reset {
+            if let Some(Output::Commit(first)) = self.batched.front() {
+                transaction.after = first.after;
+            }
+            self.batched.clear();
+            self.fail_host_replies(transaction.after);
+        }
+        match self.batched.back_mut() {
+            Some(Output::Commit(batched)) if transaction.changes.len() <= self.batch_limit => {
+                batched.applied = transaction.applied;
+                batched.digest = transaction.digest;
+                batched.changes.extend(transaction.changes);
+            }
+            Some(_) | None => self.batched.push_back(Output::Commit(transaction)),
+        }
+    }
+
+    /// A snapshot has replaced the commits after this index. The store will not run their host commands, so there are
+    /// no replies to return.
+    fn fail_host_replies(&mut self, after: LogIndex) {
+        for queued in self.queue.iter_mut().filter(|queued| queued.after > after) {
+            if let Output::Answer { answer: answer @ Ok(Response::Host { .. }), .. } =
+                &mut queued.output
+            {
+                *answer = Err(RequestError::Unknown);
+                queued.after = LogIndex::default();
+            }
+        }
+        self.first_deadline = self.earliest_deadline();
+        self.position = 0;
+    }
+
+    /// The next output that waits for nothing. Commits come last, because they grow until they are taken.
+    pub(crate) fn poll(&mut self) -> Option<Output> {
+        if let Some(Transaction { applied, .. }) = self.next_commit() {
+            self.committing = Some(*applied);
+            return self.batched.pop_front();
+        }
+        self.queue.remove(self.position).map(|queued| queued.output)
+    }
+
+    /// The next output, if it is a commit.
+    pub(crate) fn next_commit(&mut self) -> Option<&Transaction> {
+        while self.queue.get(self.position).is_some_and(|queued| queued.after > self.durable) {
+            self.position += 1;
+        }
+        let is_next = self.position == self.queue.len() && self.committing.is_none();
+        let Output::Commit(transaction) = self.batched.front().filter(|_| is_next)? else {
+            return None;
+        };
+        Some(transaction)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Output> {
+        let queue = self.queue.iter().map(|queued| &queued.output);
+        queue.chain(&self.batched)
+    }
+
+    /// Everything up to here is durable.
+    pub(crate) fn persisted(&mut self, applied: LogIndex) {
+        self.committing.take_if(|committing| *committing <= applied);
+        self.durable = self.durable.max(applied);
+        self.prune();
+        self.position = 0;
+        self.first_deadline = self.earliest_deadline();
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout).
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.first_deadline
+    }
+
+    /// Answers as unknown what was held back for too long.
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        if self.first_deadline.is_none_or(|first| first > now) {
+            return;
+        }
+        for queued in &mut self.queue {
+            if queued.after > self.durable
+                && queued.deadline <= now
+                && let Output::Answer { answer, .. } = &mut queued.output
+            {
+                *answer = Err(RequestError::Unknown);
+                queued.after = LogIndex::default();
+            }
+        }
+        self.first_deadline = self.earliest_deadline();
+        self.position = 0;
+    }
+
+    fn earliest_deadline(&self) -> Option<Instant> {
+        let held_back = self.queue.iter().filter(|queued| queued.after > self.durable);
+        held_back.map(|queued| queued.deadline).min()
+    }
+
+    /// Drops the answer to a request, if it has not left.
+    pub(crate) fn forget(&mut self, ticket: Ticket) {
+        self.queue.retain(|queued| match &queued.output {
+            Output::Answer { ticket: of, .. } | Output::Waits(of) => *of != ticket,
+            Output::Propose(_)
+            | Output::Confirm(_)
+            | Output::Campaign
+            | Output::Resign
+            | Output::Commit(_)
+            | Output::Expired(_) => true,
+        });
+        self.position = 0;
+    }
+
+    // What an answer speaks of
+
+    /// Notes that a command at this index changes leases.
+    pub(crate) fn touch(&mut self, command: &Command, at: LogIndex) {
+        match command {
+            Command::Grant { id, .. } | Command::Attach { id, .. } | Command::Claim { id, .. } => {
+                self.touch_all(&[*id], at);
+            }
+            Command::Revoke { id } | Command::Detach { id, .. } => {
+                self.touch_all(&[*id], at);
+                self.detached = at;
+            }
+            Command::Host(command) => {
+                self.touch_all(command.lease.as_slice(), at);
+                if command.lease.is_none() {
+                    self.detached = at;
+                }
+            }
+            Command::Checkpoint { checkpoints } => {
+                self.touched.extend(checkpoints.iter().map(|checkpoint| (checkpoint.id, at)));
+            }
+        }
+    }
+
+    pub(crate) fn touch_all(&mut self, leases: &[LeaseId], at: LogIndex) {
+        self.touched.extend(leases.iter().map(|id| (*id, at)));
+        if self.prune_cursor.is_some() {
+            self.prune();
+        }
+    }
+
+    /// Forgets some of the leases whose last change is durable, which bear on no answer.
+    fn prune(&mut self) {
+        let from = self.prune_cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        let behind = self.touched.range((from, Bound::Unbounded));
+        let some: Vec<(LeaseId, LogIndex)> =
+            behind.take(self.batch_limit).map(|(id, at)| (*id, *at)).collect();
+        self.prune_cursor =
+            some.last().filter(|_| some.len() == self.batch_limit).map(|(id, _)| *id);
+        for (id, at) in some {
+            if at <= self.durable {
+                self.touched.remove(&id);
+            }
+        }
+    }
+
+    /// Notes that a whole state was put in place of this one.
+    pub(crate) fn touch_everything(&mut self, at: LogIndex) {
+        self.replaced = at;
+    }
+
+    /// Where a lease was changed last; where that is durable, some index before.
+    pub(crate) fn touched(&self, id: LeaseId) -> LogIndex {
+        self.touched.get(&id).copied().unwrap_or_default().max(self.replaced)
+    }
+
+    /// Where any lease lost an item last, so that nobody may hold it.
+    pub(crate) fn detached(&self) -> LogIndex {
+        self.detached.max(self.replaced)
+    }
+}
+
+#[cfg(feature = "recording")]
+crate::recording::state::convert!(Queued, Queued { output, after, deadline });
+#[cfg(feature = "recording")]
+crate::recording::state::convert!(Outbox, Outbox {
+    position, first_deadline, batched, committing, durable, batch_limit, touched, prune_cursor, detached, replaced;
+    each queue
+});
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::Digest;
+
+    #[test]
+    fn a_host_command_whose_commit_a_snapshot_replaces_is_unknown() {
+        let mut outbox = Outbox::new(LogIndex(0), 1_000);
+        let commit = |after, applied, reset| {
+            let (after, applied) = (LogIndex(after), LogIndex(applied));
+            Transaction { after, applied, digest: Digest::default(), reset, changes: Vec::new() }
+        };
+        let done = |index| Ok(Response::Host { index: LogIndex(index), reply: Vec::new() });
+        for index in [1, 2] {
+            outbox.answer(Ticket(index), done(index), LogIndex(index), Instant::MAX);
+            outbox.commit(commit(index - 1, index, false));
+            assert_eq!(outbox.poll().is_some(), index == 1, "one commit at a time");
+        }
+        outbox.commit(commit(2, 9, true));
+        assert_eq!(
+            outbox.poll(),
+            Some(Output::Answer { ticket: Ticket(2), answer: Err(RequestError::Unknown) })
+        );
+        outbox.persisted(LogIndex(1));
+        assert_eq!(outbox.poll(), Some(Output::Answer { ticket: Ticket(1), answer: done(1) }));
+    }
+
+    #[test]
+    fn an_answer_waits_for_what_it_speaks_of_and_for_nothing_else() {
+        let mut outbox = Outbox::new(LogIndex(4), 1_000);
+        outbox.answer(Ticket(1), Ok(Response::Done), LogIndex(5), Instant::MAX);
+        outbox.answer(Ticket(2), Ok(Response::Done), LogIndex(4), Instant::MAX);
+        assert_eq!(tickets(&mut outbox), [2]);
+        outbox.persisted(LogIndex(5));
+        assert_eq!(tickets(&mut outbox), [1]);
+    }
+
+    #[test]
+    fn a_commit_comes_last_and_grows_until_it_is_taken() {
+        let mut outbox = Outbox::new(LogIndex(4), 1_000);
+        let commit = |after, applied| Transaction {
+            after: LogIndex(after),
+            applied: LogIndex(applied),
+            digest: Digest::default(),
+            reset: false,
+            changes: Vec::new(),
+        };
+        outbox.commit(commit(4, 5));
+        outbox.answer_now(Ticket(1), Ok(Response::Done));
+        assert_eq!(outbox.next_commit(), None);
+        assert!(matches!(outbox.poll(), Some(Output::Answer { .. })));
+        assert_eq!(outbox.next_commit(), Some(&commit(4, 5)));
+        outbox.commit(commit(5, 6));
+        assert_eq!(outbox.poll(), Some(Output::Commit(commit(4, 6))));
+        outbox.commit(commit(6, 7));
+        assert_eq!(outbox.next_commit(), None);
+        assert_eq!(outbox.poll(), None);
+    }
+
+    fn tickets(outbox: &mut Outbox) -> Vec<u64> {
+        let ticket = |output| {
+            let Output::Answer { ticket, .. } = output else { panic!("{output:?} is no answer") };
+            ticket.0
+        };
+        core::iter::from_fn(|| outbox.poll()).map(ticket).collect()
+    }
+}

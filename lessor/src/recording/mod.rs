@@ -1,0 +1,616 @@
+//! A recording of a member: how it was at first, everything that it was told since, and a checksum of
+//! each thing that it said. Fed to the same member again, the same inputs give the same outputs, so a
+//! recording is enough to see at a desk what happened in production.
+//!
+//! This is the format, without I/O. [`FlightRecorder`](crate::driver::FlightRecorder) writes it to files
+//! while an engine runs; `cargo sim replay FOLDER` of `lessor-sim` replays them. To write your own:
+//!
+//! ```
+//! use lessor::recording::{Begin, Reader, Record, Writer};
+//! use lessor::{Config, Instant, Member, MemberInput, StateAt};
+//!
+//! let config = Config::default();
+//! let mut member = Member::new(&config, &StateAt::default())?;
+//! let (mut writer, now) = (Writer::new(), Instant::from_secs(1));
+//! writer.start(Begin::Opened, core::time::Duration::ZERO, now, &config, &member);
+//! writer.input(now, &MemberInput::Timeout);
+//! member.handle_input(now, MemberInput::Timeout)?;
+//! let mut block = Vec::new();
+//! writer.take_records(&mut block);
+//! let file = [Writer::HEADER, &Writer::head(&block), &block].concat();
+//!
+//! let mut reader = Reader::new(&file)?;
+//! assert!(matches!(reader.next(), Some(Record::Start(start)) if start.config == config));
+//! assert!(matches!(reader.next(), Some(Record::Input { input: MemberInput::Timeout, .. })));
+//! assert!(reader.next().is_none() && reader.unread() == 0);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use postcard::ser_flavors::Flavor;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Config, Confirmation, Instant, LeaseId, LogIndex, Member, MemberInput, Output, Request,
+    Response, Ticket,
+};
+
+pub(crate) mod state;
+
+/// One thing that a recording says.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Record<S = Start, I = MemberInput> {
+    /// The first of each file: how the member is.
+    Start(S),
+    /// The member is about to handle this.
+    Input {
+        /// The moment that it is told with it.
+        now: Instant,
+        /// What it is told.
+        input: I,
+    },
+    /// The member has said these, one after the other.
+    Outputs {
+        /// How many.
+        count: u32,
+        /// Their [`Checksum`].
+        checksum: u32,
+    },
+}
+
+/// How a member is when a file begins.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Start<V = String, C = Config, M = Member> {
+    /// The version of this crate that has written it. Another one may rightly say something else.
+    pub version: V,
+    /// Why a file begins.
+    pub begin: Begin,
+    /// The time of day, since 1970 in UTC. Only people look at it: all other times are those of the
+    /// member's clock.
+    pub unix_time: Duration,
+    /// The member's clock.
+    pub now: Instant,
+    /// The settings that the engine was opened with, its times rounded up to milliseconds.
+    pub config: C,
+    /// The member, with all that it has not said yet.
+    pub member: M,
+}
+
+/// Why a file begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Begin {
+    /// An engine was opened.
+    Opened,
+    /// The file before was full, and goes on here.
+    NextFile,
+    /// The disk was too slow, and what came between was not recorded.
+    Gap,
+}
+
+/// Turns what happens into the bytes of a file.
+///
+/// A file is [`HEADER`](Self::HEADER), then blocks: the length of what follows and a checksum of it,
+/// both four bytes with the lowest first, then records. A block that is not whole was cut short.
+#[derive(Debug, Default)]
+pub struct Writer {
+    last: Last,
+    records: Vec<u8>,
+    /// Outputs of which no record tells yet: how many, and their checksum.
+    outputs: u32,
+    checksum: Checksum,
+}
+
+/// What the next record is written as a difference to.
+#[derive(Clone, Copy, Debug, Default)]
+struct Last {
+    /// The clock of the record before, in nanoseconds.
+    time: u64,
+    /// The ticket of the renew before.
+    ticket: u64,
+    confirmation: u64,
+}
+
+impl Last {
+    /// Renews are most of all inputs, so the two of which each consists have a short form: a kind, a step and
+    /// the rest.
+    fn short(&mut self, input: &MemberInput) -> Option<(u8, u64, u64)> {
+        let step = |last: &mut u64, now: u64| now.wrapping_sub(core::mem::replace(last, now));
+        if let MemberInput::Request { ticket, request: Request::Renew { id } } = input {
+            Some((RENEW, step(&mut self.ticket, ticket.0), id.get().cast_unsigned()))
+        } else if let MemberInput::Confirmed { confirmation, committed: Some(index) } = input {
+            Some((CONFIRMED, step(&mut self.confirmation, confirmation.0), index.0))
+        } else {
+            None
+        }
+    }
+}
+
+impl Writer {
+    /// What each file begins with.
+    pub const HEADER: &'static [u8] = b"lessor recording 5\n";
+
+    /// Has written nothing yet.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// A file begins. Take what belongs into the one before first.
+    pub fn start(
+        &mut self,
+        begin: Begin,
+        unix_time: Duration,
+        now: Instant,
+        config: &Config,
+        member: &Member,
+    ) {
+        self.last = Last::default();
+        let start = Start { version: VERSION, begin, unix_time, now, config, member };
+        self.write(&Record::<_, MemberInput>::Start(start));
+    }
+
+    /// The member is about to handle an input.
+    pub fn input(&mut self, now: Instant, input: &MemberInput) {
+        if self.outputs > 1 {
+            self.end_outputs();
+        }
+        let (since, short) = (self.since_last(now), self.last.short(input));
+        let is_written =
+            short.is_some_and(|(kind, step, rest)| self.write_short(kind, since, step, rest));
+        if !is_written {
+            self.write_long(since, input);
+        }
+    }
+
+    #[cold]
+    fn write_long(&mut self, since: u64, input: &MemberInput) {
+        self.end_outputs();
+        let now = Instant::from_nanos(zigzag(since));
+        self.write(&Record::<Start, _>::Input { now, input });
+    }
+
+    /// The member has said something.
+    pub fn output(&mut self, output: &Output) {
+        self.checksum.add(output);
+        self.outputs += 1;
+    }
+
+    /// How many bytes of records were written since the last time that they were taken.
+    #[must_use]
+    pub fn pending(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Moves the records that were written since the last time behind those of `block`.
+    pub fn take_records(&mut self, block: &mut Vec<u8>) {
+        self.end_outputs();
+        block.append(&mut self.records);
+    }
+
+    /// What comes before the records of a block.
+    ///
+    /// # Panics
+    ///
+    /// If they have 4 GiB or more.
+    #[must_use]
+    pub fn head(block: &[u8]) -> [u8; 8] {
+        let length = u32::try_from(block.len()).expect("a block has less than 4 GiB");
+        let (mut head, checksum) = ([0; 8], Checksum::of(block));
+        head[..4].copy_from_slice(&length.to_le_bytes());
+        head[4..].copy_from_slice(&checksum.to_le_bytes());
+        head
+    }
+
+    fn end_outputs(&mut self) {
+        let count = core::mem::take(&mut self.outputs);
+        if count > 0 {
+            let checksum = core::mem::take(&mut self.checksum).finish();
+            if count < 1 << 24 {
+                let head = count << 8 | u32::from(OUTPUTS);
+                self.records
+                    .extend_from_slice([head, checksum].map(u32::to_le_bytes).as_flattened());
+            } else {
+                self.write(&Record::<Start>::Outputs { count, checksum });
+            }
+        }
+    }
+
+    /// The difference to the time of the record before, modulo 2^64: a request may be older.
+    fn since_last(&mut self, now: Instant) -> u64 {
+        let last = core::mem::replace(&mut self.last.time, now.as_nanos());
+        now.as_nanos().wrapping_sub(last)
+    }
+
+    /// Writes a record of 16 bytes: its kind in 1, the time since the one before in 3, a small step in 1, the
+    /// checksum of an output that came before it in 3, and the rest. False if it needs more. Their length is
+    /// always the same, because a processor that has to guess it takes longer than the copy.
+    fn write_short(&mut self, kind: u8, since: u64, step: u64, rest: u64) -> bool {
+        let mut head = step << 56 >> 24 | since << 40 >> 32 | u64::from(kind);
+        let fits = unpack(head) == (since, step);
+        if fits {
+            if core::mem::take(&mut self.outputs) > 0 {
+                let checksum = core::mem::take(&mut self.checksum).finish();
+                head |= u64::from(checksum) << 40 | u64::from(AFTER_OUTPUT);
+            }
+            self.records.extend_from_slice([head, rest].map(u64::to_le_bytes).as_flattened());
+        }
+        fits
+    }
+
+    fn write(&mut self, record: &impl Serialize) {
+        let bytes = Bytes(&mut self.records);
+        postcard::serialize_with_flavor(record, bytes).expect("a vector takes all bytes");
+    }
+}
+
+/// Reads a file of a recording, up to where it was cut short.
+#[derive(Clone, Debug)]
+pub struct Reader<'a> {
+    last: Last,
+    /// The output before the next record was told.
+    told: bool,
+    /// What is left of the block that is being read.
+    block: &'a [u8],
+    /// What is behind it.
+    rest: &'a [u8],
+}
+
+impl<'a> Reader<'a> {
+    /// Begins to read a file.
+    ///
+    /// # Errors
+    ///
+    /// [`FormatError`] if it is something else, or of another version of the format.
+    pub fn new(file: &'a [u8]) -> Result<Self, FormatError> {
+        let rest = file.strip_prefix(Writer::HEADER).ok_or(FormatError)?;
+        Ok(Self { last: Last::default(), told: false, block: &[], rest })
+    }
+
+    /// How many bytes at the end were not read, once [`next`](Iterator::next) is `None`: zero, unless the
+    /// file was cut short or is damaged there.
+    #[must_use]
+    pub fn unread(&self) -> usize {
+        self.block.len() + self.rest.len()
+    }
+
+    /// The records of the next block, if it is whole.
+    fn next_block(&self) -> Option<(&'a [u8], &'a [u8])> {
+        let (head, rest) = self.rest.split_at_checked(8)?;
+        let (length, sum) = head.split_at(4);
+        let length = usize::try_from(u32::from_le_bytes(length.try_into().ok()?)).ok()?;
+        let (records, rest) = rest.split_at_checked(length)?;
+        (Checksum::of(records).to_le_bytes() == sum).then_some((records, rest))
+    }
+
+    /// The next record, if it has the short form.
+    fn short(&mut self) -> Option<Record> {
+        let (head, left) = self.block.split_first_chunk::<8>()?;
+        let &[kind, a, b, c, ref checksum @ ..] = head;
+        if kind == OUTPUTS {
+            self.block = left;
+            let count = u32::from_le_bytes([a, b, c, 0]);
+            return Some(Record::Outputs { count, checksum: u32::from_le_bytes(*checksum) });
+        }
+        let (rest, left) = left.split_first_chunk()?;
+        let (head, rest) = (u64::from_le_bytes(*head), u64::from_le_bytes(*rest));
+        self.told = kind & AFTER_OUTPUT != 0 && !self.told;
+        if self.told {
+            let checksum = u32::try_from(head >> 40).ok()?;
+            return Some(Record::Outputs { count: 1, checksum });
+        }
+        let ((since, step), last) = (unpack(head), &mut self.last);
+        let input = match kind & !AFTER_OUTPUT {
+            RENEW => {
+                last.ticket = last.ticket.wrapping_add(step);
+                let id = LeaseId::new(rest.cast_signed())?;
+                MemberInput::Request { ticket: Ticket(last.ticket), request: Request::Renew { id } }
+            }
+            CONFIRMED => {
+                last.confirmation = last.confirmation.wrapping_add(step);
+                let confirmation = Confirmation(last.confirmation);
+                MemberInput::Confirmed { confirmation, committed: Some(LogIndex(rest)) }
+            }
+            _ => return None,
+        };
+        self.block = left;
+        Some(Record::Input { now: self.time(since), input })
+    }
+
+    fn long(&mut self) -> Option<Record> {
+        let (record, left) = postcard::take_from_bytes(self.block).ok()?;
+        self.block = left;
+        Some(match record {
+            Record::Input { now, input } => {
+                self.last.short(&input);
+                Record::Input { now: self.time(unzigzag(now.as_nanos())), input }
+            }
+            Record::Start(start) => {
+                self.last = Last::default();
+                Record::Start(start)
+            }
+            outputs @ Record::Outputs { .. } => outputs,
+        })
+    }
+
+    fn time(&mut self, since: u64) -> Instant {
+        self.last.time = self.last.time.wrapping_add(since);
+        Instant::from_nanos(self.last.time)
+    }
+}
+
+/// The records, in order. None follows one that cannot be read.
+impl Iterator for Reader<'_> {
+    type Item = Record;
+
+    fn next(&mut self) -> Option<Record> {
+        if self.block.is_empty() {
+            (self.block, self.rest) = self.next_block()?;
+        }
+        if let [(RENEW..), ..] = self.block { self.short() } else { self.long() }
+    }
+}
+
+/// A file is no recording, or one of another version of the format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FormatError;
+
+impl fmt::Display for FormatError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let header = Writer::HEADER.trim_ascii_end().escape_ascii();
+        write!(f, "it does not begin with \"{header}\"")
+    }
+}
+
+impl core::error::Error for FormatError {}
+
+/// A checksum by which a recording tells whether a replay says the same. Against damage and mistakes, not
+/// against somebody who forges.
+#[derive(Clone, Debug, Default)]
+pub struct Checksum {
+    state: u64,
+    /// The next bytes, the first lowest, and how many.
+    word: u64,
+    filled: u32,
+}
+
+impl Checksum {
+    /// Adds what a member has said.
+    pub fn add(&mut self, output: &Output) {
+        // These two are most of all outputs.
+        if let Output::Answer { ticket, answer: Ok(Response::Renewed { ttl }) } = output {
+            self.mix(ticket.0.rotate_left(32) ^ ttl.as_millis());
+        } else if let Output::Confirm(confirmation) = output {
+            self.mix(!confirmation.0);
+        } else {
+            self.add_bytes(output);
+        }
+    }
+
+    /// By itself, so that it does not make the two more expensive.
+    #[cold]
+    fn add_bytes(&mut self, output: &Output) {
+        postcard::serialize_with_flavor(output, self).expect("it takes all bytes");
+    }
+
+    /// The checksum of all that was added, of 24 bits.
+    #[must_use]
+    pub fn finish(mut self) -> u32 {
+        self.mix(self.word ^ u64::from(self.filled) << 56);
+        let [a, b, c, ..] = self.state.to_be_bytes();
+        u32::from_be_bytes([0, a, b, c])
+    }
+
+    fn of(bytes: &[u8]) -> u32 {
+        let mut checksum = Self::default();
+        checksum.extend(bytes);
+        checksum.finish()
+    }
+
+    fn extend(&mut self, bytes: &[u8]) {
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.mix(u64::from_le_bytes(*word));
+        }
+        for byte in rest {
+            self.push(*byte);
+        }
+    }
+
+    fn push(&mut self, byte: u8) {
+        self.word |= u64::from(byte) << (8 * self.filled);
+        self.filled += 1;
+        if self.filled == 8 {
+            self.mix(self.word);
+            (self.word, self.filled) = (0, 0);
+        }
+    }
+
+    fn mix(&mut self, word: u64) {
+        let mixed = (self.state ^ word).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.state = mixed ^ mixed >> 32;
+    }
+}
+
+impl Flavor for &mut Checksum {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.push(byte);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+/// Appends to a vector.
+struct Bytes<'a>(&'a mut Vec<u8>);
+
+impl Flavor for Bytes<'_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+/// The time and the step in the first half of a short record; both may be negative, modulo 2^64.
+fn unpack(head: u64) -> (u64, u64) {
+    let (since, step) = ((head << 32).cast_signed() >> 40, (head << 24).cast_signed() >> 56);
+    (since.cast_unsigned(), step.cast_unsigned())
+}
+
+/// Puts small differences of either sign next to zero, where they take few bytes.
+fn zigzag(difference: u64) -> u64 {
+    (difference << 1) ^ 0_u64.wrapping_sub(difference >> 63)
+}
+
+fn unzigzag(code: u64) -> u64 {
+    (code >> 1) ^ 0_u64.wrapping_sub(code & 1)
+}
+
+/// What these records begin with, where others have their kind, which is smaller.
+const RENEW: u8 = 0x70;
+const CONFIRMED: u8 = 0x72;
+const OUTPUTS: u8 = 0x74;
+/// Added to one of the first two, which then also tells of one output before it.
+const AFTER_OUTPUT: u8 = 1;
+/// The version of this crate.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Role, StateAt, Term, Ttl};
+
+    const RENEW_7: Request = Request::Renew { id: LeaseId::new(7).unwrap() };
+
+    /// A member that leads, with a lease; and what was recorded of it.
+    fn recorded() -> (Member, Vec<u8>) {
+        let config = Config::default();
+        let mut member = Member::new(&config, &StateAt::default()).unwrap();
+        let mut writer = Writer::new();
+        writer.start(Begin::Opened, Duration::ZERO, Instant::ZERO, &config, &member);
+        let grant = Request::Grant { id: LeaseId::new(7), ttl: Ttl::from_secs(10) };
+        let inputs = [
+            (5, MemberInput::Role(Role::Leader { term: Term(1), barrier: crate::LogIndex(0) })),
+            (3, MemberInput::Request { ticket: Ticket(1), request: grant }),
+            (9, MemberInput::Timeout),
+            (9, MemberInput::Request { ticket: Ticket(u64::MAX), request: RENEW_7 }),
+            (8, MemberInput::Request { ticket: Ticket(2), request: RENEW_7 }),
+        ];
+        for (now, input) in inputs {
+            let now = Instant::from_secs(now);
+            writer.input(now, &input);
+            member.handle_input(now, input).unwrap();
+            while let Some(output) = member.poll_output() {
+                writer.output(&output);
+            }
+        }
+        let mut block = Vec::new();
+        writer.take_records(&mut block);
+        (member, [Writer::HEADER, &Writer::head(&block), &block].concat())
+    }
+
+    #[test]
+    fn a_replay_says_the_same_and_ends_the_same() {
+        let (member, file) = recorded();
+        let (mut again, mut times, mut outputs) = (None, Vec::new(), 0);
+        for record in Reader::new(&file).unwrap() {
+            match record {
+                Record::Start(start) => again = Some(start.member),
+                Record::Input { now, input } => {
+                    times.push(now);
+                    again.as_mut().unwrap().handle_input(now, input).unwrap();
+                }
+                Record::Outputs { count, checksum } => {
+                    let mut said = Checksum::default();
+                    for _ in 0..count {
+                        said.add(&again.as_mut().unwrap().poll_output().unwrap());
+                    }
+                    assert_eq!(said.finish(), checksum);
+                    outputs += count;
+                }
+            }
+        }
+        assert_eq!(times, [5, 3, 9, 9, 8].map(Instant::from_secs));
+        assert!(outputs > 0);
+        let image = |member: &Member| postcard::to_allocvec(member).unwrap();
+        assert_eq!(image(&again.unwrap()), image(&member));
+    }
+
+    #[test]
+    fn a_file_is_read_up_to_where_it_was_cut_short_or_damaged() {
+        let (_, whole) = recorded();
+        let mut twice = whole.clone();
+        twice.extend(&whole[Writer::HEADER.len()..]);
+        let records = Reader::new(&whole).unwrap().count();
+        for cut in whole.len()..twice.len() {
+            let mut reader = Reader::new(&twice[..cut]).unwrap();
+            assert_eq!((reader.by_ref().count(), reader.unread()), (records, cut - whole.len()));
+        }
+        for damaged in whole.len()..twice.len() {
+            let mut file = twice.clone();
+            file[damaged] ^= 0x10;
+            let mut reader = Reader::new(&file).unwrap();
+            assert_eq!(reader.by_ref().count(), records, "byte {damaged}");
+            assert!(reader.unread() > 0);
+        }
+        assert_eq!(Reader::new(&twice).unwrap().count(), 2 * records);
+        assert_eq!(Reader::new(b"lessor recording 1\n").err(), Some(FormatError));
+    }
+
+    #[test]
+    fn a_renew_takes_16_bytes_with_the_output_before_it() {
+        let renew = |ticket| MemberInput::Request { ticket: Ticket(ticket), request: RENEW_7 };
+        let mut writer = Writer::new();
+        writer.input(Instant::ZERO, &renew(1));
+        writer.output(&Output::Confirm(Confirmation(1)));
+        writer.input(Instant::from_nanos(900), &renew(2));
+        assert_eq!(writer.pending(), 32);
+        let mut block = Vec::new();
+        writer.take_records(&mut block);
+        let file = [Writer::HEADER, &Writer::head(&block), &block].concat();
+        let records: Vec<_> = Reader::new(&file).unwrap().collect();
+        let [
+            Record::Input { .. },
+            Record::Outputs { count: 1, checksum },
+            Record::Input { now, input },
+        ] = &records[..]
+        else {
+            panic!("{records:?}")
+        };
+        let mut said = Checksum::default();
+        said.add(&Output::Confirm(Confirmation(1)));
+        assert_eq!((*checksum, now.as_nanos()), (said.finish(), 900));
+        assert!(matches!(input, MemberInput::Request { ticket: Ticket(2), .. }));
+    }
+
+    #[test]
+    fn times_may_go_back_and_small_steps_take_few_bytes() {
+        for difference in [0, 1, 5, 1 << 40, u64::MAX, u64::MAX - 6, 1 << 63] {
+            assert_eq!(unzigzag(zigzag(difference)), difference);
+        }
+        assert_eq!([0, 1, u64::MAX].map(zigzag), [0, 2, 1]);
+        let mut writer = Writer::new();
+        writer.input(Instant::from_secs(1), &MemberInput::Timeout);
+        let before = writer.records.len();
+        writer.input(Instant::from_secs(1) - Duration::from_nanos(9), &MemberInput::Timeout);
+        assert_eq!(writer.records.len() - before, 3);
+    }
+}
