@@ -22,8 +22,8 @@ use crate::Ttl;
 /// assert_eq!(config.retry_interval, Duration::from_secs(3));
 /// ```
 ///
-/// With the feature `serde` it is a map of its fields. Fields may be left out; unknown ones are refused.
-/// Times are whole milliseconds, rounded up; `u64::MAX` is [`Duration::MAX`]. As JSON:
+/// With the feature `serde` it is a map of its fields. Fields may be left out; unknown ones are rejected. Times are
+/// whole milliseconds, rounded up; `u64::MAX` is [`Duration::MAX`]. As JSON:
 ///
 /// ```
 /// # #[cfg(feature = "serde")]
@@ -40,19 +40,19 @@ use crate::Ttl;
 #[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
-    /// The shortest ttl. [`Member`](crate::Member) raises shorter ones to it when it *proposes* a grant.
-    /// The lessor itself never raises one, because members may have different settings.
+    /// The shortest TTL. [`Member`](crate::Member) raises shorter ones to it when it *proposes* a grant. The lessor
+    /// itself never raises one, because members may have different settings.
     ///
     /// At most [`Ttl::MAX`]. A driver with a larger one cannot be opened.
     ///
     /// Default 2 s (etcd: `minTTL`, from 10 election ticks of 100 ms; rounded up from 1.5 s).
     pub min_ttl: Ttl,
-    /// The largest number of expired leases that leave the lessor in a second. At most half of them
-    /// leave in any half second. A rate of 1 is one a second.
+    /// The maximum number of expired leases emitted per second, at most half of them in any half second. A rate of 1
+    /// emits one per second.
     ///
     /// Default 1000 a second (etcd: `defaultLeaseRevokeRate`).
     pub revoke_rate: NonZeroU32,
-    /// The time after which an expired lease that was not revoked leaves again.
+    /// The time after which an expired lease that was not revoked is emitted again.
     ///
     /// Default 3 s (etcd: `defaultExpiredleaseRetryInterval`). Zero is taken as 1 ms.
     #[cfg_attr(feature = "serde", serde(with = "millis"))]
@@ -69,50 +69,47 @@ pub struct Config {
     /// Default 1 s (etcd: the election timeout).
     #[cfg_attr(feature = "serde", serde(with = "millis"))]
     pub extend: Duration,
-    /// The time after which a request without an answer is answered with
-    /// [`RequestError::Unknown`](crate::RequestError::Unknown).
+    /// How long a request may wait before it fails with [`RequestError::Unknown`](crate::RequestError::Unknown).
     ///
     /// Default 7 s (etcd: `ReqTimeout`, 5 s and two election timeouts).
     #[cfg_attr(feature = "serde", serde(with = "millis"))]
     pub request_timeout: Duration,
-    /// How long a subscriber that takes no batches can hold up the revokes of expired leases. After
-    /// that it misses batches, and its stream says how many. Several slow subscribers share this
-    /// time.
+    /// How long a stalled subscriber can delay the revokes of expired leases. After that it misses batches, and its
+    /// stream says how many. Several slow subscribers share this time.
     ///
-    /// Default 10 s (etcd: none, it drops at once). With zero a subscriber without room misses batches at
-    /// once; with [`Duration::MAX`] it can hold up revokes for ever.
+    /// Default 10 s (etcd: none, it drops immediately). With zero a subscriber with a full buffer misses batches
+    /// immediately; with [`Duration::MAX`] it can delay revokes forever.
     #[cfg_attr(feature = "serde", serde(with = "millis"))]
     #[doc(alias = "subscriber_timeout")]
     #[cfg_attr(feature = "serde", serde(alias = "subscriber_timeout"))]
     pub subscriber_patience: Duration,
-    /// The largest number of requests in a driver at a time. Further ones wait. Renews do not count, and never
-    /// wait: a lease must not end because changes wait for a disk.
+    /// The maximum number of requests in flight in a driver; further callers wait. Renews are exempt, so that a slow
+    /// disk cannot make a lease expire.
     ///
     /// Default 4096.
     pub queue: NonZeroU32,
-    /// The largest number of items, or of log entries, that are applied in one piece, and of leases
-    /// that are put in order for listings. Other requests are served between pieces, so this bounds how
-    /// long they wait.
+    /// The chunk size: the maximum number of items or log entries applied, or leases sorted for listings, in one step.
+    /// Other requests are served between chunks, so this bounds their latency.
     ///
     /// Default 1000, a few milliseconds (etcd: none, a large command holds up all others).
     #[doc(alias = "chunk_size")]
     #[cfg_attr(feature = "serde", serde(alias = "chunk_size"))]
     pub piece: NonZeroU32,
-    /// The secret key of the hash index, which protects against ids that are chosen to collide. Nothing
-    /// observable depends on it.
+    /// The secret key of the hash index, which protects against IDs that are chosen to collide. Nothing observable
+    /// depends on it.
     ///
-    /// Default `None`: the driver draws one from the system, the bare core uses zero.
+    /// Default `None`: the driver generates a random one, the bare core uses zero.
     pub hash_key: Option<u128>,
-    /// A number that is mixed into the ids that a [`Member`](crate::Member) picks, so that two engines
-    /// pick different ones. Equal salts give equal ids.
+    /// A number that is mixed into the IDs that a [`Member`](crate::Member) picks, so that two engines pick different
+    /// ones. Equal salts give equal IDs.
     ///
-    /// The ids of a term count up from a number that follows from the salt and the term. So ids are
-    /// not secret: a lessee can guess those of others. A store that is restored from an older copy
-    /// repeats its terms. So a single engine needs a new salt for each opening, or it may pick an
-    /// id that a lessee still holds. A group with a persistent log does not.
+    /// The IDs of a term count up from a number that follows from the salt and the term. So IDs are not secret: a
+    /// lessee can guess those of others. A store that is restored from an older copy repeats its terms. So a single
+    /// engine needs a new salt for each opening, or it may pick an ID that a lessee still holds. A group with a
+    /// persistent log does not.
     ///
-    /// Default `None`: `lessor::open` draws one from the system at each opening, a driver uses the
-    /// salt of its store (`Stored::id_salt`), and a bare member uses zero.
+    /// Default `None`: `lessor::open` generates a random one on each start, a driver uses the salt of its store
+    /// (`Stored::id_salt`), and a bare member uses zero.
     pub id_salt: Option<u64>,
 }
 
@@ -198,7 +195,7 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// The first setting that no engine can work with.
+    /// The first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.min_ttl > Ttl::MAX {
             return Err(ConfigError::MinTtlTooLarge(self.min_ttl));
@@ -207,11 +204,11 @@ impl Config {
     }
 }
 
-/// Why a lease engine cannot work with a [`Config`].
+/// Why a [`Config`] is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// [`Config::min_ttl`] is above [`Ttl::MAX`], so no ttl can be raised to it.
+    /// [`Config::min_ttl`] is above [`Ttl::MAX`], so no TTL can be raised to it.
     MinTtlTooLarge(Ttl),
 }
 
@@ -248,7 +245,7 @@ impl Default for Config {
     }
 }
 
-/// Spans as whole milliseconds, rounded up, as a [`Ttl`] is.
+/// Encodes durations as whole milliseconds, rounded up like a [`Ttl`].
 #[cfg(feature = "serde")]
 mod millis {
     use core::time::Duration;

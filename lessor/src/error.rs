@@ -4,27 +4,27 @@ use core::fmt;
 
 use crate::LeaseId;
 
-/// The reason why a lessor refuses an operation (etcd: `ErrNotPrimary`, `ErrLeaseNotFound`,
-/// `ErrLeaseExists`, `ErrLeaseTTLTooLarge`).
+/// The reason why a lessor rejects an operation (etcd: `ErrNotPrimary`, `ErrLeaseNotFound`, `ErrLeaseExists`,
+/// `ErrLeaseTTLTooLarge`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Error {
     /// This member is not the primary. Only the primary renews, expires and knows remaining times.
     NotPrimary,
-    /// No lease has this id: it was never granted, or has been revoked.
+    /// No lease has this ID: it was never granted, or has been revoked.
     LeaseNotFound,
-    /// A lease with this id exists already.
+    /// A lease with this ID exists already.
     LeaseExists,
-    /// The requested ttl is above [`Ttl::MAX`](crate::Ttl::MAX).
+    /// The requested TTL is above [`Ttl::MAX`](crate::Ttl::MAX).
     TtlTooLarge,
-    /// A claimed item is held by another lease. The id is that of the holder of the first such item, in
-    /// the order of the claim. (etcd has no claim; there it is a transaction of the user.)
+    /// A claimed item is held by another lease. The ID is that of the holder of the first such item, in the order of
+    /// the claim. (etcd has no claim; there it is a transaction of the user.)
     ItemHeld(LeaseId),
-    /// An item to attach or claim has an empty key. A [`Member`](crate::Member) refuses it. A lessor
-    /// applies it, because its log may hold some of earlier versions.
+    /// An item to attach or claim has an empty key. A [`Member`](crate::Member) rejects it. A lessor applies it,
+    /// because its log may hold some of earlier versions.
     ///
-    /// A driver's handle also refuses a request above its size limit with this; see `Handle::check_size`.
+    /// A driver's handle also rejects a request above its size limit with this; see `Handle::check_size`.
     EmptyItem,
 }
 
@@ -48,9 +48,9 @@ impl core::error::Error for Error {}
 /// Why a lessor cannot recover a [`Snapshot`](crate::Snapshot).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotError {
-    /// Two records have the same id.
+    /// Two records have the same ID.
     LeaseTwice(LeaseId),
-    /// A ttl is above [`Ttl::MAX`](crate::Ttl::MAX), or the remaining time is above the ttl.
+    /// A TTL is above [`Ttl::MAX`](crate::Ttl::MAX), or the remaining time is above the TTL.
     TtlOutOfRange(LeaseId),
     /// An item is held by a lease that is missing.
     UnknownHolder(LeaseId),

@@ -1,9 +1,9 @@
 //! A lease engine: time-limited leases over arbitrary keys, with the semantics of etcd's `lease`
 //! package.
 //!
-//! A *lease* is a promise with a time limit. Its holder, the *lessee*, renews it. If nobody renews it
-//! for a whole *ttl*, the lease ends, and every *item* attached to it is deleted. That is enough for
-//! service registries, leader elections, locks, sessions and presence.
+//! A *lease* is a promise with a time limit. Its holder, the *lessee*, renews it. If it is not renewed for a whole
+//! *TTL*, the lease ends, and every *item* attached to it is deleted. That is enough for service registries, leader
+//! elections, locks, sessions and presence.
 //!
 //! # Layers
 //!
@@ -17,34 +17,33 @@
 //!
 //! - [`Lessor`] is the state machine: `no_std` with `alloc`, no clock, I/O, thread, lock or random
 //!   number. Calls carry the time in, and every consequence goes out as an [`Effect`].
-//! - [`Member`] adds what a *replicated* host needs, still without I/O: proposals and their answers,
-//!   promotion after a barrier, confirmed reads, revokes of expired leases.
-//! - `driver` (feature `tokio`) moves bytes and time for a member: a `Driver` runs it over a `Runtime`,
-//!   a `Backend` and a `Log`, and a `Handle` asks it.
+//! - [`Member`] adds what a *replicated* host needs, still without I/O: proposals and their responses, promotion after
+//!   a barrier, confirmed reads, revokes of expired leases.
+//! - `driver` (feature `tokio`) does the I/O for a member: a `Driver` runs it over a `Runtime`, a `Backend` and a
+//!   `Log`, and a `Handle` sends it requests.
 //! - `backend` (features `tokio` or `redb`) stores leases. `open` (both features) combines all of it in
 //!   one call.
-//! - [`testing`] has a lessor with a clock that a test moves by hand, and a suite for logs.
+//! - [`testing`] has a lessor with a manual clock, and a suite for logs.
 //!
 //! # The contract of the core
 //!
-//! 1. **Time is an argument.** Each call takes `now`, a moment on the host's clock. That clock must
-//!    never go back; a `now` before the last one is taken as the last one.
+//! 1. **Time is an argument.** Each call takes `now`, an instant on the host's clock. That clock must never go back; a
+//!    `now` before the last one is taken as the last one.
 //! 2. **Drain after each call.** Take [`poll_effect`](Lessor::poll_effect) until it is `None`, in order.
 //! 3. **One drain, one transaction.** Its [`Write`](Effect::Write)s, [`RangeDelete`](Effect::RangeDelete)s and
-//!    [`Host`](Effect::Host) commands are made durable together, in their order, with the log index at which
-//!    they stand if there is a log.
-//! 4. **Answer after the commit.** [`Renewed`](Effect::Renewed) and the results of
-//!    [`apply`](Lessor::apply) leave the host only when that transaction is durable.
-//!    [`try_renew`](Lessor::try_renew) returns most answers without an effect.
-//! 5. **Expired is a request.** For each lease of an [`Expired`](Effect::Expired) batch, apply a
-//!    [`Command::Revoke`]. Until then the lease and its items exist, and a lease that is not revoked
-//!    comes again. [`Checkpoint`](Effect::Checkpoint) is a request of the same kind.
+//!    [`Host`](Effect::Host) commands are made durable together, in their order, with the applied index if there is a
+//!    log.
+//! 4. **Answer after the commit.** [`Renewed`](Effect::Renewed) and the results of [`apply`](Lessor::apply) are sent
+//!    only when that transaction is durable. [`try_renew`](Lessor::try_renew) returns most responses without an effect.
+//! 5. **Expired is a request.** For each lease of an [`Expired`](Effect::Expired) batch, apply a [`Command::Revoke`].
+//!    Until then the lease and its items exist, and a lease that is not revoked is emitted again.
+//!    [`Checkpoint`](Effect::Checkpoint) is a request of the same kind.
 //! 6. **Wake it.** Call [`handle_timeout`](Lessor::handle_timeout) when the clock reaches
 //!    [`poll_timeout`](Lessor::poll_timeout). An early call does nothing, a late one is only late.
 //! 7. **Only a primary tells time.** [`promote`](Lessor::promote) one member, once it has applied
 //!    everything decided before. [`demote`](Lessor::demote) it as soon as its leadership is in doubt.
-//! 8. **After a restart** hand the stored state to [`recover`](Lessor::recover), then promote. Every
-//!    lease then starts with its checkpointed remainder, or else its whole ttl, because no clock outlives its process.
+//! 8. **After a restart** hand the stored state to [`recover`](Lessor::recover), then promote. Every lease then starts
+//!    with its checkpointed remainder, or else its full TTL, because no clock outlives its process.
 //! 9. **Replicas apply the same commands in the same order.** Renew, promote, demote and time are
 //!    local. Members that have applied the same log have the same [`digest`](Lessor::digest).
 //!
@@ -52,7 +51,7 @@
 //!
 //! # A host in twenty lines
 //!
-//! It keeps its values in memory and has no log, so it applies at once whatever the core requests.
+//! It keeps its values in memory and has no log, so it applies immediately whatever the core requests.
 //!
 //! ```
 //! use lessor::{Command, Config, Effect, Instant, Item, LeaseId, Lessor, Ttl};
@@ -100,8 +99,7 @@
 //!
 //! - `std`: shared by the features below.
 //! - `serde`: `Serialize` and `Deserialize` for everything that a trace or a wire carries.
-//! - `recording`: what a member was told and said, as bytes; with `tokio`, a flight recorder that writes
-//!   them to files.
+//! - `recording`: a member's inputs and outputs, as bytes; with `tokio`, a flight recorder that writes them to files.
 //! - `redb`: a backend on the embedded store redb.
 //! - `tokio`: the driver, its handle, and the runtime on tokio.
 //! - `metrics`: the driver counts and measures through the facade [`metrics`](https://docs.rs/metrics).

@@ -1,4 +1,4 @@
-//! What the unit tests share. A check must find the damage that is done on purpose, and random cases must come again.
+//! Unit test helpers: canaries for invariant checks, and reproducible property tests.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::string::String;
@@ -15,11 +15,11 @@ fn a_test_that_hangs_is_ended() {
     hang::watch_all("test_util::a_test_that_hangs_is_ended");
 }
 
-/// What a check says when it fails.
+/// The panic message of a failing check.
 ///
 /// # Panics
 ///
-/// If it does not fail, for then it would not notice a bug either.
+/// If the check passes, since it would then miss a real bug too.
 pub(crate) fn panic_message(check: impl FnOnce()) -> String {
     let panic = catch_unwind(AssertUnwindSafe(check)).expect_err("the check finds nothing");
     match panic.downcast::<String>() {

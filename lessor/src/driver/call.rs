@@ -9,13 +9,13 @@ use crate::{ExpiredBatch, Instant, Request, RequestError, Response, Ticket};
 #[derive(Debug)]
 pub(super) enum Call {
     Request {
-        /// When it came, on the clock of the engine.
+        /// The arrival time, on the engine's clock.
         received: Instant,
         ticket: Ticket,
         request: Request,
         caller: Caller,
     },
-    /// Nobody waits for this answer any more.
+    /// The caller cancelled this request.
     Forget(Ticket),
     Subscribe {
         subscriber: u64,
@@ -24,11 +24,11 @@ pub(super) enum Call {
     },
     /// This subscriber is gone.
     Unsubscribe { subscriber: u64 },
-    /// The engine is to end, when all that came before is served.
+    /// Stop the engine after serving all earlier calls.
     Stop,
 }
 
-/// Who waits for an answer.
+/// A caller that awaits a response.
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) reply: oneshot::Sender<Result<Response, RequestError>>,

@@ -9,14 +9,14 @@ use crate::{ConfigError, Digest, Error, RequestError, SnapshotError};
 /// Why a driver could not start, or has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// No engine can work with the settings. Nothing was opened.
+    /// The settings are invalid. Nothing was opened.
     #[error("the lease engine cannot be opened: {0}")]
     Config(#[from] ConfigError),
     /// The backend failed. Changes that were not durable yet may or may not be stored, and were not
     /// acknowledged.
     #[error(transparent)]
     Backend(#[from] BackendError),
-    /// The stored state, or a state that the log delivered, contradicts itself.
+    /// The stored state, or a snapshot from the log, is inconsistent.
     #[error("the lease state is inconsistent: {0}; restore the store from a copy")]
     State(#[from] SnapshotError),
     /// The stored state is consistent, but does not match the stored digest.
@@ -32,8 +32,8 @@ pub enum DriverError {
     /// The log cannot start, or it has ended.
     #[error("the log of the lease engine is out of service: {0}")]
     Log(LogError),
-    /// The engine was ended by [`Handle::abort`](super::Handle::abort), or its task is gone: it was aborted, it panicked, or its
-    /// runtime was shut down. A commit under way may still reach the store. Until then the store stays
+    /// The engine was ended by [`Handle::abort`](super::Handle::abort), or its task is gone: it was aborted, it
+    /// panicked, or its runtime was shut down. A commit in flight may still reach the store. Until then the store stays
     /// locked.
     #[error("the lease engine was aborted, or its task is gone; open it again")]
     Aborted,
@@ -45,7 +45,7 @@ pub enum CallError {
     /// The engine answered with an error.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The engine has ended with this error. The request may or may not have been carried out.
+    /// The engine has ended with this error. The request may or may not have been executed.
     #[error("the lease engine has failed: {0}")]
     Failed(Arc<DriverError>),
     /// The task that renews the lease of a [`KeepAlive`](super::KeepAlive) is gone, for instance with its
@@ -56,8 +56,7 @@ pub enum CallError {
     Unattended,
 }
 
-/// Answers are equal by value. Failures are equal if they are the same error of the same engine, because
-/// errors of the system cannot be compared.
+/// Request errors compare by value. Engine failures compare by identity, because I/O errors are not comparable.
 impl PartialEq for CallError {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
@@ -72,7 +71,7 @@ impl PartialEq for CallError {
 impl Eq for CallError {}
 
 impl CallError {
-    /// The refusal of the lessor, if that is the reason.
+    /// The rejection of the lessor, if that is the reason.
     #[must_use]
     pub fn refusal(&self) -> Option<Error> {
         match self {
@@ -85,7 +84,7 @@ impl CallError {
     }
 }
 
-/// What the caller of another member is told, which has [forwarded](super::Forward) the request to this engine.
+/// The error returned to a member that [forwarded](super::Forward) the request to this engine.
 impl From<CallError> for RequestError {
     fn from(error: CallError) -> Self {
         match error {

@@ -49,35 +49,35 @@ use crate::{
 pub struct Driver<R, B, L> {
     runtime: Arc<R>,
     config: Config,
-    /// Away while it commits.
+    /// `None` while a blocking job owns it.
     backend: Option<B>,
     log: L,
     member: Member,
     observer: Option<Box<dyn Observer>>,
-    /// The time of this turn, once it was read.
+    /// The cached time of this loop iteration.
     now: Option<Instant>,
     calls: mpsc::UnboundedReceiver<Call>,
     permits: Arc<Semaphore>,
-    /// How many permits are to be given back, together.
+    /// Permits to release in one batch.
     freed_permits: usize,
     callers: BTreeMap<Ticket, Caller>,
     subscribers: Subscribers,
     job: Option<BackendJob<B>>,
-    /// What has gathered for a commit is to be committed in this turn.
+    /// Whether to commit the batched changes in this iteration.
     commits: bool,
     retry: DeletionRetry,
-    /// It is time to try again to delete what is undeleted.
+    /// Whether a retry of failed deletions is due.
     delete_again: bool,
     snapshot: SnapshotRequest,
-    /// What the host has replied to the commands that have just become durable.
+    /// Replies to the host commands that just became durable.
     replies: BTreeMap<LogIndex, Vec<u8>>,
-    /// Changes were requested or done in this turn, so more may come.
+    /// Changes were requested or committed in this iteration, so more may follow.
     gathers: bool,
-    /// The leases of which it was told that their items could not be deleted.
+    /// The leases whose failed deletions are already logged.
     undeleted: Vec<LeaseId>,
-    /// Somebody has asked to stop: no request is served any more that comes now.
+    /// A stop was requested: new requests are rejected.
     stopping: bool,
-    /// It is to end without waiting for anything.
+    /// Set to exit immediately.
     aborted: Arc<AtomicBool>,
     end: ExitSender,
     #[cfg(feature = "metrics")]
@@ -175,14 +175,14 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         if outcome.as_ref().is_err_and(|error| matches!(**error, DriverError::Aborted)) {
             return outcome;
         }
-        // Whoever opens the store next must find it closed, even if a commit outlived the log.
+        // The store must be closed before it can be reopened, even if a commit outlived the log.
         if let Some(job) = self.job.take() {
             self.backend = Some(job.await.1);
         }
         if !self.close_log().await {
             return outcome;
         }
-        // A flight recorder writes its last lines.
+        // Flushes a flight recorder.
         drop(self.observer.take());
         let backend = self.backend.take();
         self.runtime.run_blocking(move || drop(backend)).await;
@@ -218,7 +218,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 self.gather().await?;
                 continue;
             }
-            // All else gets its turn, though somebody who is refused at once may ask again at once, for ever.
+            // Rounds are bounded, or a rejected client that retries in a loop would starve all else.
             rounds = 0;
             #[cfg(feature = "metrics")]
             self.update_gauges();
@@ -275,12 +275,12 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     None => self.snapshot.request(),
                 },
                 Wake::Timeout => {
-                    // A renew that is here already may have come before its lease was due.
+                    // A queued renew may have arrived before its lease was due.
                     while let Ok(call) = self.calls.try_recv() {
                         self.take(call)?;
                     }
                     self.input(MemberInput::Timeout)?;
-                    // More is due at once: other tasks of this thread run in between.
+                    // More work is already due: let this thread's other tasks run first.
                     if self.member.poll_timeout().is_some_and(|at| at <= self.runtime.now()) {
                         self.yield_to_callers().await;
                     }
@@ -295,7 +295,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     for call in calls {
                         self.take(call)?;
                     }
-                    // However many calls come, what was begun comes to its end.
+                    // A steady stream of calls must not starve the apply.
                     if self.member.is_applying() {
                         self.input(MemberInput::GoOn)?;
                     }
@@ -309,7 +309,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         }
     }
 
-    /// Does what the member says, until there is nothing more that may be done now.
+    /// Executes the member's outputs until none is ready.
     fn do_outputs(&mut self) {
         if self.delete_again && self.backend.is_some() {
             self.delete_again = false;
@@ -335,7 +335,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 Output::Campaign => self.log.campaign(),
                 Output::Resign => self.log.resign(),
                 Output::Commit(transaction) => self.commit(transaction),
-                // A renew, which takes no room.
+                // Renews hold no permit.
                 Output::Waits(_) => {}
                 Output::Answer { ticket, mut answer } => {
                     if let Ok(Response::Host { index, reply }) = &mut answer {
@@ -343,7 +343,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     }
                     if let Some(caller) = self.callers.remove(&ticket) {
                         self.freed_permits += usize::from(caller.has_permit);
-                        // Whoever asked may have gone.
+                        // The caller may have cancelled.
                         let _ = caller.reply.send(answer);
                     }
                 }
@@ -369,7 +369,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         });
     }
 
-    /// Has the backend do this.
+    /// Runs a blocking job on the backend.
     fn with_backend(
         &mut self,
         work: impl FnOnce(&mut B) -> Result<Done, BackendError> + Send + 'static,
@@ -391,7 +391,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         self.undeleted = undeleted.into_iter().map(|undeleted| undeleted.lease).collect();
     }
 
-    /// The select is biased, so it draws no random numbers.
+    /// The select is biased, so it uses no random numbers.
     async fn wait(&mut self) -> Wake<B> {
         let deadline = self.member.poll_timeout();
         let timeout = async {
@@ -429,7 +429,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             () = retry => Wake::Retry,
             () = self.subscribers.ready() => Wake::Subscribers,
             _ = self.calls.recv_many(&mut calls, CALL_BATCH), if !no_more => Wake::Calls(calls),
-            // Last, so that whatever has come is served between two pieces.
+            // Last, so that pending inputs are served between chunks.
             () = std::future::ready(()), if self.member.is_applying() => Wake::Apply,
             never = observed => match never {},
         }
@@ -439,7 +439,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         match call {
             Call::Request { caller, .. } if self.stopping => {
                 self.freed_permits += usize::from(caller.has_permit);
-                // Whoever asked may have gone.
+                // The caller may have cancelled.
                 let _ = caller.reply.send(Err(RequestError::Stopped));
                 Ok(())
             }
@@ -457,7 +457,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             },
             Call::Subscribe { subscriber, sender, reply } => {
                 self.subscribers.add(subscriber, sender);
-                // Whoever asked may have gone; then the queue is closed and goes too.
+                // If the caller cancelled, its queue is closed and will be removed.
                 let _ = reply.send(());
                 Ok(())
             }
@@ -473,14 +473,14 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         }
     }
 
-    /// Hands expired batches to those who watch, and holds further ones while somebody has no room.
+    /// Delivers expired batches, and applies backpressure while a subscriber lags.
     fn deliver(&mut self) -> Result<(), DriverError> {
         let held = self.subscribers.lagging() > 0;
         self.subscribers.flush();
         self.hold_expired(held)
     }
 
-    /// Tells the member whether batches must wait, if they must or did before.
+    /// Updates the member's backpressure if it is or was active.
     fn hold_expired(&mut self, held: bool) -> Result<(), DriverError> {
         let hold = self.subscribers.lagging() > 0;
         if held || hold { self.input(MemberInput::HoldExpired(hold)) } else { Ok(()) }
@@ -491,8 +491,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         self.input_at(now, input)
     }
 
-    /// Takes the requests that come at the same time. Whoever was answered together often asks again together, and
-    /// a commit of many costs little more than one of a few.
+    /// Batches concurrent requests (group commit). Callers answered together often send their next requests together,
+    /// and a large commit costs little more than a small one.
     async fn gather(&mut self) -> Result<(), DriverError> {
         for _ in 0..TURNS_TO_GATHER {
             self.yield_to_callers().await;
@@ -507,14 +507,14 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         Ok(())
     }
 
-    /// While a commit is on its way, the next one gathers anyway. A large one costs most for its changes.
+    /// Changes are batched anyway while a commit is in flight, and a large commit gains little from more.
     fn is_worth_gathering(&mut self) -> bool {
         let is_small = |commit: &Transaction| commit.changes.len() < ENOUGH_CHANGES;
         self.backend.is_some() && self.member.next_commit().is_none_or(is_small)
     }
 
     async fn yield_to_callers(&mut self) {
-        // Callers that wait for a permit are among the others.
+        // Callers blocked on a permit must run too.
         self.permits.add_permits(std::mem::take(&mut self.freed_permits));
         yield_now().await;
         self.now = None;
@@ -562,27 +562,27 @@ enum Wake<B> {
     Apply,
 }
 
-/// What a backend has done.
+/// The result of a backend job.
 enum Done {
-    /// The store now stands here.
+    /// The store's new applied index.
     Committed(LogIndex),
-    /// It has tried again to delete what is undeleted.
+    /// Failed deletions were retried.
     Deleted,
-    /// The whole state, for a member that is far behind.
+    /// A snapshot for a lagging member.
     Read(Result<StateAt, BackendError>),
 }
 
-/// A backend at work: it comes back with the result.
+/// A blocking job, which returns the backend with its result.
 type BackendJob<B> =
     Pin<Box<dyn Future<Output = (Result<Done, BackendError>, B)> + Send + 'static>>;
 
-/// How many requests are taken before the member's outputs are done.
+/// The maximum number of calls handled before the member's outputs are drained.
 const CALL_BATCH: usize = 256;
-/// How often all other tasks run before a commit, or a proposal to the log, begins that could hold more.
+/// Yields per batching round, before a commit or proposal that could hold more.
 const TURNS_TO_GATHER: usize = 3;
-/// How often that is done in a row, as long as more requests come.
+/// The maximum number of consecutive batching rounds.
 const ROUNDS_TO_GATHER: usize = 10;
-/// A commit of so many changes waits for no more.
+/// Batching ends once a commit has this many changes.
 const ENOUGH_CHANGES: usize = 100;
 /// Log filters name the public module.
 const TARGET: &str = "lessor::driver";

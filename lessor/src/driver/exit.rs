@@ -13,7 +13,7 @@ pub(super) fn channel() -> (ExitSender, ExitReceiver) {
     (ExitSender { outcome: outcome.clone(), _gone: receiver }, ExitReceiver { outcome, gone })
 }
 
-/// The end of a driver, as its handles see it.
+/// The handles' side of the exit signal.
 #[derive(Clone, Debug)]
 pub(super) struct ExitReceiver {
     outcome: Arc<OnceLock<Result<(), Arc<DriverError>>>>,
@@ -21,7 +21,7 @@ pub(super) struct ExitReceiver {
     gone: mpsc::Sender<()>,
 }
 
-/// The end of a driver, as the driver declares it; dropping it wakes those who wait.
+/// The driver's side of the exit signal. Dropping it wakes all waiters.
 #[derive(Debug)]
 pub(super) struct ExitSender {
     outcome: Arc<OnceLock<Result<(), Arc<DriverError>>>>,
@@ -38,12 +38,12 @@ impl ExitReceiver {
         self.outcome()
     }
 
-    /// How a driver that is gone has ended; one that said nothing was torn down.
+    /// The outcome of an exited driver. One that declared none was aborted.
     fn outcome(&self) -> Result<(), Arc<DriverError>> {
         self.outcome.get_or_init(|| Err(Arc::new(DriverError::Aborted))).clone()
     }
 
-    /// Why a call was not taken: the driver has ended, or takes no more calls.
+    /// Why a call was not accepted: the driver has exited or is stopping.
     pub(super) fn error(&self) -> CallError {
         match self.outcome.get() {
             None if !self.gone.is_closed() => CallError::Request(RequestError::Stopped),
@@ -51,7 +51,7 @@ impl ExitReceiver {
         }
     }
 
-    /// Why a call that was taken has no answer.
+    /// Why an accepted call got no response.
     pub(super) fn torn_down(&self) -> CallError {
         match self.outcome() {
             Err(error) => CallError::Failed(error),

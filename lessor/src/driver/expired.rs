@@ -13,10 +13,9 @@ use crate::ExpiredBatch;
 /// The stream of expired batches of an engine, in order, each before its leases are revoked (etcd:
 /// `ExpiredLeasesC`).
 ///
-/// The engine revokes the leases by itself. A lease whose revoke was lost comes again. While 16 batches
-/// wait here, no further lease is revoked for up to
-/// [`Config::subscriber_patience`](crate::Config::subscriber_patience). Batches after that are missed, and
-/// [`Missed`] counts them. So take the batches, or drop the stream.
+/// The engine revokes the leases by itself. A lease whose revoke was lost is emitted again. While 16 batches wait here,
+/// no further lease is revoked for up to [`Config::subscriber_patience`](crate::Config::subscriber_patience). Batches
+/// after that are missed, and [`Missed`] counts them. So take the batches, or drop the stream.
 #[derive(Debug)]
 pub struct Expired {
     pub(super) batches: mpsc::Receiver<Result<ExpiredBatch, Missed>>,

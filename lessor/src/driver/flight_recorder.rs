@@ -21,8 +21,8 @@ use super::Observer;
 use crate::recording::{Begin, Writer};
 use crate::{Config, Instant, Member, MemberInput, Output};
 
-/// Records an engine into a folder, so that what happened in production can be replayed:
-/// `cargo sim replay FOLDER` of the crate `lessor-sim`.
+/// Records an engine into a directory, so that what happened in production can be replayed: `cargo sim replay FOLDER`
+/// of the crate `lessor-sim`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -42,53 +42,52 @@ use crate::{Config, Instant, Member, MemberInput, Output};
 /// With a driver of your own: `driver.observe(recorder)`. With a loop of your own, call each method of
 /// [`Observer`] when its docs say so; without [`waits`](Observer::waits) the last records are written late.
 ///
-/// The folder holds a ring of files of the format [`recording`](crate::recording). Together they
-/// stay [within a limit](Self::with_limit) of 64 MiB, and the oldest is removed first. Each file
-/// begins with the whole state of the member, so it can be replayed without the earlier ones. A
-/// folder may be reused, by one engine at a time. It reveals as much as the store does: every id,
-/// item and ttl.
+/// The directory holds a ring of files of the format [`recording`](crate::recording). Together they stay [within a
+/// limit](Self::with_limit) of 64 MiB, and the oldest is removed first. Each file begins with a snapshot of the member,
+/// so it can be replayed without the earlier ones. A directory may be reused, by one engine at a time. It reveals as
+/// much as the store does: every ID, item and TTL.
 ///
-/// The engine never waits for the recorder. A thread writes every 20 ms. So a killed process loses
-/// the last 20 ms, and a power loss also loses what the file system had not written yet. If the disk
-/// is too slow, a part of the recording is left out, and the replay says so. If the disk fails, the
-/// recorder reports an error to [`tracing`](https://docs.rs/tracing) and ends; the engine goes on.
+/// The engine never waits for the recorder. A thread writes every 20 ms. So a killed process loses the last 20 ms, and
+/// a power loss also loses what the file system had not written yet. If the disk is too slow, records are dropped, and
+/// the replay reports the gap. If the disk fails, the recorder reports an error to [`tracing`](https://docs.rs/tracing)
+/// and ends; the engine continues.
 ///
-/// What it costs is in docs/BENCHMARKS.md.
+/// See docs/BENCHMARKS.md for the overhead.
 #[derive(Debug)]
 pub struct FlightRecorder {
-    /// Where the thread will write; there until it does, or for good if there is to be none.
+    /// The files, until the writer thread (if any) takes them.
     ring: Option<Ring>,
     has_thread: bool,
     thread: Option<JoinHandle<()>>,
     queue: Arc<Queue>,
-    /// That of the engine, as the thread knows it.
+    /// The engine's waker, as last shared with the thread.
     waker: Option<Waker>,
     writer: Writer,
-    /// There once the engine is open.
+    /// Set when the engine opens.
     config: Option<Config>,
-    /// When a file has so many bytes, the next one begins.
+    /// The file size in bytes that triggers rotation.
     file_limit: usize,
-    /// How many bytes of records the current file has room for, beside those that were handed over.
+    /// Bytes left in the current file after the records already queued.
     room: usize,
-    /// How many bytes may wait for the disk. If there are more, what comes is left out.
+    /// The backlog in bytes above which new records are dropped.
     most_pending: usize,
-    /// Whether it waits for the thread, and leaves out what comes.
+    /// Whether records are dropped until the thread catches up.
     behind: bool,
 }
 
 impl FlightRecorder {
-    /// Creates a recorder that writes to this folder, which is created if it does not exist.
-    /// Nothing is written before an engine is observed.
+    /// Creates a recorder that writes to this directory, which is created if it does not exist. Nothing is written
+    /// before an engine is observed.
     ///
     /// # Errors
     ///
-    /// If the folder cannot be created or read.
+    /// If the directory cannot be created or read.
     pub fn create(folder: impl AsRef<Path>) -> io::Result<Self> {
         Self::new(Folder::open(folder.as_ref())?, true)
     }
 
-    /// Creates a recorder without a thread, for simulations: it writes to these files when it is told to
-    /// [`write`](Self::write). If a quarter of its limit waits for that, it leaves out what comes.
+    /// Creates a recorder without a thread, for simulations: call [`write`](Self::write) to flush it to `files`. It
+    /// drops new records once the backlog exceeds a quarter of its limit.
     ///
     /// # Errors
     ///
@@ -116,8 +115,8 @@ impl FlightRecorder {
         Ok(recorder.with_limit(DEFAULT_LIMIT))
     }
 
-    /// Sets how many bytes all files together may have. The two newest are always kept, and each
-    /// has room for several times the state of the member.
+    /// Limits the total size of the files, in bytes. The two newest are always kept, and each can hold several times
+    /// the member's state.
     ///
     /// Default 64 MiB.
     #[must_use]
@@ -129,11 +128,11 @@ impl FlightRecorder {
         self
     }
 
-    /// The files of the recording in a folder, in order.
+    /// The files of the recording in a directory, in order.
     ///
     /// # Errors
     ///
-    /// If the folder cannot be read.
+    /// If the directory cannot be read.
     pub fn files(folder: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
         let paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
         let mut files = paths.collect::<io::Result<Vec<_>>>()?;
@@ -142,8 +141,7 @@ impl FlightRecorder {
         Ok(files)
     }
 
-    /// The next file begins, with how the member is now. If the disk is too slow for it, what comes is left
-    /// out.
+    /// Starts the next file with a snapshot of the member, or drops records if the backlog is too large.
     #[cold]
     fn start(&mut self, begin: Begin, now: Instant, member: &Member) {
         self.hand_over();
@@ -160,7 +158,7 @@ impl FlightRecorder {
         self.writer.start(begin, time_of_day(), now, config, member);
         let state = self.hand_over();
         self.room = self.file_limit.max(SHARE * state) - state;
-        // A simulation has small files, and is to see that something is left out.
+        // Simulations use small files and must be able to produce gaps.
         let least = if self.has_thread { MOST_PENDING } else { self.file_limit.saturating_mul(2) };
         self.most_pending = least.max(2 * state);
     }
@@ -171,7 +169,7 @@ impl FlightRecorder {
         self.queue.lock().engine = Some(waker.clone());
     }
 
-    /// Records again, if the thread has written all.
+    /// Resumes recording once the backlog is written.
     #[cold]
     fn catch_up(&mut self, now: Instant, member: &Member) {
         let writes = match &self.thread {
@@ -183,8 +181,7 @@ impl FlightRecorder {
         }
     }
 
-    /// Hands over what was written. If the thread is not hungry, there is too much of it already, and what comes
-    /// is left out.
+    /// Queues the buffered records. If the thread is busy, the buffer overflowed, so later records are dropped.
     #[cold]
     fn feed(&mut self, is_hungry: bool) {
         if !self.behind {
@@ -194,7 +191,7 @@ impl FlightRecorder {
         }
     }
 
-    /// Writes what was handed over since the last call. A recorder that has a thread leaves that to it.
+    /// Writes the records queued since the last call. A no-op once a writer thread runs.
     pub fn write(&mut self) {
         if let Some(ring) = &mut self.ring {
             let mut block = Vec::new();
@@ -206,7 +203,7 @@ impl FlightRecorder {
         }
     }
 
-    /// Lets the thread have what was written, and gives its length.
+    /// Queues the buffered records for the thread and returns their size in bytes.
     fn hand_over(&mut self) -> usize {
         let mut pending = self.queue.lock();
         let before = pending.block.len();
@@ -221,7 +218,7 @@ impl FlightRecorder {
 
 impl Observer for FlightRecorder {
     fn opened(&mut self, now: Instant, config: &Config, member: &Member) {
-        // The key is nobody's business, and nothing depends on it.
+        // The key is secret, and replay does not depend on it.
         self.config = Some(Config { hash_key: None, ..config.clone() });
         self.start(Begin::Opened, now, member);
         let Some(ring) = self.ring.take_if(|_| self.has_thread) else { return };
@@ -288,8 +285,8 @@ impl Drop for FlightRecorder {
     }
 }
 
-/// Between the engine and the thread that writes. The engine hands over what it has recorded only when the
-/// thread is hungry, so that it rarely takes the lock.
+/// Connects the engine to the writer thread. The engine queues records only when the thread is idle, so it rarely takes
+/// the lock.
 #[derive(Debug, Default)]
 struct Queue {
     pending: Mutex<Pending>,
@@ -298,26 +295,26 @@ struct Queue {
     hungry: AtomicBool,
 }
 
-/// What the thread has not taken.
+/// Records queued for the thread.
 #[derive(Debug, Default)]
 struct Pending {
-    /// The records that end the files before the last.
+    /// The final records of each earlier file.
     ended: Vec<Vec<u8>>,
-    /// Those of the last.
+    /// The records of the current file.
     block: Vec<u8>,
     closed: bool,
-    /// Wakes the engine, which may wait with something in hand.
+    /// Wakes the engine, which may be idle with buffered records.
     engine: Option<Waker>,
 }
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, Pending> {
-        // What a thread has left half done that panicked is a block less, or one that is not whole.
+        // A panic under the lock at worst loses or truncates a block.
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets the engine gather for a little, and waits for something to write: what ends files, and the next
-    /// block. Nothing comes after `None`.
+    /// Waits one batching interval, then for records: the tails of finished files and the next block. `None` once the
+    /// queue is closed and empty.
     fn next(&self, block: &mut Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let gathers = |pending: &mut Pending| !pending.closed;
         let pending = self.wake.wait_timeout_while(self.lock(), GATHER, gathers);
@@ -334,10 +331,10 @@ impl Queue {
     }
 }
 
-/// What ends files, and the next block, if there is something.
+/// Takes the tails of finished files and the next block, if any.
 fn take(pending: &mut Pending, block: &mut Vec<u8>) -> Option<Vec<Vec<u8>>> {
     let some = !pending.is_empty();
-    // The engine goes on in the room of the block before.
+    // The engine reuses the previous block's allocation.
     block.clear();
     std::mem::swap(block, &mut pending.block);
     some.then(|| std::mem::take(&mut pending.ended))
@@ -353,9 +350,9 @@ impl Pending {
     }
 }
 
-/// The files of a recording, which have numbers that rise: those of a folder, or of a simulation.
+/// The sequentially numbered files of a recording, in a directory or simulated.
 pub trait RecordingFiles: fmt::Debug + Send {
-    /// The numbers of those that are there, with their lengths in bytes, oldest first.
+    /// The number and size in bytes of each file, oldest first.
     ///
     /// # Errors
     ///
@@ -384,7 +381,7 @@ pub trait RecordingFiles: fmt::Debug + Send {
     fn remove(&mut self, number: u64) -> io::Result<()>;
 }
 
-/// Those of a folder.
+/// Recording files in a directory.
 struct Folder {
     path: PathBuf,
     last: Option<File>,
@@ -443,7 +440,7 @@ impl Ring {
         Ok(Self { files: Box::new(files), limit: DEFAULT_LIMIT, lengths })
     }
 
-    /// Writes whatever comes, until nothing does any more.
+    /// Writes records until the queue closes or a write fails.
     fn record(mut self, queue: &Queue) {
         let mut block = Vec::new();
         while let Some(ended) = queue.next(&mut block) {
@@ -453,7 +450,7 @@ impl Ring {
         }
     }
 
-    /// Writes what ends files, and then a block. If that is impossible it says why.
+    /// Writes the tails of finished files, then a block. Logs any failure.
     fn has_written(&mut self, ended: Vec<Vec<u8>>, block: &[u8]) -> bool {
         let written = self.write_all(ended, block);
         if let Err(error) = &written {
@@ -517,9 +514,9 @@ const SUFFIX: &str = ".rec";
 const DEFAULT_LIMIT: u64 = 64 << 20;
 /// How many files share the limit.
 const FILES: u64 = 8;
-/// A file has this many times the bytes of the state that it begins with, if that is more.
+/// A file's size limit is at least this multiple of its initial snapshot.
 const SHARE: usize = 4;
-/// If so many bytes wait for the disk, and twice the state that the file begins with, what comes is left out.
+/// Records are dropped when the backlog exceeds both this many bytes and twice the file's snapshot.
 const MOST_PENDING: usize = 16 << 20;
-/// How long the thread lets the engine gather, so that it writes seldom.
+/// The writer thread's batching interval.
 const GATHER: Duration = Duration::from_millis(20);

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use crate::{MemberId, Request, RequestError, Response};
 
-/// Takes requests to the member that leads, for a [`Handle`](super::Handle) of another one.
+/// Forwards requests from a follower's [`Handle`](super::Handle) to the leader.
 pub trait Forward: Send + Sync + 'static {
-    /// Has `leader` carry out a request, and returns its answer. Without one it returns [`RequestError::Unknown`] if
-    /// the request may have arrived, else [`RequestError::NotPrimary`].
+    /// Sends a request to `leader` and returns its response. Without one it returns [`RequestError::Unknown`] if the
+    /// request may have arrived, else [`RequestError::NotPrimary`].
     fn forward(&self, leader: MemberId, request: Request) -> Forwarded<'_>;
 }
 
-/// The answer to a request that was [forwarded](Forward).
+/// The response to a request that was [forwarded](Forward).
 pub type Forwarded<'a> = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send + 'a>>;
 
 #[derive(Clone)]

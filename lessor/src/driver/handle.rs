@@ -1,4 +1,4 @@
-//! The asking side of a driver: cheap to clone, safe to share, async.
+//! The client side of a driver: cheap to clone, safe to share, async.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::{
 
 /// A handle to a running lease engine.
 ///
-/// While [`Config::queue`](crate::Config::queue) requests are in the engine, further ones wait, but for renews. If
-/// the future of a request is dropped, the request may still be carried out, but no longer takes up
-/// room. When the last handle is dropped, the engine stops as by [`stop`](Self::stop).
+/// While [`Config::queue`](crate::Config::queue) requests are in the engine, further ones wait, except renews. If the
+/// future of a request is dropped, the request may still be executed, but no longer counts towards the limit. When the
+/// last handle is dropped, the engine stops as by [`stop`](Self::stop).
 #[derive(Clone, Debug)]
 pub struct Handle {
     calls: mpsc::UnboundedSender<Call>,
@@ -39,11 +39,11 @@ pub struct WeakHandle {
     forwarder: Option<Forwarder>,
 }
 
-/// What a handle knows of its engine. Shared as a whole, because callers clone a handle for each request.
+/// The engine state that handles share. One `Arc`, because callers clone a handle for each request.
 #[derive(Clone, Debug)]
 struct Engine {
     permits: Arc<Semaphore>,
-    /// How many tickets and subscribers there were.
+    /// The counter for tickets and subscriber IDs.
     numbers: Arc<AtomicU64>,
     clock: Clock,
     aborted: Arc<AtomicBool>,
@@ -52,7 +52,7 @@ struct Engine {
 }
 
 impl WeakHandle {
-    /// A handle to the engine, unless there is no other any more.
+    /// Returns a handle, unless all strong handles were dropped.
     #[must_use]
     pub fn upgrade(&self) -> Option<Handle> {
         let Self { calls, engine, forwarder } = self.clone();
@@ -63,29 +63,28 @@ impl WeakHandle {
 /// A granted lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Granted {
-    /// Its id.
+    /// Its ID.
     pub id: LeaseId,
-    /// Its ttl: the requested one, raised to [`Config::min_ttl`](crate::Config::min_ttl). If the lease
-    /// existed already, the one that it has.
+    /// Its TTL: the requested one, raised to [`Config::min_ttl`](crate::Config::min_ttl). If the lease existed already,
+    /// the one that it has.
     pub ttl: Ttl,
     /// The log index of the grant. If the lease existed already, an index at which it existed.
     pub index: LogIndex,
 }
 
-/// A command of the host that was carried out.
+/// A host command that was executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replied {
     /// The log index of the command. Indexes rise, and no two changes share one, so it can be the revision of what the
     /// command has written.
     pub index: LogIndex,
-    /// What the host replied. Empty if the store carries out no commands.
+    /// What the host replied. Empty if the store executes no commands.
     pub reply: Vec<u8>,
 }
 
 impl Handle {
-    /// Creates a lease. Without an id the engine picks one. If the answer is then
-    /// [`RequestError::Unknown`], there may be a lease with an unknown id until it expires.
-    /// [`grant_once`](Self::grant_once) avoids that.
+    /// Creates a lease. Without an ID the engine picks one. If the response is then [`RequestError::Unknown`], there
+    /// may be a lease with an unknown ID until it expires. [`grant_once`](Self::grant_once) avoids that.
     ///
     /// # Errors
     ///
@@ -98,14 +97,12 @@ impl Handle {
         self.granted(Request::Grant { id, ttl: ttl.into() }).await
     }
 
-    /// Creates a lease for a request id, or finds the one that an earlier call with the same
-    /// request id has created. So it is safe to call it again after [`RequestError::Unknown`] or
-    /// after a restart. A lease that is found keeps its ttl and its deadline. Renew it to know how
-    /// long it lasts; it may have expired already and wait for its revoke.
+    /// Creates a lease for a request ID, or finds the one that an earlier call with the same request ID has created. So
+    /// it is safe to call it again after [`RequestError::Unknown`] or after a restart. A lease that is found keeps its
+    /// TTL and its deadline. Renew it to know how long it lasts; it may have expired already and wait for its revoke.
     ///
-    /// If the lease has ended meanwhile, a new one with the same id is granted. So do not reuse a
-    /// request id after you have revoked its lease, and let all calls with it end before you revoke
-    /// the lease.
+    /// If the lease has ended meanwhile, a new one with the same ID is granted. So do not reuse a request ID after you
+    /// have revoked its lease, and let all calls with it end before you revoke the lease.
     ///
     /// # Errors
     ///
@@ -128,8 +125,7 @@ impl Handle {
         self.applied(Request::Revoke { id }).await
     }
 
-    /// Extends a lease. The returned ttl counts from the moment of this call. If the lease has expired, it
-    /// waits for the revoke.
+    /// Extends a lease. The returned TTL counts from this call. If the lease has expired, it waits for the revoke.
     ///
     /// # Errors
     ///
@@ -156,19 +152,18 @@ impl Handle {
         self.applied(Request::Attach { id, items }).await
     }
 
-    /// Attaches items to a lease if no other lease holds any of them, and returns the log index of the
-    /// claim. Otherwise nothing changes, and the refusal names the lease that holds the first such item.
-    /// Items that the lease holds already stay with it, so asking again is safe.
+    /// Attaches items to a lease if no other lease holds any of them, and returns the log index of the claim. Otherwise
+    /// nothing changes, and the rejection names the lease that holds the first such item. Items that the lease holds
+    /// already stay with it, so retrying is safe.
     ///
-    /// The index is a **fencing token**. Send it with everything that you do under the lock, and let the
-    /// resource refuse every token below the largest one that it has seen. Indexes only rise, so a later
-    /// holder of an item has a larger token, and an earlier holder that has not noticed its end is refused.
-    /// That requires that
-    /// - every holder claims the item, and nobody [attaches](Self::attach) it to another lease;
-    /// - the store is not restored from an older copy, because then indexes come again.
+    /// The index is a **fencing token**. Send it with everything that you do under the lock, and let the resource
+    /// reject every token below the largest one that it has seen. Indexes only rise, so a later holder of an item has a
+    /// larger token, and an earlier holder that has not noticed its end is rejected. That requires that
+    /// - every holder claims the item, and no client [attaches](Self::attach) it to another lease;
+    /// - the store is not restored from an older copy, because then indexes repeat.
     ///
-    /// A holder that claims again gets a larger token and must use that one. Once the resource has
-    /// seen it, it refuses the smaller one, even in requests that the same holder sent earlier.
+    /// A holder that claims again gets a larger token and must use that one. Once the resource has seen it, it rejects
+    /// the smaller one, even in requests that the same holder sent earlier.
     ///
     /// # Errors
     ///
@@ -197,14 +192,14 @@ impl Handle {
         self.applied(Request::Detach { id, items }).await
     }
 
-    /// Carries out a command of the host: in one step it changes what the host keeps, and which lease holds the
-    /// items. The store must know what to do with it, for instance by
+    /// Executes a host command: in one step it changes what the host keeps, and which lease holds the items. The store
+    /// must know what to do with it, for instance by
     /// [`RedbBackend::host_tables`](crate::backend::RedbBackend::host_tables).
     ///
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error of any call. After [`RequestError::Unknown`] the
-    /// command may have been carried out. So it should be one that does no harm when it is made again.
+    /// command may have been executed. So it should be idempotent.
     pub async fn host(&self, command: HostCommand) -> Result<Replied, CallError> {
         let Response::Host { index, reply } = self.request(Request::Host(command)).await? else {
             unreachable!("a command of the host is not answered so")
@@ -212,9 +207,9 @@ impl Handle {
         Ok(Replied { index, reply })
     }
 
-    /// Returns a lease with all its items, or `None` if no lease has this id. The engine does
-    /// nothing else while it copies the items. So for a lease with very many items, use
-    /// [`time_to_live`](Self::time_to_live) and [`items`](Self::items).
+    /// Returns a lease with all its items, or `None` if no lease has this ID. The engine does nothing else while it
+    /// copies the items. So for a lease with very many items, use [`time_to_live`](Self::time_to_live) and
+    /// [`items`](Self::items).
     ///
     /// # Errors
     ///
@@ -302,7 +297,7 @@ impl Handle {
         self.done(Request::Promote).await
     }
 
-    /// Ends the primacy of this member. Leases stay, and none expires until a promotion.
+    /// Demotes this member. Leases stay, and none expires until a promotion.
     ///
     /// # Errors
     ///
@@ -320,16 +315,15 @@ impl Handle {
         let (sender, batches) = mpsc::channel(EXPIRED_BATCHES);
         let (reply, ready) = oneshot::channel();
         let subscriber = self.number();
-        // From here on, so that it also leaves if nobody waits until it is ready.
+        // Created first, so that cancelling this call also unsubscribes.
         let expired = Expired { batches, subscriber, calls: self.calls.downgrade() };
         self.send(Call::Subscribe { subscriber, sender, reply })?;
         ready.await.map_err(|_| self.engine.ended.error())?;
         Ok(expired)
     }
 
-    /// Stops the engine. Earlier requests are served first, and renews that still wait are refused
-    /// with [`RequestError::NotPrimary`]. When this returns, everything is durable and the store is
-    /// closed. Stopping twice is harmless.
+    /// Stops the engine. Earlier requests are served first, and renews that still wait are rejected with
+    /// [`RequestError::NotPrimary`]. When this returns, everything is durable and the store is closed. Idempotent.
     ///
     /// It waits for the disk, however long that takes. If you cannot wait, set a time limit and then
     /// [abort](Self::abort).
@@ -338,22 +332,22 @@ impl Handle {
     ///
     /// The error with which the engine ended earlier, if it did.
     pub async fn stop(&self) -> Result<(), Arc<DriverError>> {
-        // It needs no permit, and may have ended.
+        // Needs no permit. The engine may have exited already.
         let _ = self.calls.send(Call::Stop);
         self.engine.ended.wait().await
     }
 
-    /// Ends the engine at once. Requests without an answer may or may not be carried out, and calls fail
-    /// with [`DriverError::Aborted`]. It does not wait for a commit under way, which may still reach the
-    /// store. Until then the store stays locked.
+    /// Ends the engine immediately. Requests without a response may or may not be executed, and calls fail with
+    /// [`DriverError::Aborted`]. It does not wait for a commit in flight, which may still reach the store. Until then
+    /// the store stays locked.
     pub fn abort(&self) {
         self.engine.aborted.store(true, Ordering::Release);
-        // So that the engine looks.
+        // Wakes the engine.
         let _ = self.calls.send(Call::Stop);
     }
 
-    /// Takes requests to the member that leads, if this one does not. Promotions and demotions, and the stream of
-    /// [expired](Self::expired) batches, are always of this member.
+    /// Forwards requests to the leader if this member is a follower. Promotions, demotions and the stream of
+    /// [expired](Self::expired) batches stay local.
     #[must_use]
     pub fn forwarding(self, forward: impl Forward) -> Self {
         Self { forwarder: Some(Forwarder(Arc::new(forward))), ..self }
@@ -361,8 +355,8 @@ impl Handle {
 
     /// Limits the size of requests through this handle and its clones. By default there is no limit.
     ///
-    /// A larger request never reaches the engine. It is logged with its size and refused with [`Error::EmptyItem`],
-    /// the refusal for invalid content; [`check_size`](Self::check_size) tells the two causes apart.
+    /// A larger request never reaches the engine. It is logged with its size and rejected with [`Error::EmptyItem`],
+    /// the rejection for invalid content; [`check_size`](Self::check_size) tells the two causes apart.
     #[must_use]
     pub fn with_max_request_bytes(mut self, limit: usize) -> Self {
         Arc::make_mut(&mut self.engine).max_request_bytes = limit;
@@ -402,7 +396,7 @@ impl Handle {
         };
         match self.request_here(request.clone()).await {
             Err(CallError::Request(RequestError::NotPrimary { leader: Some(leader) })) => {
-                // The answer may never come, but whoever waits must learn that the own engine has ended.
+                // The response may never arrive, so also watch for the local engine's exit.
                 tokio::select! {
                     biased;
                     answer = forwarder.forward(leader, request) => match answer {
@@ -417,12 +411,12 @@ impl Handle {
         }
     }
 
-    /// Makes a request to the own member.
+    /// Sends a request to the local member.
     async fn request_here(&self, request: Request) -> Result<Response, CallError> {
-        // A lease must not end because changes that wait for the disk take all room.
+        // A lease must not expire because changes blocked on the disk hold all permits.
         let has_permit = !matches!(request, Request::Renew { .. });
         if has_permit {
-            // The driver gives it back.
+            // The driver releases it.
             self.acquire_permit().await?.forget();
         }
         let ticket = Ticket(self.number());
@@ -435,7 +429,7 @@ impl Handle {
         Ok(answer.map_err(|_| self.engine.ended.torn_down())??)
     }
 
-    /// Waits for room in the engine.
+    /// Waits for capacity in the engine.
     async fn acquire_permit(&self) -> Result<SemaphorePermit<'_>, CallError> {
         if let Ok(permit) = self.engine.permits.try_acquire() {
             return Ok(permit);
@@ -447,13 +441,13 @@ impl Handle {
         }
     }
 
-    /// Returns when the engine has ended, and says how.
+    /// Waits for the engine to exit and returns the reason.
     pub(super) async fn ended(&self) -> CallError {
         self.engine.ended.closed().await;
         self.engine.ended.torn_down()
     }
 
-    /// A number for a ticket or a subscriber, which no other has.
+    /// A unique number for a ticket or a subscriber.
     fn number(&self) -> u64 {
         self.engine.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -484,7 +478,7 @@ impl Handle {
     }
 }
 
-/// Somebody who waits for an answer; gone before it came, it has the request forgotten.
+/// Cancels the request if dropped before the response arrives.
 struct CancelOnDrop<'a> {
     calls: &'a mpsc::UnboundedSender<Call>,
     ticket: Ticket,
@@ -521,7 +515,7 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// The driver's ends of its handle.
+/// The driver's side of a handle's channels.
 pub(super) struct DriverSide {
     pub(super) calls: mpsc::UnboundedReceiver<Call>,
     pub(super) permits: Arc<Semaphore>,
@@ -529,7 +523,7 @@ pub(super) struct DriverSide {
     pub(super) end: ExitSender,
 }
 
-/// A handle, and its other ends.
+/// Creates a handle and its driver side.
 pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, DriverSide) {
     let (sender, calls) = mpsc::unbounded_channel();
     let (end, ended) = exit::channel();
@@ -547,5 +541,5 @@ pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, DriverSide) {
     (handle, DriverSide { calls, permits, aborted, end })
 }
 
-/// How many batches wait for a subscriber (etcd: the channel of `ExpiredLeasesC`).
+/// A subscriber's buffer size, in batches (etcd: the channel of `ExpiredLeasesC`).
 const EXPIRED_BATCHES: usize = 16;

@@ -28,7 +28,7 @@ impl KeepAlive {
     ///
     /// - Immediately if the engine has ended ([`CallError::Failed`], [`RequestError::Stopped`]), or if the task
     ///   that renews the lease is gone, for instance with its runtime ([`CallError::Unattended`]).
-    /// - Within a third of the TTL if the lease was revoked, because the next renew is refused.
+    /// - Within a third of the TTL if the lease was revoked, because the next renew is rejected.
     /// - Otherwise at the [`deadline`](Self::deadline) ([`RequestError::Unknown`], or the error of the last renew).
     ///   A call that waits during a system suspend returns within a second of the resume.
     pub async fn lost(&mut self) -> CallError {
@@ -83,8 +83,8 @@ impl fmt::Debug for KeepAlive {
 }
 
 impl Handle {
-    /// Renews a lease now, and then every third of its ttl until the guard is dropped. If a renew fails but
-    /// may succeed later, it tries again after a tenth of the ttl.
+    /// Renews a lease now, and then every third of its TTL until the guard is dropped. If a renew fails but may succeed
+    /// later, it tries again after a tenth of the TTL.
     ///
     /// Must be called within a tokio runtime, which runs the renews. On Linux, Android and Apple systems the guard's
     /// clock counts system suspend; elsewhere it is the system's monotonic clock.
@@ -198,7 +198,7 @@ impl<R: Runtime> Lessee<R> {
                 () = self.sleep_until(next.min(end)) => {}
             }
             let asked = self.runtime.now();
-            // Whoever is told later than this would count on a lease that may be gone.
+            // Report the loss now, or the holder would rely on a lease that may have expired.
             if asked >= end {
                 return failure;
             }
@@ -220,7 +220,7 @@ impl<R: Runtime> Lessee<R> {
             };
             next = asked.saturating_add(pause.max(SHORTEST_PAUSE));
             let mut validity = lock(&self.validity);
-            // The guard may have seen the old deadline pass, and its owner has then given the lease up.
+            // The guard may have seen the old deadline pass, and its owner has then abandoned the lease.
             if let Some(reason) = &validity.loss {
                 return reason.clone();
             }
@@ -240,5 +240,5 @@ fn may_succeed_later(error: &CallError) -> bool {
     matches!(error, CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. }))
 }
 
-/// Between two renews.
+/// The minimum interval between renews.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);

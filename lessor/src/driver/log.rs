@@ -1,4 +1,4 @@
-//! The interface to a consensus library, and the log of a member that is alone.
+//! The interface to a consensus library, and a single-member log.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -86,8 +86,8 @@ pub trait Log: Send + 'static {
     /// Takes a proposal. Must not block. If it is committed, it appears among the committed entries.
     fn propose(&mut self, proposal: Proposal);
 
-    /// Asks a quorum whether this member leads. The quorum must be asked after this call. The
-    /// answer is a [`LogEvent::Confirmed`].
+    /// Starts a ReadIndex round: a quorum must confirm this member's leadership after this call. The response is a
+    /// [`LogEvent::Confirmed`].
     fn confirm(&mut self, confirmation: Confirmation);
 
     /// Notes that everything up to `applied` is durable here, so the log need not keep it for this
@@ -98,10 +98,10 @@ pub trait Log: Send + 'static {
     /// Tries to make this member the leader.
     fn campaign(&mut self);
 
-    /// Makes this member give up leading.
+    /// Makes this member step down.
     fn resign(&mut self);
 
-    /// Takes the state that the log asked for with [`LogEvent::StateWanted`]. By default this does nothing.
+    /// Receives the snapshot that the log asked for with [`LogEvent::StateWanted`]. By default this does nothing.
     fn state(&mut self, state: StateAt) {
         let _ = state;
     }
@@ -130,23 +130,23 @@ pub enum LogEvent {
     Committed(Vec<Entry>),
     /// This member's role changed.
     Role(Role),
-    /// The answer to [`Log::confirm`]: the commit index at the moment when a quorum confirmed that this
-    /// member leads, or `None` if it does not lead.
+    /// The response to [`Log::confirm`]: the commit index when a quorum confirmed that this member leads, or `None` if
+    /// it does not lead.
     Confirmed {
-        /// The question.
+        /// The ReadIndex request.
         confirmation: Confirmation,
-        /// The answer.
+        /// The read index.
         committed: Option<LogIndex>,
     },
-    /// This member is too far behind for entries and gets a whole state.
+    /// This member is too far behind for entries and gets a snapshot.
     Installed(StateAt),
-    /// Another member is too far behind for entries. The host gives the log the whole state in the store of this
-    /// member, [`Backend::whole_state`](crate::backend::Backend::whole_state), through [`Log::state`].
+    /// Another member is too far behind for entries. The host gives the log a snapshot of this member's store,
+    /// [`Backend::whole_state`](crate::backend::Backend::whole_state), through [`Log::state`].
     StateWanted,
 }
 
 impl LogEvent {
-    /// What the member is told; `None` if the event is for its host.
+    /// The member's input; `None` if the event is for its host.
     #[must_use]
     pub fn into_input(self) -> Option<MemberInput> {
         Some(match self {
@@ -161,7 +161,7 @@ impl LogEvent {
     }
 }
 
-/// The log of a member that is alone. It leads from the start, and commits and confirms at once.
+/// A single-member log. It leads from the start, and commits and confirms immediately.
 ///
 /// It stores nothing: an entry is safe when the backend has committed it. Its first term is one
 /// above the last applied index, and the term of an entry is never above its index. So if anything
@@ -195,7 +195,7 @@ impl LocalLog {
         self.entries.push(Entry { index, term, proposal });
     }
 
-    /// Puts what was proposed so far behind the events so far.
+    /// Queues the pending entries after the existing events.
     fn flush(&mut self) {
         if !self.entries.is_empty() {
             self.events.push_back(LogEvent::Committed(std::mem::take(&mut self.entries)));
@@ -227,7 +227,7 @@ impl Log for LocalLog {
 
     fn campaign(&mut self) {
         if !self.leads {
-            // Else terms could rise above the index, from which a restart tells a new one.
+            // Otherwise the term could exceed the index, from which a restart derives a new term.
             self.append(None);
             self.flush();
             self.lead();

@@ -1,5 +1,4 @@
-//! What an operator sees of an engine, through the facade `metrics`: which names there are, and what
-//! they mean. The same table, with etcd's names beside, is in `docs/EMBEDDING.md`.
+//! The engine's metrics, exported through the `metrics` facade. `docs/EMBEDDING.md` lists them with etcd's names.
 
 use metrics::{
     Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
@@ -9,8 +8,8 @@ use metrics::{
 use super::Runtime;
 use crate::{Instant, Member, Output, Response};
 
-/// The metrics of one engine. Engines of one process share them: counters count for all, and a gauge is
-/// the sum of theirs, from which an engine that ends takes its part.
+/// The metrics of one engine. Counters and gauges are summed over the engines of a process; an engine that exits
+/// subtracts its share from the gauges.
 pub(super) struct Metrics {
     granted: Counter,
     revoked: Counter,
@@ -28,7 +27,7 @@ pub(super) struct Metrics {
     commit_began: Option<Instant>,
 }
 
-/// What the gauges show.
+/// The gauge values.
 pub(super) struct Levels {
     pub(super) leases: usize,
     pub(super) undeleted: usize,
@@ -39,7 +38,7 @@ pub(super) struct Levels {
 }
 
 impl Metrics {
-    /// On the recorder that is installed now.
+    /// Registers with the currently installed recorder.
     pub(super) fn new() -> Self {
         describe();
         Self {
@@ -87,7 +86,7 @@ impl Metrics {
         }
     }
 
-    /// So many subscribers miss a batch.
+    /// Counts a batch missed by this many subscribers.
     pub(super) fn missed(&self, subscribers: usize) {
         self.missed.increment(subscribers as u64);
     }
@@ -112,14 +111,14 @@ impl Metrics {
     }
 }
 
-/// The part that one engine has in a gauge.
+/// One engine's share of a gauge.
 struct Level {
     gauge: Gauge,
     part: usize,
 }
 
 impl Level {
-    /// The gauge is there from now on, even if it shows nothing yet.
+    /// Registers the gauge, so that it is exported even at zero.
     fn of(gauge: Gauge) -> Self {
         gauge.increment(0.0);
         Self { gauge, part: 0 }

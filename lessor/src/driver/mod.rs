@@ -1,4 +1,4 @@
-//! The only async code. It waits, feeds the [`Member`](crate::Member), carries out the outputs in order, and decides
+//! The only async code. It waits, feeds the [`Member`](crate::Member), executes the outputs in order, and decides
 //! nothing.
 //!
 //! ```text
@@ -7,8 +7,8 @@
 //!   Runtime ──time─────▶ └────────┘ ──answer──▶ Handle
 //! ```
 //!
-//! While a commit is on its way to the disk, everything else goes on. The member knows which
-//! answers must wait for the commit, and changes that arrive meanwhile share the next one.
+//! The driver keeps serving while a commit is in flight. The member holds back the responses that depend on it, and
+//! changes that arrive meanwhile share the next commit.
 
 mod call;
 mod error;

@@ -18,14 +18,14 @@ pub trait Observer: Send {
     /// Called after an input was handled, before its outputs are taken.
     fn after(&mut self, now: Instant, member: &Member);
 
-    /// Called before an output is carried out. It comes of the input before it, so it has no time of its own.
+    /// Called before an output is executed. It results from the preceding input, so it has no time of its own.
     fn output(&mut self, output: &Output);
 
     /// Called when all inputs are handled, before the engine looks for more. By default this does nothing.
     fn idle(&mut self) {}
 
-    /// Called when there are no more, and the engine waits. When `waker` is woken, this is called again. By
-    /// default this does nothing.
+    /// Called when the engine waits for input. When `waker` is woken, this is called again. By default this does
+    /// nothing.
     fn waits(&mut self, waker: &Waker) {
         let _ = waker;
     }

@@ -9,10 +9,10 @@ use crate::{Config, entropy};
 /// Opens or creates the lease store at `path`, and runs a lease engine on it until it is
 /// [stopped](Handle::stop) or its last handle is dropped.
 ///
-/// The engine is a single member, so it is the primary at once. Every lease in the store then lasts for
-/// its ttl and [`Config::extend`]. The engine is a task of the current tokio runtime. If the runtime shuts
-/// down, the engine ends with it; everything acknowledged before is in the store. If [`Config::hash_key`]
-/// or [`Config::id_salt`] is `None`, it is drawn from the system.
+/// The engine is a single member, so it is the primary immediately. Every lease in the store then lasts for its TTL and
+/// [`Config::extend`]. The engine is a task of the current tokio runtime. If the runtime shuts down, the engine ends
+/// with it; everything acknowledged before is in the store. If [`Config::hash_key`] or [`Config::id_salt`] is `None`,
+/// it is generated randomly.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -31,9 +31,9 @@ use crate::{Config, entropy};
 ///
 /// # Errors
 ///
-/// - [`DriverError::Config`]: no engine can work with the settings.
+/// - [`DriverError::Config`]: the settings are invalid.
 /// - [`DriverError::Backend`]: the file cannot be used.
-/// - [`DriverError::State`]: its content contradicts itself.
+/// - [`DriverError::State`]: its content is inconsistent.
 ///
 /// # Panics
 ///
@@ -83,11 +83,11 @@ async fn run(
     config: Config,
     prepare: impl FnOnce(Whole) -> Whole,
 ) -> Result<Handle, DriverError> {
-    // The salt is not the store's: that would come back with an older copy of it.
+    // Not the store's salt, which would repeat after a restore from backup.
     let config = config.with_drawn_keys();
     let (runtime, log) = (TokioRuntime::new(), LocalLog::new());
     let (handle, driver) = Driver::open(&config, runtime, store, log).await?;
-    // Whoever holds a handle learns how it ended.
+    // Handles report the driver's outcome.
     drop(tokio::spawn(prepare(driver).run()));
     Ok(handle)
 }
@@ -96,8 +96,8 @@ async fn run(
 type Whole = Driver<TokioRuntime, RedbBackend, LocalLog>;
 
 impl Config {
-    /// Draws [`hash_key`](Self::hash_key) and [`id_salt`](Self::id_salt) from the system if they are not set, as
-    /// [`open`] does. For hosts that open a driver by themselves.
+    /// Generates a random [`hash_key`](Self::hash_key) and [`id_salt`](Self::id_salt) if they are not set, as [`open`]
+    /// does. For hosts that open a driver by themselves.
     #[must_use]
     pub fn with_drawn_keys(self) -> Self {
         let draw_key = || u128::from(entropy::random()) << 64 | u128::from(entropy::random());

@@ -49,7 +49,7 @@ use crate::Instant;
 /// # Ok(()) }
 /// ```
 pub trait Runtime: Send + Sync + 'static {
-    /// Returns the moment on this member's clock, which must never go back.
+    /// Returns the time on this member's clock, which must never go back.
     fn now(&self) -> Instant;
 
     /// Returns when the clock has reached `deadline`, or a little later.
@@ -91,7 +91,7 @@ impl Runtime for TokioRuntime {
 
     async fn sleep_until(&self, deadline: Instant) {
         let left = deadline.saturating_since(self.now());
-        // A timer would take a millisecond even for nothing.
+        // Even a zero-length timer takes a millisecond.
         if !left.is_zero() {
             // Tokio's own timers end after about two years; the driver asks again when it wakes early.
             let far = Duration::from_secs(365 * 86_400);
@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    /// Work that is done in a thousand pieces would take a second longer.
+    /// Otherwise a job of a thousand chunks would take a second longer.
     #[test]
     fn what_is_due_already_waits_for_no_timer() {
         let runtime = TokioRuntime::new();

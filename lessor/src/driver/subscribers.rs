@@ -14,7 +14,7 @@ use crate::ExpiredBatch;
 pub struct Missed {
     /// The number of batches.
     pub batches: u64,
-    /// The number of leases in them. A lease that came again counts again.
+    /// The number of leases in them. A lease that was re-emitted counts again.
     pub leases: u64,
 }
 
@@ -73,16 +73,16 @@ impl Subscribers {
     }
 }
 
-/// One who watches expired batches.
+/// One subscriber's queue.
 struct ExpiredQueue {
     subscriber: u64,
     sender: mpsc::Sender<Result<ExpiredBatch, Missed>>,
-    /// What had no room when it came: a batch, and then perhaps what was missed.
+    /// The channel's overflow: one batch, then possibly a count of missed ones.
     backlog: VecDeque<Result<ExpiredBatch, Missed>>,
 }
 
 impl ExpiredQueue {
-    /// Takes a batch. One that comes though another waits was held up for long enough, and is missed.
+    /// Queues a batch. If there is a backlog, the subscriber has timed out and misses it.
     fn push(&mut self, batch: &ExpiredBatch) {
         match self.backlog.back_mut() {
             None => self.backlog.push_back(Ok(batch.clone())),
@@ -95,7 +95,7 @@ impl ExpiredQueue {
         !self.backlog.is_empty()
     }
 
-    /// Hands over what there is room for; false if nobody watches any more.
+    /// Sends until the channel is full. Returns false if it is closed.
     fn deliver(&mut self) -> bool {
         while let Some(batch) = self.backlog.pop_front() {
             match self.sender.try_send(batch) {

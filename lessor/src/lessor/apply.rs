@@ -12,9 +12,9 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// A refusal, which is the same on every member and changes nothing:
+    /// A rejection, which is the same on every member and changes nothing:
     /// - [`Error::LeaseExists`], [`Error::TtlTooLarge`] for a grant;
-    /// - [`Error::LeaseNotFound`] for a revoke, an attach, a detach, a claim or a command of the host;
+    /// - [`Error::LeaseNotFound`] for a revoke, an attach, a detach, a claim or a host command;
     /// - [`Error::ItemHeld`] for a claim.
     #[inline]
     pub fn apply(&mut self, now: Instant, command: Command) -> Result<(), Error> {
@@ -25,19 +25,19 @@ impl Lessor {
         Ok(())
     }
 
-    /// Begins to [apply](Self::apply) a command, and returns whether it is done. A command with many items
-    /// is not done at once: call [`resume_apply`](Self::resume_apply) until it is. Each call applies
+    /// Begins to [apply](Self::apply) a command, and returns whether it is done. A command with many items takes
+    /// several steps: call [`resume_apply`](Self::resume_apply) until it is. Each call applies
     /// [`Config::piece`](crate::Config::piece) items.
     ///
-    /// Between the calls a host may do everything except apply: renew, let time pass, promote, demote,
-    /// look up leases. Items, [`lease_of`](Self::lease_of), the [digest](Self::digest) and the
-    /// [snapshot](Self::snapshot) then show a command that is half done. The writes of all pieces belong
-    /// into one transaction, with the log index of the command.
+    /// Between the calls a host may do everything except apply: renew, let time pass, promote, demote, look up leases.
+    /// Items, [`lease_of`](Self::lease_of), the [digest](Self::digest) and the [snapshot](Self::snapshot) then show a
+    /// command that is half done. The writes of all chunks belong into one transaction, with the log index of the
+    /// command.
     ///
     /// # Errors
     ///
-    /// Those of [`apply`](Self::apply). Then nothing was begun. If a claim has more items than one piece,
-    /// [`resume_apply`](Self::resume_apply) may refuse it, because another lease may hold its last item.
+    /// Those of [`apply`](Self::apply). Then nothing was begun. If a claim has more items than one chunk,
+    /// [`resume_apply`](Self::resume_apply) may reject it, because another lease may hold its last item.
     ///
     /// # Panics
     ///
@@ -84,8 +84,8 @@ impl Lessor {
         Ok(true)
     }
 
-    /// Applies the next piece of the command that was [begun](Self::begin), and returns whether it is
-    /// done. Without such a command it does nothing.
+    /// Applies the next chunk of the command that was [begun](Self::begin), and returns whether it is done. Without
+    /// such a command it does nothing.
     ///
     /// # Errors
     ///
@@ -105,12 +105,12 @@ impl Lessor {
         self.partial.is_some()
     }
 
-    /// The leases that the last piece of a command took items from.
+    /// The leases that lost items in the last chunk.
     pub(crate) fn moved_from(&self) -> &[LeaseId] {
         &self.moved_from
     }
 
-    /// Does one piece of a command, and keeps what is left of it.
+    /// Applies one chunk of a command and saves the rest.
     fn apply_chunk(&mut self, mut partial: Partial) -> Result<bool, Error> {
         if let Partial::Claim { slot, items, free } = partial {
             let end = items.len().min(free + self.chunk_size);
@@ -164,14 +164,14 @@ impl Lessor {
         Ok(done)
     }
 
-    /// Refuses a claim if another lease holds one of these items.
+    /// Rejects a claim if another lease holds one of these items.
     fn check_claim(&self, slot: u32, items: &[Item]) -> Result<(), Error> {
         let mut holders = items.iter().filter_map(|item| self.table.holder(item));
         let another = holders.find(|holder| *holder != slot);
         another.map_or(Ok(()), |holder| Err(Error::ItemHeld(self.table.row(holder).id)))
     }
 
-    /// Takes the first items out of a lease that is revoked, and says whether they were the last.
+    /// Removes one chunk of a revoked lease's items. Returns whether none remain.
     fn delete_items(&mut self, slot: u32, deleted: &mut Vec<Item>) -> bool {
         let (id, before) = (self.table.row(slot).id, deleted.len());
         self.table.detach_first(slot, self.chunk_size, deleted);
@@ -194,7 +194,7 @@ impl Lessor {
         }
     }
 
-    /// Takes items out of this lease, or out of whatever leases hold them.
+    /// Detaches items from the given lease, or with `None` from any holder.
     fn detach(&mut self, of: Option<u32>, items: impl Iterator<Item = Item>) {
         for item in items {
             if let Some(slot) = of.or_else(|| self.table.holder(&item))

@@ -1,7 +1,7 @@
-//! When arrays give memory back.
+//! The shrink policy for arrays.
 
-/// To how many entries an array of `len` is to be shrunk, if three quarters of its room are empty. So
-/// memory comes back, and no sequence of grants and revokes moves everything again and again.
+/// The capacity to shrink to, if an array is three quarters empty. The hysteresis frees memory without letting grants
+/// and revokes cause repeated reallocation.
 pub(crate) fn shrink_target(capacity: usize, len: usize) -> Option<usize> {
     (capacity > 4 * len.max(64)).then_some(2 * len)
 }

@@ -5,11 +5,11 @@ use super::timer_source::{Checkpoints, Expiries};
 use crate::{Digest, Instant, Ttl};
 
 impl Lessor {
-    /// Verifies every rule that spans two parts of the state, in time linear in its size.
+    /// Verifies every invariant that spans two parts of the state, in time linear in its size.
     ///
     /// # Panics
     ///
-    /// If a rule is broken, which is a bug.
+    /// If an invariant is broken, which is a bug.
     pub fn check(&self) {
         self.table.check();
         self.check_leases();

@@ -8,8 +8,8 @@ use super::timer_source::Checkpoints;
 use crate::{Checkpoint, Effect, LeaseRecord, Ttl, Write};
 
 impl Lessor {
-    /// Sets when the lease's next checkpoint is due, if it needs one: soon if renews wait for an
-    /// "unset" that may have been lost, else an interval from now if there is more than that left.
+    /// Schedules the lease's next checkpoint: after the retry interval if renews wait for a reset that may be lost,
+    /// otherwise after the checkpoint interval if more time than that remains.
     pub(super) fn schedule_checkpoint(&mut self, slot: u32) {
         let row = self.table.row(slot);
         let after = if row.is_expired(self.now) {
@@ -70,8 +70,8 @@ impl Lessor {
         let Some(slot) = self.table.find(id) else { return };
         let row = self.table.row_mut(slot);
         let before = row.record();
-        // Not `remaining.map(|left| left.min(row.ttl))`, of which rustc 1.95 takes `None` for a value when
-        // it compiles incrementally with optimisation: then an unset wrote what was there already.
+        // Not `remaining.map(|left| left.min(row.ttl))`: in optimised incremental builds rustc 1.95 treats its `None`
+        // as a value, so a reset would rewrite an unchanged record.
         let capped = match remaining {
             Some(left) if left > row.ttl => Some(row.ttl),
             Some(_) | None => remaining,
@@ -94,7 +94,7 @@ impl Lessor {
         self.table.row_mut(slot).free_if_empty();
     }
 
-    /// Answers the renews that waited for the "unset" which was just applied.
+    /// Completes the renews that waited for the checkpoint reset just applied.
     fn finish_renews(&mut self, slot: u32) {
         let now = self.now;
         let row = self.table.row_mut(slot);
@@ -111,5 +111,5 @@ impl Lessor {
     }
 }
 
-/// So many are looked at by one call, in some 5 ms. If more are due, it is to be called again at once.
+/// Bounds one call to about 5 ms. If more are due, the timeout fires again immediately.
 const CHECKPOINTS_PER_CALL: usize = 10 * Checkpoint::MAX_BATCH;

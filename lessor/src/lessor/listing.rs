@@ -67,15 +67,15 @@ impl Lessor {
         first.into_iter().map(|(_, slot)| self.lease(self.table.row(slot))).collect()
     }
 
-    /// Keeps all leases in an order from now on, for [listings](Self::leases), and returns whether they
-    /// are in it yet, as up to [`Config::piece`](crate::Config::piece) leases are at once. More are sorted step by step, by
-    /// [`handle_timeout`](Self::handle_timeout), which [`poll_timeout`](Self::poll_timeout) asks for. After
-    /// [`recover`](Self::recover) this starts again.
+    /// Starts maintaining a sorted index for [listings](Self::leases), and returns whether it is complete. Up to
+    /// [`Config::piece`](crate::Config::piece) leases are sorted immediately, the rest in chunks by
+    /// [`handle_timeout`](Self::handle_timeout), as scheduled by [`poll_timeout`](Self::poll_timeout). After
+    /// [`recover`](Self::recover) the index must be rebuilt.
     ///
-    /// - By id: about 12 bytes per lease. From then on a grant and a revoke cost O(log n).
-    /// - By expiry: about 24 bytes per lease. A renew costs O(log n) too, five to ten times its usual cost.
-    ///   So this order is dropped if nobody asks for it for a minute, and a promotion starts it again. On a
-    ///   member that is not primary it is the order by id.
+    /// - By ID: about 12 bytes per lease. From then on a grant and a revoke cost O(log n).
+    /// - By expiry: about 24 bytes per lease. A renew costs O(log n) too, five to ten times its usual cost. So this
+    ///   order is dropped if unused for a minute, and a promotion starts it again. On a member that is not primary it
+    ///   is the order by ID.
     pub fn prepare_listing(&mut self, now: Instant, order: LeaseOrder) -> bool {
         self.set_clock(now);
         if self.is_by_id(order) {
@@ -84,7 +84,7 @@ impl Lessor {
             }
             return self.table.by_id().is_some();
         }
-        // One that is being given up grows again.
+        // A partly dropped index grows again.
         if !(self.table.has_order_by_expiry() && self.is_listed_by_expiry()) {
             self.table.grow_order_by_expiry(self.chunk_size);
         }
@@ -102,5 +102,5 @@ impl Lessor {
     }
 }
 
-/// For so long the order by expiry is kept when nobody lists by it.
+/// How long an unused expiry index is kept.
 const ORDER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);

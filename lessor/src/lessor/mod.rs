@@ -55,7 +55,7 @@ mod timer_source;
 /// lessor.apply(Instant::ZERO, Command::Grant { id, ttl })?;
 /// assert!(matches!(lessor.poll_effect(), Some(Effect::Write(_))));
 ///
-/// // Ten seconds later nobody has renewed it.
+/// // Ten seconds later it expires, since it was not renewed.
 /// lessor.handle_timeout(Instant::from_secs(10));
 /// assert!(matches!(lessor.poll_effect(), Some(Effect::Expired(batch)) if batch.leases == [id]));
 /// # Ok::<(), lessor::Error>(())
@@ -65,7 +65,7 @@ pub struct Lessor {
     retry_interval: Duration,
     checkpoint_interval: Duration,
     revoke_rate: usize,
-    /// The most items that are worked off at once.
+    /// The maximum number of items processed per step.
     chunk_size: usize,
     now: Instant,
     primary: bool,
@@ -76,12 +76,12 @@ pub struct Lessor {
     expired_rate: RateLimit,
     checkpoint_rate: RateLimit,
     digest: Digest,
-    /// The leases that the last piece of a command took items from.
+    /// The leases that lost items in the last chunk.
     moved_from: Vec<LeaseId>,
     effects: VecDeque<Effect>,
-    /// What is left of a command that was begun.
+    /// The rest of a partly applied command.
     partial: Option<Partial>,
-    /// When somebody last listed by expiry.
+    /// The time of the last listing by expiry.
     listed_by_expiry: Instant,
 }
 
@@ -133,11 +133,11 @@ impl Lessor {
         Ok(())
     }
 
-    /// Extends a lease to `now` + ttl, and answers the ticket by an [`Effect::Renewed`]. The answer comes
-    /// at once, or
+    /// Extends a lease to `now` + TTL, and answers the ticket by an [`Effect::Renewed`]. The response comes
+    /// immediately, or
     /// - when the lease is revoked, if it has expired already (with [`Error::LeaseNotFound`]);
-    /// - when an "unset" is applied, if a checkpoint may be in the log. Otherwise that checkpoint would
-    ///   shorten the promised time after the next promotion;
+    /// - when a checkpoint reset is applied, if a checkpoint may be in the log. Otherwise that checkpoint would shorten
+    ///   the promised time after the next promotion;
     /// - when the member is demoted (with [`Error::NotPrimary`]).
     ///
     /// Each ticket is answered exactly once, unless it is [forgotten](Self::forget_renew). A later deadline
@@ -149,7 +149,7 @@ impl Lessor {
     /// Extends a lease for a renew that arrived at `received` and is handled only `now`. It is in time if the
     /// lease had not expired at `received`. Otherwise it is the same as [`renew`](Self::renew).
     ///
-    /// Between the two moments the host must not revoke the lease for having expired.
+    /// In between, the host must not revoke the lease for having expired.
     pub fn renew_received_at(
         &mut self,
         now: Instant,
@@ -170,18 +170,18 @@ impl Lessor {
         }
     }
 
-    /// Extends a lease to `now` + ttl and returns its ttl, if nothing stands in the way: by far the most frequent case.
-    /// Otherwise it does nothing, and [`renew`](Self::renew) answers when and how it must.
+    /// Extends a lease to `now` + TTL and returns its TTL, if the renew need not wait: the common case. Otherwise it
+    /// does nothing, and [`renew`](Self::renew) answers when and how it must.
     ///
-    /// It makes no effect, and so it takes half of the time.
+    /// This fast path emits no effect, so it takes half the time.
     pub fn try_renew(&mut self, now: Instant, id: LeaseId) -> Option<Ttl> {
         self.set_clock(now);
         let slot = self.table.find(id).filter(|_| self.primary)?;
         self.try_extend(slot)
     }
 
-    /// Nothing but the row is touched, unless somebody lists by expiry. A call of it would cost a renew a
-    /// tenth of its instructions.
+    /// Touches only the row, and the expiry index if there is one. Inlined: a call would add 10% to a renew's
+    /// instructions.
     #[inline(always)]
     fn try_extend(&mut self, slot: u32) -> Option<Ttl> {
         let row = self.table.row(slot);
@@ -193,7 +193,7 @@ impl Lessor {
         Some(ttl)
     }
 
-    /// A renew that comes late, has to wait, or whose lease is due.
+    /// The slow path: the renew is late, must wait, or its lease is due.
     fn renew_or_wait(&mut self, received: Instant, ticket: Ticket, slot: u32) {
         let row = self.table.row_mut(slot);
         let id = row.id;
@@ -211,7 +211,7 @@ impl Lessor {
             }
         } else {
             let ttl = row.ttl;
-            // Those that came too late, and were worked off before this one.
+            // Renews that arrived too late but were processed before this one.
             let waiting =
                 row.renewing_if_any().map(|renewing| core::mem::take(&mut renewing.waiting));
             row.free_if_empty();
@@ -223,7 +223,7 @@ impl Lessor {
         }
     }
 
-    /// Forgets a renew that waits: its ticket is not answered. Harmless if it does not wait.
+    /// Cancels a waiting renew: its ticket is not answered. A no-op if it does not wait.
     pub fn forget_renew(&mut self, now: Instant, ticket: Ticket, id: LeaseId) {
         self.set_clock(now);
         let Some(slot) = self.table.find(id) else { return };
@@ -238,9 +238,9 @@ impl Lessor {
         }
     }
 
-    /// Makes this member the primary. Counted from `now`, every lease gets the time that it had left at
-    /// its last checkpoint, or else its whole ttl, plus `extend`. If there are at least
-    /// [`Config::revoke_rate`] leases, those that would expire together are spread.
+    /// Makes this member the primary. Counted from `now`, every lease gets the time that it had left at its last
+    /// checkpoint, or else its full TTL, plus `extend`. If there are at least [`Config::revoke_rate`] leases, those
+    /// that would expire together are spread.
     ///
     /// Promoting a primary again only moves deadlines later. It does not change leases that have expired
     /// and wait for their revoke.
@@ -272,8 +272,8 @@ impl Lessor {
                 self.arm(slot);
             }
         }
-        // Due already, but for a renew that came in time: their deadlines have moved to the retry, which may
-        // be later than the new ones.
+        // These leases are due but kept by a timely renew. Their timers are set to the retry, which may be later than
+        // the new expiry.
         for slot in kept {
             self.expiries.set(slot, self.table.row(slot).expiry(), &Expiries(&self.table));
         }
@@ -296,8 +296,8 @@ impl Lessor {
         }
     }
 
-    /// Ends the primacy of this member. It forgets every deadline and checkpoint schedule, and answers
-    /// every waiting renew with [`Error::NotPrimary`]. Harmless if it is not primary.
+    /// Demotes this member. It forgets every deadline and checkpoint schedule, and answers every waiting renew with
+    /// [`Error::NotPrimary`]. A no-op if it is not primary.
     pub fn demote(&mut self, now: Instant) {
         self.set_clock(now);
         self.primary = false;
@@ -317,9 +317,8 @@ impl Lessor {
         });
     }
 
-    /// Holds expired batches back while the host has no room for them (`true`), or lets them leave
-    /// (`false`, the default). Leases that expire while they are held leave afterwards, in order and at the
-    /// usual rate.
+    /// Pauses (`true`) or resumes (`false`, the default) expired batches, for backpressure. Leases that expire during a
+    /// pause are emitted afterwards, in order and at the usual rate.
     ///
     /// etcd drops a batch if its channel is full, until the retry.
     pub fn hold_expired(&mut self, now: Instant, hold: bool) {
@@ -358,24 +357,24 @@ impl Lessor {
         let by_id = self.table.has_order_by_id() && self.table.by_id().is_none();
         let by_expiry = self.table.has_order_by_expiry()
             && !(self.is_listed_by_expiry() && self.table.by_expiry().is_some());
-        // At once, also by a clock that has stepped back.
+        // Due immediately, even if the clock stepped back.
         let order = (by_id || by_expiry).then_some(Instant::ZERO);
         expired.into_iter().chain(checkpoint).chain(order).min()
     }
 
-    /// Returns the next effect, which the host must carry out.
+    /// Returns the next effect, which the host must execute.
     #[inline]
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// Replaces all state by a stored one. Afterwards the member is not primary, and renews that waited
-    /// are answered with [`Error::NotPrimary`]. Each ttl stays as it was stored, whatever
-    /// [`Config::min_ttl`] is. There are no writes among the effects.
+    /// Replaces all state by a stored one. Afterwards the member is not primary, and renews that waited are answered
+    /// with [`Error::NotPrimary`]. Each TTL stays as it was stored, whatever [`Config::min_ttl`] is. There are no
+    /// writes among the effects.
     ///
     /// # Errors
     ///
-    /// The first fault of the snapshot. Then nothing was replaced.
+    /// The first inconsistency in the snapshot. The state is unchanged.
     pub fn recover(&mut self, now: Instant, snapshot: &Snapshot) -> Result<(), SnapshotError> {
         let mut table = self.table.emptied(snapshot.leases.len());
         let mut digest = Digest::default();
@@ -435,7 +434,7 @@ impl Lessor {
         self.primary
     }
 
-    /// The lease with this id.
+    /// The lease with this ID.
     #[must_use]
     pub fn lookup(&self, id: LeaseId) -> Option<Lease> {
         self.table.find(id).map(|slot| self.lease(self.table.row(slot)))
@@ -478,8 +477,7 @@ impl Lessor {
         self.table.find(id).is_some_and(|slot| self.table.row(slot).is_expired(self.now))
     }
 
-    /// Lets a lease leave that is due and was kept for a renew which came to nothing, without waiting for
-    /// its retry.
+    /// Lets a due lease expire without waiting for its retry, once the renew that kept it is abandoned.
     pub(crate) fn release(&mut self, id: LeaseId) {
         if let Some(slot) = self.table.find(id)
             && self.primary
@@ -498,13 +496,12 @@ impl Lessor {
         let vacant = self.table.vacancy(id).ok_or(Error::LeaseExists)?;
         let record = LeaseRecord { id, ttl, remaining: None };
         self.digest.add_lease(&record);
-        // Before the table is written to: the effect is copied, and the processor can do so only when all that was
-        // written before is in its cache.
+        // Push before writing to the table: copying the effect stalls until all earlier stores reach the cache.
         self.effects.push_back(Effect::Write(Write::PutLease(record)));
         let slot = self.table.insert_at(vacant, id, ttl, expiry);
         if self.primary {
             self.expiries.set(slot, expiry, &Expiries(&self.table));
-            // Most leases are too short for one, and this one has none yet.
+            // Most leases are too short for a checkpoint, and a new one has no timer to clear.
             if ttl.as_duration() > self.checkpoint_interval {
                 self.schedule_checkpoint(slot);
             }
@@ -538,8 +535,7 @@ impl Lessor {
         }
     }
 
-    /// Gives a lease its whole ttl from now. Its deadline finds that out by itself when it comes, unless it
-    /// has come already.
+    /// Extends a lease to its full TTL from now. Its timer is updated lazily, unless it is already due.
     fn extend(&mut self, slot: u32) {
         let row = self.table.row(slot);
         let before = row.expiry();
@@ -571,7 +567,7 @@ impl Lessor {
         }
     }
 
-    /// Arms the deadlines of a lease that is new to this reign.
+    /// Arms a lease's expiry and checkpoint timers.
     fn arm(&mut self, slot: u32) {
         self.expiries.set(slot, self.table.row(slot).expiry(), &Expiries(&self.table));
         self.schedule_checkpoint(slot);
@@ -593,7 +589,7 @@ impl Lessor {
         u32::try_from(self.table.len()).expect("fewer than 2^32 leases")
     }
 
-    /// The clock never goes back, and never reaches the end of time, where deadlines saturate.
+    /// The clock never goes back, and never reaches `Instant::MAX`, where deadlines saturate.
     fn set_clock(&mut self, now: Instant) {
         self.now = self.now.max(now.min(LAST));
     }
@@ -602,6 +598,6 @@ impl Lessor {
 const HALF_SECOND: Duration = Duration::from_millis(500);
 /// etcd: at each tick of half a second 500 batches (`leaseCheckpointRate` / 2).
 const CHECKPOINTS_PER_WINDOW: usize = 500 * Checkpoint::MAX_BATCH;
-/// What an interval of zero is raised to, so that nothing is due again at once for ever.
+/// The minimum interval; zero would cause a busy loop.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
 const LAST: Instant = Instant::from_nanos(u64::MAX - 1);

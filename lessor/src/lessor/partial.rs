@@ -7,7 +7,7 @@ use alloc::vec::{IntoIter, Vec};
 use crate::recording::state as record;
 use crate::{HostCommand, Item, LeaseId};
 
-/// A command of which a part is applied. Until it is done no lease changes its slot, because no other is begun.
+/// A partly applied command. Slots are stable until it completes, because no other command can start.
 #[derive(Clone, Debug)]
 pub(super) enum Partial {
     Attach {
@@ -18,19 +18,19 @@ pub(super) enum Partial {
         slot: u32,
         items: IntoIter<Item>,
     },
-    /// The first `done` of its items are with its lease.
+    /// The first `done` items are applied.
     Host {
         slot: Option<u32>,
         command: Box<HostCommand>,
         done: usize,
     },
-    /// Nobody else holds the first `free` items. When all are free they are attached.
+    /// No other lease holds the first `free` items. When all are free they are attached.
     Claim {
         slot: u32,
         items: Vec<Item>,
         free: usize,
     },
-    /// What was under the lease is here already; the lease itself goes last.
+    /// `deleted` holds the items removed so far; the lease is removed last.
     Revoke {
         id: LeaseId,
         deleted: Vec<Item>,

@@ -1,4 +1,4 @@
-//! How many of a kind may leave in any half second.
+//! Rate limiting of expired leases and checkpoints.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use crate::Instant;
 pub(crate) struct RateLimit {
     limit: usize,
     window: Duration,
-    /// How many left when, oldest first; sums up to `taken`, at most `limit`.
+    /// The time and count of each emission, oldest first. Sums to `taken`, at most `limit`.
     log: VecDeque<(Instant, usize)>,
     taken: usize,
 }
@@ -20,7 +20,7 @@ impl RateLimit {
         Self { limit, window, log: VecDeque::new(), taken: 0 }
     }
 
-    /// How many may leave at `now`.
+    /// How many may be emitted at `now`.
     pub(crate) fn capacity(&mut self, now: Instant) -> usize {
         while let Some(&(at, count)) = self.log.front()
             && at.saturating_add(self.window) <= now
@@ -31,7 +31,7 @@ impl RateLimit {
         self.limit - self.taken
     }
 
-    /// Notes that `count` left at `now`, no more than there was room for.
+    /// Records `count` emissions at `now`, which must be within capacity.
     pub(crate) fn take(&mut self, now: Instant, count: usize) {
         if count == 0 {
             return;
@@ -41,7 +41,7 @@ impl RateLimit {
         self.log.push_back((now, count));
     }
 
-    /// The moment at which there is room again, if there is none.
+    /// When capacity returns, if it is exhausted.
     pub(crate) fn free_at(&self) -> Option<Instant> {
         let &(oldest, _) = self.log.front()?;
         (self.taken == self.limit).then(|| oldest.saturating_add(self.window))
@@ -62,7 +62,7 @@ mod tests {
     proptest! {
         #![proptest_config(fixed_seed())]
 
-        /// The model adds up what left in the window that ends at `now`, and looks at each moment.
+        /// The model sums the window that ends at `now`, at every instant.
         #[test]
         fn any_window_holds_no_more_than_the_limit_and_there_is_room_again_when_it_says(
             limit in 1_usize..8,

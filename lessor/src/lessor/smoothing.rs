@@ -1,7 +1,7 @@
-//! Smoothing of a pile-up: after a promotion every lease was extended from one moment, and those
-//! that would expire together are spread so that no second holds more than the target.
+//! Expiry smoothing. A promotion extends every lease from the same instant, so leases that would expire together are
+//! spread until no second holds more than the target.
 //!
-//! With leases in the order of their due times `D` and `target` of them a second, those after it are
+//! For sorted due times `D` and a rate of `target` per second, the smoothed times are
 //!
 //! ```text
 //! D'[i] = D[i]                                for i < target
@@ -11,11 +11,11 @@
 //! So a lease is never due earlier and any second holds at most `target`. The order is kept, because
 //! both sides of the maximum rise with `i`.
 //!
-//! No lease could be due sooner. Whatever keeps the order, is never early and holds at most `target` in
-//! a second must put lease `i` at `D[i]` or later, and a second or more behind lease `i - target`, for
-//! else `target` + 1 of them were within one second; by induction over `i` it is at `D'[i]` or later. In
-//! particular, leases could not also keep a distance of 1/`target` for nothing: 800 that come due each
-//! second, at a target of 750, would be 5 s late after a minute instead of 4.
+//! No lease could be due sooner. Any schedule that keeps the order, is never early and holds at most `target` in a
+//! second must put lease `i` at `D[i]` or later, and a second or more behind lease `i - target`, or `target` + 1 of
+//! them would fall within one second; by induction over `i` it is at `D'[i]` or later. In particular, spacing leases
+//! 1/`target` apart would add delay: 800 that come due each second, at a target of 750, would be 5 s late after a
+//! minute instead of 4.
 //!
 //! etcd: `lessor.Promote`, which counts in windows that can overlap and so may put more than its rate
 //! into one second.
@@ -26,17 +26,17 @@ use core::time::Duration;
 use super::timer::due::{Due, sort};
 use crate::Instant;
 
-/// Whether more than `target` of these leases may be due within a second of each other. If not, none needs to be
-/// delayed, and they need not be sorted to see it: they are counted in sixteenths of a second from `start` on. So
-/// leases that are due whole seconds after it are told apart, however many there are.
+/// Whether more than `target` leases may be due within one second. If not, none needs a delay and the sort is skipped.
+/// Uses a histogram of 1/16 s buckets from `start`, which separates leases due whole seconds after it exactly, however
+/// many there are.
 pub(crate) fn may_pile_up(
     start: Instant,
     dues: impl Iterator<Item = Instant>,
     leases: usize,
     target: usize,
 ) -> bool {
-    // What is later than the last span is counted from the first one on again. That may be too much, but if
-    // all are spread evenly it adds a quarter of the target.
+    // Times past the last bucket wrap around. That overcounts, but only by a quarter of the target if leases are spread
+    // evenly.
     let spans = (4 * A_SECOND * leases / target).clamp(4 * A_SECOND, leases.max(4 * A_SECOND));
     let spans = spans.next_power_of_two();
     let mut counts = vec![Span::default(); spans];
@@ -51,7 +51,7 @@ pub(crate) fn may_pile_up(
     (A_SECOND..A_SECOND + spans).any(|span| {
         let gone = count(span - A_SECOND);
         within = within + count(span).leases - gone.leases;
-        // Of the span a second before, some may be closer than that.
+        // Part of the bucket one second earlier may still be within the window.
         (within + gone.after_its_start) as usize > target
     })
 }
@@ -63,7 +63,7 @@ struct Span {
     after_its_start: u32,
 }
 
-/// Sorts by (due time, id) and delays what piles up, in time linear in the number of leases.
+/// Sorts by (due time, ID) and delays what piles up, in time linear in the number of leases.
 pub(crate) fn spread(dues: &mut [Due], target: usize) {
     assert!(target > 0, "a rate is positive");
     sort(dues);
@@ -73,7 +73,7 @@ pub(crate) fn spread(dues: &mut [Due], target: usize) {
 }
 
 const SECOND: Duration = Duration::from_secs(1);
-/// So many spans are a second.
+/// Buckets per second.
 const A_SECOND: usize = 16;
 const SPAN: u64 = 1_000_000_000 / A_SECOND as u64;
 
@@ -90,7 +90,7 @@ mod tests {
     proptest! {
         #![proptest_config(fixed_seed())]
 
-        /// Thousands of leases, of which many are due together, or by far not as far apart as others.
+        /// Thousands of leases, many with equal or clustered due times.
         #[test]
         fn the_linear_sort_is_the_sort_of_the_standard_library(
             times in vec(any_time(), 1..30),
@@ -189,7 +189,7 @@ mod tests {
         assert!(!may(&mut std::iter::empty()));
     }
 
-    /// Issue 14: with a distance of 1/750 s between those that are delayed it was 4.999 s.
+    /// Spacing the delayed leases 1/750 s apart would give 4.999 s.
     #[test]
     fn eight_hundred_a_second_at_a_rate_of_a_thousand_are_four_seconds_late_after_a_minute() {
         let keys: Vec<_> = (0..48_000).map(|n| (n / 800 * 1_000_000_000, n)).collect();
@@ -207,8 +207,8 @@ mod tests {
         assert!(found[1..].iter().all(|due| due.at == Instant::MAX));
     }
 
-    /// By trying all: the soonest that each lease could be due in any schedule of whole ticks that is
-    /// never early, keeps the order and holds no more than `target` in any second.
+    /// By brute force: the soonest that each lease could be due in any schedule of whole ticks that is never early,
+    /// keeps the order and holds no more than `target` in any second.
     fn soonest(ticks: &[usize], target: usize) -> Vec<usize> {
         let mut best = vec![usize::MAX; ticks.len()];
         try_all(ticks, target, &mut Vec::new(), &mut best);
@@ -235,7 +235,7 @@ mod tests {
 
     const TICKS_A_SECOND: usize = 3;
 
-    /// Times and ranks, which are those of ids and so differ, in any order.
+    /// Times and unique ranks, in any order.
     fn keys(time: impl Strategy<Value = u64>) -> impl Strategy<Value = Vec<(u64, u64)>> {
         btree_map(prop_oneof![0_u64..500, any::<u64>()], time, 0..300)
             .prop_map(|keys| keys.into_iter().map(|(rank, at)| (at, rank)).collect::<Vec<_>>())
@@ -246,7 +246,7 @@ mod tests {
         prop_oneof![4 => piled_time(), 1 => any::<u64>(), 1 => Just(u64::MAX)]
     }
 
-    /// A few moments that many share, or any within some seconds.
+    /// A few instants that many share, or any within some seconds.
     fn piled_time() -> impl Strategy<Value = u64> {
         prop_oneof![(0_u64..4).prop_map(|second| second * 1_000_000_000), 0_u64..9_000_000_000]
     }

@@ -13,9 +13,8 @@ impl Member {
     /// Takes committed entries, in the order of the log, and applies them. Entries that it has already are
     /// ignored, so the log may repeat them.
     ///
-    /// At most [`Config::piece`](crate::Config::piece) entries or items are applied at once. While the member
-    /// [is applying](Self::is_applying), call [`resume_apply`](Self::resume_apply), and hand in other input between the
-    /// calls.
+    /// At most [`Config::piece`](crate::Config::piece) entries or items are applied per call. While the member [is
+    /// applying](Self::is_applying), call [`resume_apply`](Self::resume_apply), and feed other input between the calls.
     ///
     /// # Panics
     ///
@@ -31,7 +30,7 @@ impl Member {
         self.resume_apply(now);
     }
 
-    /// Applies the next piece of the committed entries. Harmless if there is none.
+    /// Applies the next chunk of the committed entries. A no-op if there is none.
     pub fn resume_apply(&mut self, now: Instant) {
         let now = self.set_clock(now);
         let mut before = self.applied();
@@ -44,26 +43,26 @@ impl Member {
             self.outbox.touch_all(self.lessor.moved_from(), self.applied().next());
             self.drain_effects(now);
             if result == Ok(false) {
-                // Entries may have come that renews wait for.
+                // Renews may be waiting for the newly received entries.
                 return self.serve_ready(now);
             }
             self.finish_entry(term, sequence, result.map(drop));
             budget = 0;
         }
-        // One that is larger than a piece is cut, and begins a new one.
+        // An entry larger than a chunk starts a new chunk and is split.
         while let Some(size) = self.queue.front().map(|entry| self.size_of(entry))
             && (size <= budget || budget == chunk_size)
             && let Some(entry) = self.queue.pop()
         {
             budget = budget.saturating_sub(size);
-            // What a deposed leader proposed must not take effect in the term of another.
+            // A deposed leader's proposal must not take effect in a different term.
             let proposal = entry.proposal.filter(|proposal| proposal.term == entry.term);
             let Some(Proposal { term, sequence, command }) = proposal else {
                 self.queue.advance();
                 continue;
             };
             if size > chunk_size {
-                // What a part of it writes belongs to no commit of those before.
+                // Keep its partial writes out of the commit of earlier entries.
                 self.commit_applied(now, before);
                 before = self.applied();
             }
@@ -97,13 +96,11 @@ impl Member {
         !self.queue.is_empty()
     }
 
-    /// Replaces all state by that of a member that is ahead. Ignored if this member has already
-    /// applied as much.
+    /// Replaces all state by a snapshot from a peer. Ignored if this member has already applied as much.
     ///
     /// # Errors
     ///
-    /// The first fault of the state. Then nothing was replaced, but if this member led, its reign
-    /// has ended.
+    /// The first inconsistency in the snapshot. The state is unchanged, but a leader has stepped down.
     pub fn handle_installed(&mut self, now: Instant, state: &StateAt) -> Result<(), SnapshotError> {
         let now = self.set_clock(now);
         if self.stopped || state.applied <= self.applied() {
@@ -125,7 +122,7 @@ impl Member {
         Ok(())
     }
 
-    /// How many items or leases an entry bears on, at least 1.
+    /// How many items or leases an entry affects, at least 1.
     fn size_of(&self, entry: &Entry) -> usize {
         let Some(Proposal { command, .. }) = &entry.proposal else { return 1 };
         let size = match command {
@@ -135,7 +132,7 @@ impl Member {
             Command::Host(command) => command.items.len(),
             Command::Revoke { id } => self.lessor.lookup(*id).map_or(0, |lease| lease.items),
             Command::Grant { .. } => 1,
-            // They are never cut.
+            // Checkpoint batches are never split.
             Command::Checkpoint { checkpoints } => {
                 checkpoints.len().min(self.settings.chunk_size as usize)
             }
@@ -149,7 +146,7 @@ impl Member {
             self.commit(before, false);
             self.promote_if_ready(now);
         }
-        // A command that has begun lets those by that it does not bear on.
+        // Requests may overtake a partly applied command that does not affect them.
         self.serve_ready(now);
     }
 
@@ -170,7 +167,7 @@ impl Member {
         }
     }
 
-    /// The answer to the change that was applied last.
+    /// The response to the change that was applied last.
     fn answer_to(
         &self,
         success: Success,
@@ -181,7 +178,7 @@ impl Member {
             (Success::Granted { id, ttl } | Success::GrantedOnce { id, ttl }, Ok(())) => {
                 Ok(Response::Granted { id, ttl, index })
             }
-            // An earlier asking was on its way.
+            // An earlier attempt was in flight.
             (Success::GrantedOnce { id, .. }, Err(Error::LeaseExists)) => self.existing_grant(id),
             (Success::Applied, Ok(())) => Ok(Response::Applied { index }),
             (Success::Host, Ok(())) => Ok(Response::Host { index, reply: Vec::new() }),
@@ -189,8 +186,8 @@ impl Member {
         }
     }
 
-    /// Asks for a commit of the changes, or adds them to one that the host has not taken yet: what
-    /// gathers while a commit is on its way to the disk shares the next one.
+    /// Queues a commit, or merges it into one that the host has not taken yet: changes applied while a commit is in
+    /// flight share the next one.
     fn commit(&mut self, after: LogIndex, reset: bool) {
         let changes = core::mem::take(&mut self.changes);
         let digest = self.lessor.digest();

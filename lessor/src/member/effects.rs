@@ -11,14 +11,14 @@ use crate::{
 };
 
 impl Member {
-    /// Hands on the effects of the lessor outside of an apply, where there is nothing to commit.
+    /// Handles the effects of the lessor outside of an apply, where there is nothing to commit.
     pub(super) fn drain_local_effects(&mut self, now: Instant) {
         self.drain_effects(now);
         let entry = self.queue.partial().is_some();
         assert!(entry || self.changes.is_empty(), "only an applied entry changes what is stored");
     }
 
-    /// Hands on the effects of the lessor.
+    /// Handles the effects of the lessor.
     pub(super) fn drain_effects(&mut self, now: Instant) {
         while let Some(effect) = self.lessor.poll_effect() {
             #[cfg(feature = "metrics")]
@@ -38,8 +38,7 @@ impl Member {
         }
     }
 
-    /// Shows and revokes what has expired, but for leases whose renew is being worked on and came in
-    /// time.
+    /// Publishes expired leases and queues their revokes, except for leases with a timely renew pending.
     fn expired(&mut self, mut batch: ExpiredBatch) {
         let in_time =
             self.read_index.renews().filter(|&(id, received)| Some(received) < self.expiry(id));
@@ -51,11 +50,10 @@ impl Member {
         }
     }
 
-    /// Proposes the revokes of leases that have expired, and are still there.
+    /// Proposes revokes for expired leases that still exist.
     ///
-    /// If a grant of the same id is on its way, a lessee has revoked the lease, and the revoke would end the new
-    /// one. So that lease is left to the next retry. An entry that does nothing shows by then whether the grant
-    /// was lost.
+    /// If a grant of the same ID is in flight, a lessee has revoked the lease, and the revoke would end the new one. So
+    /// that lease is deferred to the next retry. A no-op entry shows by then whether the grant was lost.
     pub(super) fn revoke(&mut self, now: Instant, batch: &ExpiredBatch) {
         let granting = self.proposals.grants();
         let due = |id: &&LeaseId| self.lessor.remaining(now, **id) == Some(Duration::ZERO);
@@ -71,8 +69,7 @@ impl Member {
         }
     }
 
-    /// A renew that waited is given up. A lease that was kept for it leaves, unless another renew of it waits
-    /// that came in time.
+    /// Handles a cancelled or timed-out renew. A lease kept for it expires, unless another timely renew is pending.
     pub(super) fn abandon_renew(&mut self, request: &Request) {
         let Request::Renew { id } = *request else { return };
         let expiry = self.expiry(id);

@@ -11,7 +11,7 @@ use crate::{Confirmation, Entry, LogIndex, Request, Role, StateAt, Ticket};
 pub enum MemberInput {
     /// [`Member::request`](crate::Member::request)
     Request {
-        /// The ticket that the answer will carry.
+        /// The ticket that the response will carry.
         ticket: Ticket,
         /// The request.
         request: Request,
@@ -22,9 +22,9 @@ pub enum MemberInput {
     Role(Role),
     /// [`Member::handle_confirmed`](crate::Member::handle_confirmed)
     Confirmed {
-        /// The question.
+        /// The ReadIndex request.
         confirmation: Confirmation,
-        /// The answer.
+        /// The read index, or `None` if this member does not lead.
         committed: Option<LogIndex>,
     },
     /// [`Member::handle_installed`](crate::Member::handle_installed)

@@ -1,8 +1,8 @@
-//! The replicated host of a lessor, without its I/O: what etcd keeps in its server, and where many of
-//! its lease bugs were born. etcd: `server/etcdserver/{server,v3_server}.go`.
+//! The replicated host of a lessor, without its I/O: what etcd keeps in its server, and where many of its lease bugs
+//! arose. etcd: `server/etcdserver/{server,v3_server}.go`.
 //!
-//! The one invariant: an answer leaves only after the changes it reports are durable, and waits for
-//! nothing else. So a slow commit delays only the requests that depend on it.
+//! The one invariant: a response is released only after the changes it reports are durable, and waits for nothing else.
+//! So a slow commit delays only the requests that depend on it.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -39,15 +39,15 @@ pub use self::output::Output;
 
 /// One member of a group that replicates a lessor through a log.
 ///
-/// A group of one uses it with a log that commits and confirms at once. After each call drain
-/// [`poll_output`](Self::poll_output). When a commit is durable, call
-/// [`handle_persisted`](Self::handle_persisted) and drain again. Call
-/// [`handle_timeout`](Self::handle_timeout) when the clock reaches
-/// [`poll_timeout`](Self::poll_timeout).
+/// It does no I/O. The host feeds it [inputs](MemberInput): requests, committed entries, role changes, ReadIndex
+/// responses and snapshots. After each, drain [`Self::poll_output`] and execute the [outputs](Output) in order. Call
+/// [`Self::handle_persisted`] when a commit is durable, [`Self::handle_timeout`] at [`Self::poll_timeout`], and
+/// [`Self::resume_apply`] while [`Self::is_applying`]. If a commit fails, drop the member and reopen the store. The log
+/// must give Raft's guarantees, and commit a [`Proposal`] in its own term or never.
 ///
 /// A clone is an independent copy, for experiments. Only one of the two may serve.
 ///
-/// A member that is alone, with a log that commits and confirms at once and no store:
+/// A single member, with a log that commits and confirms immediately and no store:
 ///
 /// ```
 /// use lessor::{
@@ -113,7 +113,7 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// The first fault of the state.
+    /// The first inconsistency in the stored state.
     pub fn new(config: &Config, stored: &StateAt) -> Result<Self, SnapshotError> {
         let mut lessor = Lessor::new(config);
         lessor.recover(Instant::ZERO, &stored.snapshot)?;
@@ -169,17 +169,15 @@ impl Member {
 
     /// Takes a request. Its ticket is answered exactly once.
     ///
-    /// A change is proposed to the log and answered when it is applied and durable. A renew or a
-    /// read is answered when three things hold: the log has confirmed that this member still led
-    /// after the request arrived, everything committed until then is applied, and everything that
-    /// the answer reports is durable.
+    /// A change is proposed to the log and answered when it is applied and durable. A renew or a read is answered when
+    /// three things hold: the log has confirmed that this member still led after the request arrived, everything
+    /// committed until then is applied, and everything that the response reports is durable.
     ///
-    /// A renew that arrives before its lease expires is in time, however late it is handled. `now`
-    /// is the moment at which the request arrived. It may be earlier than the `now` of other calls,
-    /// if the host was busy. If it is earlier than the last
-    /// [`handle_timeout`](Self::handle_timeout), the time of that call counts instead. A renew that
-    /// arrives later waits for the revoke. Every other request is answered within
-    /// [`Config::request_timeout`], if need be with [`RequestError::Unknown`].
+    /// A renew that arrives before its lease expires is in time, however late it is handled. `now` is the instant at
+    /// which the request arrived. It may be earlier than the `now` of other calls, if the host was busy. If it is
+    /// earlier than the last [`handle_timeout`](Self::handle_timeout), the time of that call counts instead. A renew
+    /// that arrives later waits for the revoke. Every other request is answered within [`Config::request_timeout`], if
+    /// need be with [`RequestError::Unknown`].
     pub fn request(&mut self, now: Instant, ticket: Ticket, request: Request) {
         let received = now.max(self.last_timeout);
         let now = self.set_clock(now);
@@ -187,15 +185,14 @@ impl Member {
         self.accept(now, Caller { ticket, received, deadline }, request);
     }
 
-    /// Notes that everything up to `applied` is durable here. This releases the answers that waited
-    /// for it, and the next commit. Harmless if repeated.
+    /// Notes that everything up to `applied` is durable here. This releases the responses that waited for it, and the
+    /// next commit. Idempotent.
     pub fn handle_persisted(&mut self, now: Instant, applied: LogIndex) {
         self.set_clock(now);
         self.outbox.persisted(applied);
     }
 
-    /// Forgets a request because nobody waits for its answer. It is not answered, but it may still be
-    /// carried out. Harmless if it was answered already.
+    /// Cancels a request. It gets no response, but may still be applied. A no-op if it was already answered.
     pub fn forget(&mut self, now: Instant, ticket: Ticket) {
         let now = self.set_clock(now);
         self.outbox.forget(ticket);
@@ -209,11 +206,10 @@ impl Member {
         }
     }
 
-    /// Takes a change of this member's role in the group.
+    /// Handles a change of this member's role in the group.
     ///
-    /// A new leader promotes its lessor as soon as every entry of earlier terms is applied. A leader that
-    /// becomes a follower demotes it at once: open proposals are answered as unknown, renews and reads as
-    /// not primary.
+    /// A new leader promotes its lessor as soon as every entry of earlier terms is applied. A leader that becomes a
+    /// follower demotes it immediately: open proposals are answered as unknown, renews and reads as not primary.
     ///
     /// If the log tells this member to lead a term that it has left, that is ignored. Proposals of
     /// that term may still be committed, and a checkpoint among them could shorten a later renew.
@@ -236,8 +232,8 @@ impl Member {
         }
     }
 
-    /// Takes the answer to an [`Output::Confirm`]: the commit index at the moment when a quorum confirmed
-    /// that this member leads. `None` means that it no longer leads, and demotes it.
+    /// Handles the response to an [`Output::Confirm`]: the commit index when a quorum confirmed that this member leads.
+    /// `None` means that it no longer leads, and demotes it.
     pub fn handle_confirmed(
         &mut self,
         now: Instant,
@@ -254,9 +250,9 @@ impl Member {
         self.confirm_if_needed();
     }
 
-    /// Holds expired batches back while a subscriber has no room for them (`true`), or lets them leave
-    /// (`false`). They are held for [`Config::subscriber_patience`] at most. After that they leave in any
-    /// case, until this is called with `false`.
+    /// Pauses expired batches while a subscriber's buffer is full (`true`), or resumes them (`false`). After
+    /// [`Config::subscriber_patience`] they resume regardless, and cannot be paused again until this is called with
+    /// `false`.
     pub fn hold_expired(&mut self, now: Instant, hold: bool) {
         let now = self.set_clock(now);
         self.subscriber_hold = match (hold, self.subscriber_hold) {
@@ -269,7 +265,7 @@ impl Member {
         self.lessor.hold_expired(now, self.subscriber_hold.until().is_some());
     }
 
-    /// Handles everything that is due: expired batches, checkpoints, requests without an answer in time.
+    /// Handles everything that is due: expired batches, checkpoints, request timeouts.
     pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.set_clock(now);
         self.last_timeout = now;
@@ -292,7 +288,7 @@ impl Member {
             self.abandon_renew(&read.request);
             self.fail(read.caller.ticket, RequestError::Unknown);
         }
-        // After requests are given up: a lease may have been kept for one of them.
+        // After the request timeouts, which may release a kept lease.
         self.lessor.handle_timeout(now);
         self.serve_ready(now);
         self.drain_local_effects(now);
@@ -302,9 +298,8 @@ impl Member {
         }
     }
 
-    /// Stops the member: ends its reign and answers everything that waits. Every later request is answered
-    /// with [`RequestError::Stopped`]. Entries that it has not applied are left to its next start. Stopping twice
-    /// is harmless.
+    /// Stops the member: steps down and answers all pending requests. Every later request is answered with
+    /// [`RequestError::Stopped`]. Entries that it has not applied are left to its next start. Idempotent.
     pub fn stop(&mut self, now: Instant) {
         let now = self.set_clock(now);
         if !self.stopped {
@@ -333,14 +328,14 @@ impl Member {
         deadlines.chain(self.outbox.poll_timeout()).min().filter(|at| *at < Instant::MAX)
     }
 
-    /// Returns the next output, which the host must carry out. An answer is held back until everything it
-    /// reports is durable, and a commit until the previous one is durable.
+    /// Returns the next output, which the host must execute. A response is held back until everything it reports is
+    /// durable, and a commit until the previous one is durable.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outbox.poll()
     }
 
-    /// The commit that is the next output, if it is one. Commits come after all other outputs, and grow until they
-    /// are taken. So a host that first serves the requests that have come makes fewer of them.
+    /// The commit that is the next output, if it is one. Commits come after all other outputs, and grow until they are
+    /// taken. So a host that first serves queued requests makes fewer of them.
     pub fn next_commit(&mut self) -> Option<&Transaction> {
         self.outbox.next_commit()
     }
@@ -391,8 +386,7 @@ impl Member {
         self.queue.applied()
     }
 
-    /// The whole replicated state, for a member that is far behind, without that of the host. `None` while an
-    /// entry is half applied.
+    /// A snapshot for a lagging member, without the host's state. `None` while an entry is half applied.
     #[must_use]
     pub fn state(&self) -> Option<StateAt> {
         let snapshot = (!self.lessor.is_applying()).then(|| self.lessor.snapshot())?;
@@ -422,7 +416,7 @@ impl Member {
         }
     }
 
-    /// What the latest piece of the log came to.
+    /// Statistics of the last applied chunk.
     #[cfg(feature = "metrics")]
     pub(crate) fn stats(&mut self) -> &mut stats::Stats {
         &mut self.stats
@@ -434,7 +428,7 @@ impl Member {
         self.renewals.len()
     }
 
-    /// The clock never goes back: the deadlines of each queue rise, and only its front is looked at.
+    /// Keeps the clock monotonic, so each queue is sorted by deadline and only its front needs checking.
     fn set_clock(&mut self, now: Instant) -> Instant {
         self.now = self.now.max(now);
         self.now
@@ -449,7 +443,7 @@ impl Member {
         self.answer_role_changes(true);
     }
 
-    /// Ends the reign, if there is one.
+    /// Steps down, if this member leads.
     fn step_down(&mut self, now: Instant) {
         if !self.leadership.step_down() {
             return;
@@ -471,7 +465,7 @@ impl Member {
         if promote && self.is_primary() {
             self.lessor.promote(now, self.settings.extend);
             self.drain_local_effects(now);
-            // The order by expiry begins anew, for who waits for it.
+            // Promotion drops the expiry order; rebuild it for waiting listings.
             self.serve_ready(now);
             return self.done(ticket);
         }
@@ -494,7 +488,7 @@ impl Member {
         self.outbox.push(Output::Propose(Proposal { term, sequence, command }));
     }
 
-    /// Asks whether this member leads if something waits for that and no question is on its way.
+    /// Starts a ReadIndex round if one is needed and none is in flight.
     fn confirm_if_needed(&mut self) {
         if let Some(confirmation) = self.read_index.poll_confirmation() {
             self.outbox.push(Output::Confirm(confirmation));
@@ -530,7 +524,7 @@ struct Settings {
 enum SubscriberHold {
     None,
     Until(Instant),
-    /// They did for long enough.
+    /// The subscriber timeout has elapsed.
     TimedOut,
 }
 

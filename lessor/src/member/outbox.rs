@@ -1,5 +1,5 @@
-//! What a member's host has yet to do. An answer is held back until what it speaks of is durable, and a
-//! commit while another one is on its way; nothing else waits for a disk.
+//! A member's pending outputs. A response is held until the state that it reports is durable, and a commit while
+//! another is in flight; nothing else waits for the disk.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -13,22 +13,22 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox {
     queue: VecDeque<Queued>,
-    /// What is before this position in the queue is held back.
+    /// Outputs before this position are held back.
     position: usize,
-    /// The first moment at which an answer that is held back may have to be given up.
+    /// Lower bound on the earliest deadline of a held response.
     first_deadline: Option<Instant>,
-    /// What gathers for the next commits: each an [`Output::Commit`].
+    /// The next commits, each an [`Output::Commit`].
     batched: VecDeque<Output>,
-    /// Up to where the commit on its way goes.
+    /// The applied index of the commit in flight.
     committing: Option<LogIndex>,
     durable: LogIndex,
-    /// The most leases, or changes, that are moved at once.
+    /// The maximum number of leases pruned, or changes merged, per step.
     batch_limit: usize,
-    /// Where each lease was changed last, if that is not durable yet.
+    /// The index of each lease's last change, if not yet durable.
     touched: BTreeMap<LeaseId, LogIndex>,
-    /// Up to where `touched` was looked through for what is durable by now; all of it if `None`.
+    /// Where pruning of `touched` resumes; `None` if it is complete.
     prune_cursor: Option<LeaseId>,
-    /// Where a lease lost an item last, and where everything may have changed.
+    /// The indexes of the last item removal and of the last snapshot install.
     detached: LogIndex,
     replaced: LogIndex,
 }
@@ -36,15 +36,14 @@ pub(crate) struct Outbox {
 #[derive(Clone, Debug)]
 struct Queued {
     output: Output,
-    /// What must be durable before it leaves.
+    /// The index that must be durable before it is released.
     after: LogIndex,
-    /// When it is given up, if it is an answer.
+    /// When it times out, if it is a response.
     deadline: Instant,
 }
 
 impl Outbox {
-    /// No outputs of a member whose store stands here, and which [applies](crate::Config::piece) so much at
-    /// once.
+    /// An empty outbox for a store at index `durable`, with the given [chunk size](crate::Config::piece).
     pub(crate) fn new(durable: LogIndex, chunk_size: usize) -> Self {
         Self {
             queue: VecDeque::new(),
@@ -66,12 +65,12 @@ impl Outbox {
         self.queue.push_back(Queued { output, after, deadline });
     }
 
-    /// Answers a request with what is true whatever becomes of the store.
+    /// Queues a response that does not depend on durability.
     pub(crate) fn answer_now(&mut self, ticket: Ticket, answer: Result<Response, RequestError>) {
         self.push(Output::Answer { ticket, answer });
     }
 
-    /// Answers a request when everything up to `after` is durable; at `deadline` its fate is unknown.
+    /// Holds a response until `after` is durable. At `deadline` it becomes `Unknown`.
     pub(crate) fn answer(
         &mut self,
         ticket: Ticket,
@@ -87,8 +86,7 @@ impl Outbox {
         }
     }
 
-    /// Asks for a commit, or adds it to the last one that was not handed out yet, unless it is so large
-    /// that moving it would take long.
+    /// Queues a commit. Merges it into the last queued one, unless it is too large to copy quickly.
     pub(crate) fn commit(&mut self, mut transaction: Transaction) {
         if transaction.reset {
             if let Some(Output::Commit(first)) = self.batched.front() {
@@ -162,7 +160,7 @@ impl Outbox {
         self.first_deadline
     }
 
-    /// Answers as unknown what was held back for too long.
+    /// Fails held responses past their deadline with `Unknown`.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         if self.first_deadline.is_none_or(|first| first > now) {
             return;
@@ -185,7 +183,7 @@ impl Outbox {
         held_back.map(|queued| queued.deadline).min()
     }
 
-    /// Drops the answer to a request, if it has not left.
+    /// Drops the response to a request, if it is still queued.
     pub(crate) fn forget(&mut self, ticket: Ticket) {
         self.queue.retain(|queued| match &queued.output {
             Output::Answer { ticket: of, .. } | Output::Waits(of) => *of != ticket,
@@ -199,7 +197,7 @@ impl Outbox {
         self.position = 0;
     }
 
-    // What an answer speaks of
+    // The indexes that responses depend on
 
     /// Notes that a command at this index changes leases.
     pub(crate) fn touch(&mut self, command: &Command, at: LogIndex) {
@@ -230,7 +228,7 @@ impl Outbox {
         }
     }
 
-    /// Forgets some of the leases whose last change is durable, which bear on no answer.
+    /// Prunes a batch of leases whose last change is durable, and so delays no response.
     fn prune(&mut self) {
         let from = self.prune_cursor.map_or(Bound::Unbounded, Bound::Excluded);
         let behind = self.touched.range((from, Bound::Unbounded));
@@ -245,17 +243,17 @@ impl Outbox {
         }
     }
 
-    /// Notes that a whole state was put in place of this one.
+    /// Records a snapshot install.
     pub(crate) fn touch_everything(&mut self, at: LogIndex) {
         self.replaced = at;
     }
 
-    /// Where a lease was changed last; where that is durable, some index before.
+    /// The index of a lease's last change. May be lower once that change is durable.
     pub(crate) fn touched(&self, id: LeaseId) -> LogIndex {
         self.touched.get(&id).copied().unwrap_or_default().max(self.replaced)
     }
 
-    /// Where any lease lost an item last, so that nobody may hold it.
+    /// The index of the last item removal, on which a "no holder" response depends.
     pub(crate) fn detached(&self) -> LogIndex {
         self.detached.max(self.replaced)
     }

@@ -2,33 +2,32 @@
 
 use crate::{Confirmation, ExpiredBatch, Proposal, RequestError, Response, Ticket, Transaction};
 
-/// Something that the host must do, in order. It may carry out a commit beside the outputs after it.
+/// Something that the host must do, in order. It may execute a commit concurrently with later outputs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Output {
     /// Hand this to the log. It may be lost, but must not be committed in another term.
     Propose(Proposal),
-    /// Ask the log whether this member still leads.
+    /// Start a ReadIndex round to confirm that this member still leads.
     Confirm(Confirmation),
     /// Ask the log to make this member the leader.
     Campaign,
-    /// Tell the log that this member gives up its leadership.
+    /// Tell the log that this member steps down.
     Resign,
-    /// Make this durable, then call [`Member::handle_persisted`](crate::Member::handle_persisted). Until
-    /// then no other commit leaves the member, and no answer that tells of it. If it fails, drop the member
-    /// and do nothing more.
+    /// Make this durable, then call [`Member::handle_persisted`](crate::Member::handle_persisted). Until then no other
+    /// commit is emitted, and no response that depends on it. If it fails, drop the member and do nothing more.
     Commit(Transaction),
-    /// This renew waits for the revoke of its lease, which may take long, and is answered afterwards. Do
-    /// not let it take room that other requests need.
+    /// This renew waits for the revoke of its lease, which may take long, and is answered afterwards. Release any
+    /// permit that it holds.
     Waits(Ticket),
     /// Answer a request.
     Answer {
         /// The ticket of the request.
         ticket: Ticket,
-        /// The answer.
+        /// The response.
         answer: Result<Response, RequestError>,
     },
-    /// Show the expired leases to subscribers. The member revokes them itself.
+    /// Publish the expired leases to subscribers. The member revokes them itself.
     Expired(ExpiredBatch),
 }

@@ -29,9 +29,9 @@ impl Member {
         }
         let done = Success::Applied;
         match request {
-            // The id is in use here. Were the grant proposed, a revoke that is on its way for the old
-            // lease could be followed by the grant and then by a second, repeated revoke, which would
-            // end the new lease. So that is a read.
+            // The ID is in use here. Were the grant proposed, a revoke that is in flight for the old lease could be
+            // followed by the grant and then by a second, repeated revoke, which would end the new lease. So serve it
+            // as a read.
             Request::Grant { id: Some(id), .. } if self.lessor.lookup(id).is_some() => {
                 self.queue_read(caller, request);
             }
@@ -79,13 +79,13 @@ impl Member {
         }
     }
 
-    /// Has a request wait until a question that is asked from now on is answered.
+    /// Queues a request until a ReadIndex round started after now completes.
     fn queue_read(&mut self, caller: Caller, request: Request) {
         self.read_index.push(caller, request);
         self.confirm_if_needed();
     }
 
-    /// Revokes and serves what waits for nothing any more.
+    /// Runs the revokes and reads that are ready.
     pub(super) fn serve_ready(&mut self, now: Instant) {
         while let Some(batch) = self.read_index.poll_expired(self.applied()) {
             self.revoke(now, &batch);
@@ -153,7 +153,7 @@ impl Member {
                 return self.outbox.answer(ticket, exists, after, deadline);
             }
             Request::GrantOnce { request: of, .. } if self.lessor.lookup(of.lease()).is_some() => {
-                // It speaks of the index where it stands.
+                // The response reports the applied index, which must be durable.
                 return self.outbox.answer(
                     ticket,
                     self.existing_grant(of.lease()),
@@ -195,7 +195,7 @@ impl Member {
         }
     }
 
-    /// The answer to a grant whose lease was there already, as it was meant to be.
+    /// The response to an idempotent grant whose lease already exists.
     pub(super) fn existing_grant(&self, id: LeaseId) -> Result<Response, RequestError> {
         let found = self.lessor.lookup(id).ok_or(Error::LeaseNotFound)?;
         Ok(Response::Granted { id, ttl: found.record.ttl, index: self.applied() })
@@ -214,9 +214,8 @@ impl Member {
         Some(LeaseStatus { record: lease.record, remaining, items })
     }
 
-    /// An id that no lease has. Those of a reign count up with its proposals, so that a store keeps them side
-    /// by side, from a number that follows from the term and from the salt, which no two engines share. So
-    /// an id whose lease is gone does not come again.
+    /// An unused ID. Within a term, IDs rise with the proposal sequence, for locality in the store. The base derives
+    /// from the term and the engine's unique salt, so the ID of a revoked lease is not reused.
     fn pick_id(&self) -> LeaseId {
         let term = self.term().map_or(0, |term| term.0);
         let mut number =
@@ -231,7 +230,7 @@ impl Member {
     }
 }
 
-/// Whether it shows items, which may be neither as before nor as after while a command is applied.
+/// Whether it reads items, which are inconsistent while a command is partly applied.
 fn reads_items(request: &Request) -> bool {
     match request {
         Request::Lookup { .. }

@@ -1,13 +1,13 @@
-//! What a member has applied of late, for those who count it.
+//! Apply statistics, for metrics.
 
 use alloc::vec::Vec;
 
 use crate::{Command, Effect, Ttl, Write};
 
-/// What the latest piece of the log came to; the next piece begins anew.
+/// Statistics of the last applied chunk; cleared by the next.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stats {
-    /// The ttl of each lease that was granted.
+    /// The TTL of each lease that was granted.
     pub(crate) granted: Vec<Ttl>,
     /// How many leases were revoked.
     pub(crate) revoked: u64,
@@ -26,7 +26,7 @@ impl Stats {
     }
 }
 
-/// The ttl of the lease that this command grants, if it succeeds.
+/// The TTL of the lease that this command grants, if it succeeds.
 pub(crate) fn ttl_if_granted(command: &Command) -> Option<Ttl> {
     match command {
         Command::Grant { ttl, .. } => Some(*ttl),

@@ -1,6 +1,5 @@
-//! A recording of a member: how it was at first, everything that it was told since, and a checksum of
-//! each thing that it said. Fed to the same member again, the same inputs give the same outputs, so a
-//! recording is enough to see at a desk what happened in production.
+//! A recording of a member: its initial state, every input, and checksums of its outputs. A member is deterministic, so
+//! a recording is enough to replay a production incident offline.
 //!
 //! This is the format, without I/O. [`FlightRecorder`](crate::driver::FlightRecorder) writes it to files
 //! while an engine runs; `cargo sim replay FOLDER` of `lessor-sim` replays them. To write your own:
@@ -41,19 +40,19 @@ use crate::{
 
 pub(crate) mod state;
 
-/// One thing that a recording says.
+/// One record of a recording.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Record<S = Start, I = MemberInput> {
-    /// The first of each file: how the member is.
+    /// The first record of each file: the member's state.
     Start(S),
     /// The member is about to handle this.
     Input {
-        /// The moment that it is told with it.
+        /// The time passed with the input.
         now: Instant,
-        /// What it is told.
+        /// The input.
         input: I,
     },
-    /// The member has said these, one after the other.
+    /// Consecutive outputs of the member.
     Outputs {
         /// How many.
         count: u32,
@@ -62,21 +61,20 @@ pub enum Record<S = Start, I = MemberInput> {
     },
 }
 
-/// How a member is when a file begins.
+/// The member's state at the start of a file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Start<V = String, C = Config, M = Member> {
-    /// The version of this crate that has written it. Another one may rightly say something else.
+    /// The crate version that wrote it. Other versions may produce different outputs.
     pub version: V,
     /// Why a file begins.
     pub begin: Begin,
-    /// The time of day, since 1970 in UTC. Only people look at it: all other times are those of the
-    /// member's clock.
+    /// Wall-clock time since the Unix epoch, for display only. All other times are on the member's clock.
     pub unix_time: Duration,
     /// The member's clock.
     pub now: Instant,
     /// The settings that the engine was opened with, its times rounded up to milliseconds.
     pub config: C,
-    /// The member, with all that it has not said yet.
+    /// The member, including its pending outputs.
     pub member: M,
 }
 
@@ -85,26 +83,26 @@ pub struct Start<V = String, C = Config, M = Member> {
 pub enum Begin {
     /// An engine was opened.
     Opened,
-    /// The file before was full, and goes on here.
+    /// The previous file was full; this one continues it.
     NextFile,
-    /// The disk was too slow, and what came between was not recorded.
+    /// Records were dropped because the disk was too slow.
     Gap,
 }
 
-/// Turns what happens into the bytes of a file.
+/// Encodes inputs and outputs as a recording file.
 ///
-/// A file is [`HEADER`](Self::HEADER), then blocks: the length of what follows and a checksum of it,
-/// both four bytes with the lowest first, then records. A block that is not whole was cut short.
+/// A file is [`HEADER`](Self::HEADER), then blocks: a length and a checksum, both little-endian `u32`, then the records
+/// that they cover. An incomplete block indicates truncation.
 #[derive(Debug, Default)]
 pub struct Writer {
     last: Last,
     records: Vec<u8>,
-    /// Outputs of which no record tells yet: how many, and their checksum.
+    /// The count and checksum of outputs not yet recorded.
     outputs: u32,
     checksum: Checksum,
 }
 
-/// What the next record is written as a difference to.
+/// The base for delta-encoding the next record.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
     /// The clock of the record before, in nanoseconds.
@@ -115,8 +113,7 @@ struct Last {
 }
 
 impl Last {
-    /// Renews are most of all inputs, so the two of which each consists have a short form: a kind, a step and
-    /// the rest.
+    /// Renews dominate, so their two inputs have a short form: kind, delta and payload.
     fn short(&mut self, input: &MemberInput) -> Option<(u8, u64, u64)> {
         let step = |last: &mut u64, now: u64| now.wrapping_sub(core::mem::replace(last, now));
         if let MemberInput::Request { ticket, request: Request::Renew { id } } = input {
@@ -133,13 +130,13 @@ impl Writer {
     /// What each file begins with.
     pub const HEADER: &'static [u8] = b"lessor recording 5\n";
 
-    /// Has written nothing yet.
+    /// Creates an empty writer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A file begins. Take what belongs into the one before first.
+    /// Starts a file. Take the previous file's records first.
     pub fn start(
         &mut self,
         begin: Begin,
@@ -153,7 +150,7 @@ impl Writer {
         self.write(&Record::<_, MemberInput>::Start(start));
     }
 
-    /// The member is about to handle an input.
+    /// Records an input, before the member handles it.
     pub fn input(&mut self, now: Instant, input: &MemberInput) {
         if self.outputs > 1 {
             self.end_outputs();
@@ -173,29 +170,29 @@ impl Writer {
         self.write(&Record::<Start, _>::Input { now, input });
     }
 
-    /// The member has said something.
+    /// Records an output.
     pub fn output(&mut self, output: &Output) {
         self.checksum.add(output);
         self.outputs += 1;
     }
 
-    /// How many bytes of records were written since the last time that they were taken.
+    /// The size of the buffered records, in bytes.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.records.len()
     }
 
-    /// Moves the records that were written since the last time behind those of `block`.
+    /// Moves the buffered records to the end of `block`.
     pub fn take_records(&mut self, block: &mut Vec<u8>) {
         self.end_outputs();
         block.append(&mut self.records);
     }
 
-    /// What comes before the records of a block.
+    /// The header of a block.
     ///
     /// # Panics
     ///
-    /// If they have 4 GiB or more.
+    /// If the block is 4 GiB or larger.
     #[must_use]
     pub fn head(block: &[u8]) -> [u8; 8] {
         let length = u32::try_from(block.len()).expect("a block has less than 4 GiB");
@@ -225,9 +222,9 @@ impl Writer {
         now.as_nanos().wrapping_sub(last)
     }
 
-    /// Writes a record of 16 bytes: its kind in 1, the time since the one before in 3, a small step in 1, the
-    /// checksum of an output that came before it in 3, and the rest. False if it needs more. Their length is
-    /// always the same, because a processor that has to guess it takes longer than the copy.
+    /// Writes a 16-byte record: kind (1), time delta (3), step (1), checksum of the preceding output (3) and payload
+    /// (8). Returns false if it does not fit. The size is fixed because a branch misprediction costs more than the
+    /// copy.
     fn write_short(&mut self, kind: u8, since: u64, step: u64, rest: u64) -> bool {
         let mut head = step << 56 >> 24 | since << 40 >> 32 | u64::from(kind);
         let fits = unpack(head) == (since, step);
@@ -247,15 +244,15 @@ impl Writer {
     }
 }
 
-/// Reads a file of a recording, up to where it was cut short.
+/// Reads a recording file, up to any truncation.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     last: Last,
-    /// The output before the next record was told.
+    /// Whether the output embedded in the next record was already returned.
     told: bool,
     /// What is left of the block that is being read.
     block: &'a [u8],
-    /// What is behind it.
+    /// The bytes after that block.
     rest: &'a [u8],
 }
 
@@ -264,20 +261,20 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// [`FormatError`] if it is something else, or of another version of the format.
+    /// [`FormatError`] if it is not a recording in this format version.
     pub fn new(file: &'a [u8]) -> Result<Self, FormatError> {
         let rest = file.strip_prefix(Writer::HEADER).ok_or(FormatError)?;
         Ok(Self { last: Last::default(), told: false, block: &[], rest })
     }
 
-    /// How many bytes at the end were not read, once [`next`](Iterator::next) is `None`: zero, unless the
-    /// file was cut short or is damaged there.
+    /// How many bytes at the end were not read, once [`next`](Iterator::next) is `None`: zero, unless the file is
+    /// truncated or corrupt there.
     #[must_use]
     pub fn unread(&self) -> usize {
         self.block.len() + self.rest.len()
     }
 
-    /// The records of the next block, if it is whole.
+    /// The records of the next block, if it is intact.
     fn next_block(&self) -> Option<(&'a [u8], &'a [u8])> {
         let (head, rest) = self.rest.split_at_checked(8)?;
         let (length, sum) = head.split_at(4);
@@ -354,7 +351,7 @@ impl Iterator for Reader<'_> {
     }
 }
 
-/// A file is no recording, or one of another version of the format.
+/// The file is not a recording in this format version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FormatError;
 
@@ -367,20 +364,19 @@ impl fmt::Display for FormatError {
 
 impl core::error::Error for FormatError {}
 
-/// A checksum by which a recording tells whether a replay says the same. Against damage and mistakes, not
-/// against somebody who forges.
+/// Detects a replay whose outputs diverge. Guards against corruption and bugs, not forgery.
 #[derive(Clone, Debug, Default)]
 pub struct Checksum {
     state: u64,
-    /// The next bytes, the first lowest, and how many.
+    /// Buffered bytes, little-endian, and their count.
     word: u64,
     filled: u32,
 }
 
 impl Checksum {
-    /// Adds what a member has said.
+    /// Adds an output.
     pub fn add(&mut self, output: &Output) {
-        // These two are most of all outputs.
+        // Fast paths for the two most common outputs.
         if let Output::Answer { ticket, answer: Ok(Response::Renewed { ttl }) } = output {
             self.mix(ticket.0.rotate_left(32) ^ ttl.as_millis());
         } else if let Output::Confirm(confirmation) = output {
@@ -390,7 +386,7 @@ impl Checksum {
         }
     }
 
-    /// By itself, so that it does not make the two more expensive.
+    /// Out of line, to keep the fast paths cheap.
     #[cold]
     fn add_bytes(&mut self, output: &Output) {
         postcard::serialize_with_flavor(output, self).expect("it takes all bytes");
@@ -484,11 +480,11 @@ fn unzigzag(code: u64) -> u64 {
     (code >> 1) ^ 0_u64.wrapping_sub(code & 1)
 }
 
-/// What these records begin with, where others have their kind, which is smaller.
+/// Tags of short records, above the variant tags of all others.
 const RENEW: u8 = 0x70;
 const CONFIRMED: u8 = 0x72;
 const OUTPUTS: u8 = 0x74;
-/// Added to one of the first two, which then also tells of one output before it.
+/// Flag on the first two tags: the record also covers one preceding output.
 const AFTER_OUTPUT: u8 = 1;
 /// The version of this crate.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -500,7 +496,7 @@ mod tests {
 
     const RENEW_7: Request = Request::Renew { id: LeaseId::new(7).unwrap() };
 
-    /// A member that leads, with a lease; and what was recorded of it.
+    /// A leader with one lease, and its recording.
     fn recorded() -> (Member, Vec<u8>) {
         let config = Config::default();
         let mut member = Member::new(&config, &StateAt::default()).unwrap();

@@ -1,4 +1,4 @@
-//! Whether a log keeps the contract of [`Log`]: a judge without I/O, and a suite that puts it beside a group.
+//! Conformance tests for [`Log`]: a checker without I/O, and a suite that runs it on a group.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -10,15 +10,14 @@ use crate::driver::{Log, LogError, LogEvent, Runtime};
 use crate::types::digest::mix;
 use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
 
-/// Judges the logs of a group by the contract of [`Log`], whatever happens to them.
+/// Checks a group's logs against the contract of [`Log`], under any faults.
 ///
-/// Tell it what each member asks of its log, and each event that the log reports. It returns the first rule that is
-/// broken. [`log_suite`] does so for logs that run undisturbed; use the judge itself in tests that crash members or
-/// cut them off.
+/// Feed it each call to a log and each event from it. It returns the first violation. [`log_suite`] does so without
+/// faults; use the checker directly in tests that crash or partition members.
 ///
 /// ```
 /// use lessor::driver::LogEvent;
-/// use lessor::testing::{LogBreach, LogJudge};
+/// use lessor::testing::{LogChecker, LogViolation};
 /// use lessor::{LogIndex, MemberId, Role, Term};
 ///
 /// let mut judge = LogChecker::new();
@@ -26,7 +25,7 @@ use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, St
 /// judge.handle_event(MemberId(1), &leads)?;
 /// let breach = judge.handle_event(MemberId(2), &leads).unwrap_err();
 /// assert_eq!(breach.to_string(), "members 1 and 2 both lead term 4");
-/// # Ok::<(), LogBreach>(())
+/// # Ok::<(), LogViolation>(())
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct LogChecker {
@@ -35,22 +34,21 @@ pub struct LogChecker {
     proposed: BTreeMap<(Term, u64), Command>,
     /// Where each proposal was committed.
     committed: BTreeMap<(Term, u64), LogIndex>,
-    /// Who leads each term, and the last index of earlier ones.
+    /// Each term's leader and barrier.
     leaders: BTreeMap<Term, (MemberId, LogIndex)>,
 }
 
 /// What was seen of a member.
 #[derive(Clone, Debug, Default)]
 struct Seen {
-    /// Up to where it has the log.
+    /// The last index delivered to it.
     applied: LogIndex,
     leads: Option<Term>,
-    /// For each question without an answer, what was known when it was asked: the last entry that was committed, and
-    /// the latest term that had a leader.
+    /// For each pending ReadIndex request, the commit index and the latest term with a leader when it was sent.
     questions: BTreeMap<Confirmation, (LogIndex, Term)>,
 }
 
-/// A rule of [`Log`] that is broken.
+/// A violation of the contract of [`Log`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogViolation {
@@ -59,7 +57,7 @@ pub enum LogViolation {
     Gap {
         /// The member.
         member: MemberId,
-        /// Up to where it has the log.
+        /// The last index delivered to it.
         applied: LogIndex,
         /// The entry that it got.
         index: LogIndex,
@@ -72,7 +70,7 @@ pub enum LogViolation {
         /// The index.
         index: LogIndex,
     },
-    /// A proposal was committed in another term than its own, or one was committed that nobody made.
+    /// A committed proposal belongs to a different term, or was never proposed.
     #[error("entry {index} of term {term} has a proposal that nobody made in that term")]
     Foreign {
         /// The index.
@@ -80,7 +78,7 @@ pub enum LogViolation {
         /// Its term.
         term: Term,
     },
-    /// A proposal was committed twice, or behind a later one of its term.
+    /// A proposal was committed twice, or after a later one of its term.
     #[error(
         "proposal {sequence} of term {term} is at {index}, out of its order or for the second time"
     )]
@@ -97,9 +95,9 @@ pub enum LogViolation {
     TwoLeaders {
         /// The term.
         term: Term,
-        /// Who led it first.
+        /// The first leader.
         one: MemberId,
-        /// Who leads it too.
+        /// The second leader.
         other: MemberId,
     },
     /// A member leads a term again that it has left, or an earlier one.
@@ -115,21 +113,21 @@ pub enum LogViolation {
     Barrier {
         /// The term.
         term: Term,
-        /// What its leader was told.
+        /// The barrier reported to its leader.
         barrier: LogIndex,
-        /// An entry of the term that is not behind it, or is not the first behind it.
+        /// An entry of the term that is at or before the barrier, or follows an older term's entry past it.
         index: LogIndex,
     },
-    /// A member was confirmed as the leader by what was known before it asked.
+    /// A ReadIndex response was based on state older than its request.
     #[error(
         "member {member} is confirmed up to {committed}, but {known} was committed, or another led, before it asked"
     )]
     Stale {
         /// The member.
         member: MemberId,
-        /// The answer.
+        /// The returned read index.
         committed: LogIndex,
-        /// What was committed before the question.
+        /// The commit index before the request.
         known: LogIndex,
     },
     /// A member was confirmed that does not lead.
@@ -147,18 +145,18 @@ pub enum LogViolation {
         #[source]
         error: LogError,
     },
-    /// Nothing went wrong, and a proposal was not committed everywhere in the end.
+    /// A proposal did not reach every member, with no faults active.
     #[error("a group that nothing disturbs has not got further than {applied} at member {member}")]
     Stuck {
         /// The member that is behind.
         member: MemberId,
-        /// Up to where it has the log.
+        /// The last index delivered to it.
         applied: LogIndex,
     },
 }
 
 impl LogChecker {
-    /// Has seen nothing yet. The log of each member begins after index 0.
+    /// Creates a checker. The log of each member begins after index 0.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -169,13 +167,13 @@ impl LogChecker {
         self.members.insert(member, Seen { applied, ..Seen::default() });
     }
 
-    /// A member is about to hand this to its log.
+    /// Call before a member passes a proposal to its log.
     pub fn propose(&mut self, proposal: &Proposal) {
         let Proposal { term, sequence, command } = proposal;
         self.proposed.insert((*term, *sequence), command.clone());
     }
 
-    /// A member is about to ask its log whether it leads.
+    /// Call before a member sends a ReadIndex request.
     pub fn confirm(&mut self, member: MemberId, confirmation: Confirmation) {
         let committed = self.history.last_key_value().map(|(index, _)| *index).unwrap_or_default();
         let led = self.leaders.last_key_value().map(|(term, _)| *term).unwrap_or_default();
@@ -183,7 +181,7 @@ impl LogChecker {
         seen.questions.insert(confirmation, (committed, led));
     }
 
-    /// Up to where a member has the log.
+    /// The last index delivered to a member.
     #[must_use]
     pub fn applied(&self, member: MemberId) -> LogIndex {
         self.members.get(&member).map(|seen| seen.applied).unwrap_or_default()
@@ -201,7 +199,7 @@ impl LogChecker {
         self.committed.len()
     }
 
-    /// Judges what a member's log reports.
+    /// Checks an event from a member's log.
     ///
     /// # Errors
     ///
@@ -223,7 +221,7 @@ impl LogChecker {
             }
             LogEvent::Role(Role::Follower { .. }) => seen.leads = None,
             LogEvent::Confirmed { confirmation, committed } => {
-                // The answer may come again.
+                // Responses may be duplicated.
                 if let Some((known, led)) = seen.questions.remove(confirmation)
                     && let Some(committed) = *committed
                 {
@@ -258,7 +256,7 @@ impl LogChecker {
         of_term.try_for_each(|entry| self.check_barrier(entry))
     }
 
-    /// Whether the leader of an entry's term was told rightly where earlier terms end.
+    /// Checks an entry against the barrier reported to its term's leader.
     fn check_barrier(&self, entry: &Entry) -> Result<(), LogViolation> {
         let Entry { index, term, .. } = *entry;
         let Some(&(_, barrier)) = self.leaders.get(&term) else { return Ok(()) };
@@ -304,11 +302,11 @@ impl LogChecker {
     }
 }
 
-/// Has the logs of a group do all that members ask of them, and judges them by the contract of [`Log`].
+/// Runs a random workload on a group's logs, and checks them against the contract of [`Log`].
 ///
 /// `logs` are the logs of all members, none of which is started; for `pace` use the time that the group needs to commit
-/// an entry. What is asked, and of whom, follows from `seed`. It takes some 500 times as long as `pace`, and then waits
-/// until all members have everything.
+/// an entry. `seed` determines the workload. It takes some 500 times as long as `pace`, and then waits until all
+/// members catch up.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -348,7 +346,7 @@ pub async fn log_suite<L: Log>(
         ask(&mut judge, *member, log, draw / count % 100, step);
         watch(runtime, &mut judge, &mut logs, pace).await?;
     }
-    // Now one leads, and all get what it proposes.
+    // Liveness phase: a leader's proposals must reach every member.
     let before = judge.committed();
     for step in STEPS..STEPS + PATIENCE {
         let leads = |judge: &LogChecker, member| judge.leads(member).is_some();
@@ -368,7 +366,7 @@ pub async fn log_suite<L: Log>(
     Err(LogViolation::Stuck { member, applied })
 }
 
-/// Has a member ask its log for something.
+/// Makes the log call that `what` selects.
 fn ask(judge: &mut LogChecker, member: MemberId, log: &mut impl Log, what: u64, number: u64) {
     match what {
         0..PROPOSES => {
@@ -390,7 +388,7 @@ fn ask(judge: &mut LogChecker, member: MemberId, log: &mut impl Log, what: u64, 
     }
 }
 
-/// Judges what all logs report for a while.
+/// Checks the events of all logs for `span`.
 async fn watch<L: Log>(
     runtime: &impl Runtime,
     judge: &mut LogChecker,
@@ -431,7 +429,7 @@ async fn watch<L: Log>(
 }
 
 const STEPS: u64 = 500;
-/// How long a group may take to agree in the end, in steps.
+/// The timeout of the liveness phase, in steps.
 const PATIENCE: u64 = 200;
-/// From this draw on a member proposes; below it asks whether it leads.
+/// Samples from this value up propose; lower ones send a ReadIndex request.
 const PROPOSES: u64 = 30;

@@ -15,12 +15,12 @@ pub use self::log::{LogChecker, LogViolation, log_suite};
 #[expect(deprecated, reason = "released names")]
 pub use crate::compat::{LogBreach, LogJudge};
 
-/// A primary lessor whose clock stands still until the test [advances](Self::advance) it. etcd has `FakeLessor`,
-/// which answers 10 to everything; this one keeps the rules.
+/// A primary lessor whose clock is frozen until the test [advances](Self::advance) it. etcd has `FakeLessor`, which
+/// answers 10 to everything; this one keeps the rules.
 ///
-/// It is a host without a store or a log. Checkpoints are applied at once, and writes are forgotten.
-/// Expired leases are *not* revoked, because a host's test wants to do that itself: take them by
-/// [`expired`](Self::expired) and [`revoke`](Self::revoke) them.
+/// It is a host without a store or a log. Checkpoints are applied immediately, and writes are forgotten. Expired leases
+/// are *not* revoked, because a host's test wants to do that itself: take them by [`expired`](Self::expired) and
+/// [`revoke`](Self::revoke) them.
 ///
 /// ```
 /// use core::time::Duration;
@@ -78,7 +78,7 @@ impl ManualLessor {
         }
     }
 
-    /// Moves the clock by `span`, and handles everything that falls due meanwhile at its own moment.
+    /// Moves the clock by `span`, and handles everything that falls due meanwhile at its due time.
     pub fn advance(&mut self, span: Duration) {
         let end = self.now.saturating_add(span);
         while let Some(due) = self.lessor.poll_timeout().filter(|due| *due < end) {
@@ -110,7 +110,7 @@ impl ManualLessor {
         Ok(core::mem::take(&mut self.deleted))
     }
 
-    /// Requests an extension of a lease. [`answer`](Self::answer) takes the answer.
+    /// Requests an extension of a lease. [`answer`](Self::answer) takes the response.
     pub fn renew(&mut self, id: LeaseId) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -119,11 +119,10 @@ impl ManualLessor {
         ticket
     }
 
-    /// Takes the answer to a renew, which comes once. `None` while the renew waits because its lease has
-    /// expired and is not revoked yet.
+    /// Takes the response to a renew, which comes once. `None` while the renew waits because its lease has expired and
+    /// is not revoked yet.
     ///
-    /// The answer is the ttl, counted from the moment of the renew, [`Error::LeaseNotFound`] or
-    /// [`Error::NotPrimary`].
+    /// The response is the TTL, counted from the renew, [`Error::LeaseNotFound`] or [`Error::NotPrimary`].
     pub fn answer(&mut self, ticket: Ticket) -> Option<Result<Ttl, Error>> {
         self.answers.remove(&ticket)
     }
@@ -173,14 +172,14 @@ impl ManualLessor {
         self.drain();
     }
 
-    /// Ends the primacy of the lessor. No lease expires, and renews are refused.
+    /// Demotes the lessor. No lease expires, and renews are rejected.
     pub fn demote(&mut self) {
         self.lessor.demote(self.now);
         self.drain();
     }
 
-    /// Takes the leases that expired since the last call, in the order in which they left the lessor. A
-    /// lease that is not revoked comes again after each [`Config::retry_interval`], by default 3 s.
+    /// Takes the leases that expired since the last call, in emission order. A lease that is not revoked is emitted
+    /// again after each [`Config::retry_interval`], by default 3 s.
     pub fn expired(&mut self) -> Vec<LeaseId> {
         core::mem::take(&mut self.expired)
     }

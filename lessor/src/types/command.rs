@@ -8,18 +8,18 @@ use crate::{Instant, Item, LeaseId, Ticket, Ttl};
 
 /// A change that every member applies, in the order of the log.
 ///
-/// A command means the same on every member: nothing in it depends on a clock, a role or a
-/// configuration. In particular the ttl of a grant is final. The host raises it to
-/// [`Config::min_ttl`](crate::Config::min_ttl) when it *proposes* the grant.
+/// A command means the same on every member: nothing in it depends on a clock, a role or a configuration. In particular
+/// the TTL of a grant is final. The host raises it to [`Config::min_ttl`](crate::Config::min_ttl) when it *proposes*
+/// the grant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Command {
     /// Creates a lease.
     Grant {
-        /// The id, which must be free.
+        /// The ID, which must be free.
         id: LeaseId,
-        /// Its ttl, at most [`Ttl::MAX`].
+        /// Its TTL, at most [`Ttl::MAX`].
         ttl: Ttl,
     },
     /// Removes a lease, and deletes all items attached to it.
@@ -48,24 +48,24 @@ pub enum Command {
         /// The items, in any order.
         items: Vec<Item>,
     },
-    /// Records how much of its ttl each lease had left. Unknown leases are ignored.
+    /// Records how much of its TTL each lease had left. Unknown leases are ignored.
     Checkpoint {
-        /// The core proposes at most [`Checkpoint::MAX_BATCH`] at once.
+        /// The core proposes at most [`Checkpoint::MAX_BATCH`] per batch.
         checkpoints: Vec<Checkpoint>,
     },
-    /// Carries out a command of the host.
+    /// Executes a host command.
     Host(Box<HostCommand>),
 }
 
 /// A command of the host's own, such as "put this key under that lease".
 ///
-/// It takes its place in the log among all others. What the host keeps changes in the same transaction as
-/// the leases and items ([`Change::Host`](crate::Change::Host)), so after a crash both are there or neither.
+/// It takes its place in the log among all others. The host's state changes in the same transaction as the leases and
+/// items ([`Change::Host`](crate::Change::Host)), so after a crash both are there or neither.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HostCommand {
-    /// The lease that then holds the items. If it does not exist, the whole command is refused. With `None`
-    /// no lease holds them any more.
+    /// The lease that then holds the items. If it does not exist, the whole command is rejected. With `None` no lease
+    /// holds them any more.
     pub lease: Option<LeaseId>,
     /// The keys that the command writes or deletes, in any order. An item that another lease holds moves.
     pub items: Vec<Item>,
@@ -79,7 +79,7 @@ pub struct HostCommand {
 pub struct Checkpoint {
     /// The lease.
     pub id: LeaseId,
-    /// The time left, rounded up. `None` means the whole ttl, which a renew asks for (an *unset*).
+    /// The time left, rounded up. `None` means the full TTL, which a renew asks for (a checkpoint *reset*).
     pub remaining: Option<Ttl>,
 }
 
@@ -98,14 +98,14 @@ impl Command {
 }
 
 impl Checkpoint {
-    /// The most checkpoints that the core proposes at once (etcd: `maxLeaseCheckpointBatchSize`).
+    /// The most checkpoints that the core proposes per batch (etcd: `maxLeaseCheckpointBatchSize`).
     pub const MAX_BATCH: usize = 1_000;
 }
 
 /// Every way to change a [`Lessor`](crate::Lessor), as data, to record and to replay.
 ///
-/// [`Lessor::handle_input`](crate::Lessor::handle_input) takes it. The methods of the same names are
-/// the same calls with typed answers.
+/// [`Lessor::handle_input`](crate::Lessor::handle_input) takes it. The methods of the same names are the same calls
+/// with typed responses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
@@ -114,7 +114,7 @@ pub enum Input {
     Apply(Command),
     /// [`Lessor::renew`](crate::Lessor::renew)
     Renew {
-        /// The ticket that the answer will carry.
+        /// The ticket that the response will carry.
         ticket: Ticket,
         /// The lease.
         id: LeaseId,
@@ -123,7 +123,7 @@ pub enum Input {
     RenewAsked {
         /// When the request arrived.
         asked: Instant,
-        /// The ticket that the answer will carry.
+        /// The ticket that the response will carry.
         ticket: Ticket,
         /// The lease.
         id: LeaseId,

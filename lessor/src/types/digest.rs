@@ -1,8 +1,7 @@
-//! A hash of the replicated state that is kept up to date change by change.
+//! An incremental hash of the replicated state.
 //!
-//! It is the sum of a hash of every lease and every item, so that the order in which they came does
-//! not matter and a change costs as much as the one entry that it changes. It finds members that
-//! have parted and stores that were damaged; it is no defence against somebody who forges a state.
+//! It sums the hashes of all leases and items, so it is order-independent and an update hashes only the changed entry.
+//! It detects diverged members and corrupt stores, but not forgery.
 
 use core::fmt;
 
@@ -102,7 +101,7 @@ mod tests {
         assert_eq!(mix(state(1), state(1)), mix(0, 0), "and cancel each other");
     }
 
-    /// Stores hold digests, and whoever opens them compares: another function would refuse them all.
+    /// Stored digests are verified on open, so changing the function would invalidate every store.
     #[test]
     fn the_digest_of_a_state_is_what_stores_hold() {
         let id = |number| LeaseId::new(number).unwrap();

@@ -1,10 +1,10 @@
-//! Commands and requests in words, as a person would say them.
+//! Human-readable forms of commands and requests.
 
 use core::fmt::{self, Display};
 
 use crate::{Checkpoint, Command, HostCommand, Item, LeaseOrder, Request};
 
-/// In words: `grant lease 7, ttl 10s`. Of a long list, the first six and how many there are.
+/// For example: `grant lease 7, ttl 10s`. Long lists show six elements and the total.
 impl Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -21,7 +21,7 @@ impl Display for Command {
     }
 }
 
-/// In words: `host command of 20 bytes, a, b under lease 7`.
+/// For example: `host command of 20 bytes, a, b under lease 7`.
 impl Display for HostCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "host command of {} bytes, {} under ", self.payload.len(), keys(&self.items))?;
@@ -32,7 +32,7 @@ impl Display for HostCommand {
     }
 }
 
-/// In words: `lease 7 5s left`, or `lease 7 unset`.
+/// For example: `lease 7 5s left`, or `lease 7 unset`.
 impl Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.remaining {
@@ -42,7 +42,7 @@ impl Display for Checkpoint {
     }
 }
 
-/// In words: `grant a lease, ttl 10s`. Of a long list, the first six and how many there are.
+/// For example: `grant a lease, ttl 10s`. Long lists show six elements and the total.
 impl Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

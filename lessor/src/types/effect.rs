@@ -7,16 +7,16 @@ use crate::{Checkpoint, Error, HostCommand, Item, LeaseId, LeaseRecord, Ticket, 
 
 /// Something that the host must do.
 ///
-/// All effects that [`poll_effect`](crate::Lessor::poll_effect) returns between two calls belong
-/// together. The [writes](Effect::Write), [range deletes](Effect::RangeDelete) and
-/// [commands of the host](Effect::Host) among them go into one backend transaction, in this order. Answers leave after it is durable.
+/// All effects that [`poll_effect`](crate::Lessor::poll_effect) returns between two calls belong together. The
+/// [writes](Effect::Write), [range deletes](Effect::RangeDelete) and [host commands](Effect::Host) among them go into
+/// one backend transaction, in this order. Responses are sent after it is durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Effect {
-    /// These leases have expired and wait for their revoke: propose a
-    /// [`Command::Revoke`](crate::Command::Revoke) for each. A lease that is not revoked within
-    /// [`Config::retry_interval`](crate::Config::retry_interval) comes again (etcd: `ExpiredLeasesC`).
+    /// These leases have expired and wait for their revoke: propose a [`Command::Revoke`](crate::Command::Revoke) for
+    /// each. A lease that is not revoked within [`Config::retry_interval`](crate::Config::retry_interval) is emitted
+    /// again (etcd: `ExpiredLeasesC`).
     Expired(ExpiredBatch),
     /// Delete the keys of a lease that was revoked (etcd: `RangeDeleter`).
     RangeDelete(RangeDelete),
@@ -24,23 +24,23 @@ pub enum Effect {
     Write(Write),
     /// Propose a [`Command::Checkpoint`](crate::Command::Checkpoint) (etcd: `Checkpointer`).
     Checkpoint(Vec<Checkpoint>),
-    /// Answer a renew: with the ttl that counts from the request, or with a refusal.
+    /// Answer a renew: with the TTL that counts from the request, or with a rejection.
     Renewed {
         /// The ticket given to [`renew`](crate::Lessor::renew). Each comes back exactly once.
         ticket: Ticket,
-        /// The promised ttl, or the refusal.
+        /// The promised TTL, or the rejection.
         result: Result<Ttl, Error>,
     },
-    /// Carry out a command of the host, in the same transaction.
+    /// Execute a host command, in the same transaction.
     Host(Box<HostCommand>),
 }
 
-/// Expired leases, ordered by expiry, then by id. Never empty.
+/// Expired leases, ordered by expiry, then by ID. Never empty.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct ExpiredBatch {
-    /// Their ids, at most half of [`Config::revoke_rate`](crate::Config::revoke_rate).
+    /// Their IDs, at most half of [`Config::revoke_rate`](crate::Config::revoke_rate).
     pub leases: Vec<LeaseId>,
 }
 
@@ -56,17 +56,17 @@ pub struct RangeDelete {
 
 /// One change to the lease store.
 ///
-/// Every write states the new value instead of a difference, so doing it twice is harmless.
+/// Every write states the new value instead of a difference, so writes are idempotent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Write {
-    /// Store this record under its id.
+    /// Store this record under its ID.
     PutLease(LeaseRecord),
     /// Remove the record of this lease.
     DeleteLease(LeaseId),
     /// Store that the lease holds the item.
     PutItem(Item, LeaseId),
-    /// Remove the item. What the host keeps under its key stays.
+    /// Remove the item. The host's state under its key stays.
     DeleteItem(Item),
 }

@@ -1,4 +1,4 @@
-//! The nouns of a lease: its id, its ttl, its items, and its stored record.
+//! The value types of a lease: its ID, its TTL, its items, and its stored record.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -13,16 +13,16 @@ use core::time::Duration;
 
 use crate::{Instant, ParseError};
 
-/// The id of a lease: any 64-bit integer except zero.
+/// The ID of a lease: any 64-bit integer except zero.
 ///
-/// "No lease" is `None` (etcd: `NoLease`, the id 0).
+/// "No lease" is `None` (etcd: `NoLease`, the ID 0).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct LeaseId(NonZeroI64);
 
 impl LeaseId {
-    /// The id with this number, or `None` for zero.
+    /// The ID with this number, or `None` for zero.
     #[must_use]
     pub const fn new(id: i64) -> Option<Self> {
         match NonZeroI64::new(id) {
@@ -31,7 +31,7 @@ impl LeaseId {
         }
     }
 
-    /// The number of this id, never zero.
+    /// The number of this ID, never zero.
     #[must_use]
     pub const fn get(self) -> i64 {
         self.0.get()
@@ -76,9 +76,8 @@ impl fmt::Debug for LeaseId {
 
 /// How long a lease lasts without being renewed: whole milliseconds, at least one.
 ///
-/// etcd counts whole seconds. A [`Duration`] is rounded *up* to the millisecond ([`From<Duration>`]).
-/// To show a ttl in coarser units, round *down*, so that no lessee is told more than it has. A lessor
-/// refuses a ttl above [`Ttl::MAX`].
+/// etcd counts whole seconds. A [`Duration`] is rounded *up* to the millisecond ([`From<Duration>`]). To show a TTL in
+/// coarser units, round *down*, so that no lessee is told more than it has. A lessor rejects a TTL above [`Ttl::MAX`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
@@ -90,7 +89,7 @@ impl Ttl {
     /// 9,000,000,000 seconds, about 285 years (etcd: `MaxLeaseTTL`).
     pub const MAX: Self = Self::from_secs(9_000_000_000);
 
-    /// A ttl of `millis` milliseconds; zero becomes [`Ttl::MIN`].
+    /// A TTL of `millis` milliseconds; zero becomes [`Ttl::MIN`].
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         match NonZeroU64::new(millis) {
@@ -99,33 +98,33 @@ impl Ttl {
         }
     }
 
-    /// A ttl of `secs` seconds, at least [`Ttl::MIN`]. It saturates at `u64::MAX` milliseconds.
+    /// A TTL of `secs` seconds, at least [`Ttl::MIN`]. It saturates at `u64::MAX` milliseconds.
     #[must_use]
     pub const fn from_secs(secs: u64) -> Self {
         Self::from_millis(secs.saturating_mul(1_000))
     }
 
-    /// The ttl in milliseconds, at least 1.
+    /// The TTL in milliseconds, at least 1.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0.get()
     }
 
-    /// The moment this much after another, at most [`Instant::MAX`].
+    /// `begin` plus this TTL, saturating at [`Instant::MAX`].
     pub(crate) fn after(self, begin: Instant) -> Instant {
         Instant::from_nanos(
             begin.as_nanos().saturating_add(self.as_millis().saturating_mul(1_000_000)),
         )
     }
 
-    /// The ttl as a span of time.
+    /// The TTL as a span of time.
     #[must_use]
     pub const fn as_duration(self) -> Duration {
         Duration::from_millis(self.0.get())
     }
 }
 
-/// Rounds up to the millisecond, so that a ttl is never shorter than requested.
+/// Rounds up to the millisecond, so that a TTL is never shorter than requested.
 impl From<Duration> for Ttl {
     fn from(span: Duration) -> Self {
         Self::from_millis(u64::try_from(span.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
@@ -138,8 +137,8 @@ impl From<Ttl> for Duration {
     }
 }
 
-/// Reads seconds with up to three decimals (`10s`, `1.5s`) or milliseconds (`250ms`), at least 1 ms.
-/// The displayed text of a ttl reads back as the same ttl.
+/// Reads seconds with up to three decimals (`10s`, `1.5s`) or milliseconds (`250ms`), at least 1 ms. The displayed text
+/// of a TTL reads back as the same TTL.
 impl FromStr for Ttl {
     type Err = ParseError;
 
@@ -184,16 +183,16 @@ impl fmt::Debug for Ttl {
 
 /// A key that is attached to a lease and deleted with it: any bytes (etcd: `LeaseItem`).
 ///
-/// Up to 22 bytes are kept in place. Clones share the bytes of a longer key.
+/// Up to 22 bytes are stored inline. Clones share the bytes of a longer key.
 #[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "Vec<u8>", into = "Vec<u8>"))]
 pub struct Item(Key);
 
-/// The same bytes always have the same form.
+/// Canonical: equal keys use the same variant.
 #[derive(Clone, PartialEq, Eq)]
 enum Key {
-    /// Zeros follow.
+    /// Zero-padded.
     Short {
         length: u8,
         bytes: [u8; SHORT],
@@ -220,7 +219,7 @@ impl Item {
 
     /// The key, as bytes.
     ///
-    /// An empty key can be looked up and detached. Attaching it is refused with
+    /// An empty key can be looked up and detached. Attaching it is rejected with
     /// [`Error::EmptyItem`](crate::Error::EmptyItem).
     #[must_use]
     pub fn key(&self) -> &[u8] {
@@ -230,7 +229,7 @@ impl Item {
         }
     }
 
-    /// A short key, with its length, as numbers that no other key has.
+    /// A short key and its length, packed into words that identify it uniquely.
     pub(crate) fn words(&self) -> Option<[u64; 3]> {
         let Key::Short { length, bytes } = self.0 else { return None };
         let mut words = [0; 24];
@@ -245,7 +244,7 @@ impl Item {
 impl Ord for Item {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.words(), other.words()) {
-            // With their first byte as the highest, and the length last: it decides if one goes on with zeros.
+            // Big-endian, with the length last to break ties between keys that differ by trailing zeros.
             (Some(one), Some(another)) => {
                 one.map(u64::swap_bytes).cmp(&another.map(u64::swap_bytes))
             }
@@ -336,13 +335,13 @@ impl fmt::Debug for Item {
 
 /// The part of a lease that is replicated and stored.
 ///
-/// It contains no moment in time, because moments belong to the clock of one member.
+/// It contains no timestamps, because each member has its own clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LeaseRecord {
-    /// The lease's id.
+    /// The lease's ID.
     pub id: LeaseId,
-    /// The ttl it was granted with.
+    /// The TTL it was granted with.
     pub ttl: Ttl,
     /// The time that was left at the last checkpoint since the last renew, if there was one.
     pub remaining: Option<Ttl>,
@@ -364,7 +363,7 @@ pub struct Lease {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Snapshot {
-    /// All leases, by id.
+    /// All leases, by ID.
     pub leases: alloc::vec::Vec<LeaseRecord>,
     /// All attached items with their holders, by key.
     pub items: alloc::vec::Vec<(Item, LeaseId)>,

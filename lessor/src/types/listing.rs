@@ -7,20 +7,18 @@ use crate::Instant;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum LeaseOrder {
-    /// By id.
+    /// By ID.
     #[default]
     Id,
-    /// By expiry, then by id (etcd: `Leases`); by id on a member that is not primary.
+    /// By expiry, then by ID (etcd: `Leases`); by ID on a member that is not primary.
     ///
-    /// Each renew moves its lease to the end. So paging may go on for as long as leases are renewed;
+    /// Each renew moves its lease to the end. So paging may continue for as long as leases are renewed;
     /// [`ExpiryUntil`](Self::ExpiryUntil) ends.
     Expiry,
-    /// The same, but only leases that expire at this moment or before. Empty on a member that is not
-    /// primary.
+    /// The same, but only leases that expire at this instant or before. Empty on a member that is not primary.
     ///
-    /// Paging ends, because sooner or later each renewed lease expires after the moment. To see all
-    /// leases, start with the expiry of the first one plus the longest ttl. A lease that is renewed
-    /// meanwhile is shown again if it still expires by the moment. If it was not shown before, and now
-    /// expires later, it is not shown at all.
+    /// Paging ends, because sooner or later each renewed lease expires after the instant. To see all leases, start with
+    /// the expiry of the first one plus the longest TTL. A lease that is renewed meanwhile is shown again if it still
+    /// expires by the instant. If it was not shown before, and now expires later, it is not shown at all.
     ExpiryUntil(Instant),
 }

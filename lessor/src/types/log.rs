@@ -32,7 +32,7 @@ impl fmt::Debug for LogIndex {
     }
 }
 
-/// The number of a reign. A log has at most one leader in a term.
+/// A leadership term. A log has at most one leader in a term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
@@ -44,7 +44,7 @@ impl fmt::Display for Term {
     }
 }
 
-/// The id of a member in its group, chosen by the host.
+/// The ID of a member in its group, chosen by the host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
@@ -72,7 +72,7 @@ impl fmt::Display for MemberId {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Proposal {
-    /// The term of the reign that decided it.
+    /// The term in which it was proposed.
     pub term: Term,
     /// Its number within the term, rising.
     pub sequence: u64,
@@ -80,7 +80,7 @@ pub struct Proposal {
     pub command: Command,
 }
 
-/// The number of a question to the log: does this member still lead?
+/// Identifies a ReadIndex request, which confirms that this member still leads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
@@ -125,7 +125,7 @@ pub enum Role {
     },
 }
 
-/// The whole replicated state at one log index, to install on a member that is far behind.
+/// A snapshot of the replicated state at one log index, to install on a member that is far behind.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct StateAt {
@@ -133,6 +133,6 @@ pub struct StateAt {
     pub applied: LogIndex,
     /// The leases and their items.
     pub snapshot: Snapshot,
-    /// Everything that the host keeps, if it has [commands](crate::HostCommand): what its store made of it.
+    /// The host's state as its store serialized it, if it has [commands](crate::HostCommand).
     pub host: Vec<u8>,
 }

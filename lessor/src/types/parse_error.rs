@@ -2,14 +2,14 @@
 
 use core::fmt;
 
-/// Why a text or a number cannot be read as an id or a ttl.
+/// Why a text or a number cannot be read as an ID or a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ParseError {
-    /// It is no [`LeaseId`](crate::LeaseId).
+    /// Invalid [`LeaseId`](crate::LeaseId).
     LeaseId,
-    /// It is no [`MemberId`](crate::MemberId).
+    /// Invalid [`MemberId`](crate::MemberId).
     MemberId,
-    /// It is no [`Ttl`](crate::Ttl).
+    /// Invalid [`Ttl`](crate::Ttl).
     Ttl,
 }
 

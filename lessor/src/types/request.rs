@@ -1,4 +1,4 @@
-//! Requests to a member, and its answers.
+//! Requests to a member, and its responses.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -16,18 +16,17 @@ use crate::{
 pub enum Request {
     /// Create a lease.
     Grant {
-        /// Its id. The member picks one if it is `None`.
+        /// Its ID. The member picks one if it is `None`.
         id: Option<LeaseId>,
-        /// Its ttl, raised to [`Config::min_ttl`](crate::Config::min_ttl).
+        /// Its TTL, raised to [`Config::min_ttl`](crate::Config::min_ttl).
         ttl: Ttl,
     },
-    /// Create the lease of a request id, or find it if it exists, so that asking again is safe. If that
-    /// lease has ended meanwhile, a new one with the same id is granted.
+    /// Create the lease of a request ID, or find it if it exists, so that retrying is safe. If that lease has ended
+    /// meanwhile, a new one with the same ID is granted.
     GrantOnce {
-        /// Determines the id ([`RequestId::lease`]).
+        /// Determines the ID ([`RequestId::lease`]).
         request: RequestId,
-        /// Its ttl, raised to [`Config::min_ttl`](crate::Config::min_ttl). A lease that exists keeps its
-        /// own.
+        /// Its TTL, raised to [`Config::min_ttl`](crate::Config::min_ttl). A lease that exists keeps its own.
         ttl: Ttl,
     },
     /// Remove a lease and all its items.
@@ -35,7 +34,7 @@ pub enum Request {
         /// The lease.
         id: LeaseId,
     },
-    /// Extend a lease to its whole ttl, counted from now.
+    /// Extend a lease to its full TTL, counted from now.
     Renew {
         /// The lease.
         id: LeaseId,
@@ -99,7 +98,7 @@ pub enum Request {
     Promote,
     /// Stop being the primary.
     Demote,
-    /// Carry out a command of the host.
+    /// Execute a host command.
     Host(HostCommand),
 }
 
@@ -146,16 +145,16 @@ impl Request {
     }
 }
 
-/// A member's answer to a request that succeeded.
+/// A member's response to a request that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Response {
     /// A lease was granted.
     Granted {
-        /// Its id.
+        /// Its ID.
         id: LeaseId,
-        /// Its ttl.
+        /// Its TTL.
         ttl: Ttl,
         /// The log index of the grant. If a [`Request::GrantOnce`] found the lease, an index at which it
         /// existed.
@@ -168,7 +167,7 @@ pub enum Response {
     },
     /// A lease was renewed.
     Renewed {
-        /// Its ttl, counted from the moment of the request.
+        /// Its TTL, counted from the request.
         ttl: Ttl,
     },
     /// The promotion or demotion is done.
@@ -183,7 +182,7 @@ pub enum Response {
     Leases(Vec<Lease>),
     /// The lease that holds the item, if there is one.
     LeaseOf(Option<LeaseId>),
-    /// A command of the host was carried out.
+    /// A host command was executed.
     Host {
         /// Its log index, by the rules of [`Applied`](Self::Applied).
         index: LogIndex,
@@ -211,8 +210,8 @@ pub struct LeaseStatus {
 pub struct TimeToLive {
     /// The replicated part.
     pub record: LeaseRecord,
-    /// The time until it expires, zero if it has expired and waits for its revoke. After a promotion it may
-    /// be more than the ttl.
+    /// The time until it expires, zero if it has expired and waits for its revoke. After a promotion it may be more
+    /// than the TTL.
     pub remaining: Duration,
     /// The number of its items.
     pub items: usize,
@@ -223,17 +222,16 @@ pub struct TimeToLive {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum RequestError {
-    /// The lessor refused.
+    /// The lessor rejected the request.
     Refused(Error),
     /// This member is not the primary. Nothing was done.
     NotPrimary {
         /// The member that probably is.
         leader: Option<MemberId>,
     },
-    /// It may or may not have been done, or may still be done: the leadership was lost, or no answer came
-    /// within [`Config::request_timeout`](crate::Config::request_timeout). Asking again is safe, except for
-    /// a grant without an id, which may leave an unknown lease until it expires. Use
-    /// [`Request::GrantOnce`] instead.
+    /// The request may have been applied, or may still be: leadership was lost, or no response came within
+    /// [`Config::request_timeout`](crate::Config::request_timeout). Retrying is safe, except for a grant without an ID,
+    /// which may leave an unknown lease until it expires. Use [`Request::GrantOnce`] instead.
     Unknown,
     /// The member was stopped. Nothing was done.
     Stopped,
@@ -255,7 +253,7 @@ impl fmt::Display for RequestError {
 
 impl core::error::Error for RequestError {}
 
-/// A refusal of the core. `NotPrimary` becomes [`RequestError::NotPrimary`] without a leader.
+/// A rejection of the core. `NotPrimary` becomes [`RequestError::NotPrimary`] without a leader.
 impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         match error {
@@ -269,7 +267,7 @@ impl From<Error> for RequestError {
     }
 }
 
-/// The refusal of a request that no member would propose.
+/// The rejection of a request that no member would propose.
 pub(crate) fn refusal(request: &Request) -> Option<Error> {
     let has_empty = |items: &[Item]| items.iter().any(|item| item.key().is_empty());
     match request {

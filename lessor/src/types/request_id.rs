@@ -1,21 +1,20 @@
-//! The name that a caller gives to a grant, so that it can ask again.
+//! The idempotency key of a grant.
 
 use core::fmt;
 
 use crate::LeaseId;
 use crate::types::digest::mix;
 
-/// Identifies one request for a lease, so that it can be repeated safely. The caller chooses a number that
-/// nobody else uses, best a random one of 64 bits, and keeps it until the answer is known. The id of the
-/// lease follows from it.
+/// Identifies one request for a lease, so that it can be repeated safely. The caller chooses a unique number, ideally
+/// 64 random bits, and keeps it until the response is known. The ID of the lease follows from it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct RequestId(pub u64);
 
 impl RequestId {
-    /// The id of its lease: positive, and the same on every member and in every version. The probability
-    /// that two of a million random request ids share a lease id is below one in ten million.
+    /// The ID of its lease: positive, and the same on every member and in every version. The probability that two of a
+    /// million random request IDs share a lease ID is below one in ten million.
     #[must_use]
     pub const fn lease(self) -> LeaseId {
         let mut number = mix(APART, self.0);
@@ -41,14 +40,14 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// Keeps these ids apart from those that members pick, which follow from a salt, often 0.
+/// Keeps these IDs apart from those that members pick, which follow from a salt, often 0.
 const APART: u64 = 0x7265_7175_6573_7473;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A caller may ask again after an update of the engine: these ids must never change.
+    /// A caller may retry after an upgrade of the engine: these IDs must never change.
     #[test]
     fn the_id_of_a_request_is_always_the_same() {
         let ids = [0, 1, 1 << 32, u64::MAX].map(|id| RequestId(id).lease().get());

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-/// The number by which a host recognises the answer to a request.
+/// The number by which a host recognises the response to a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]

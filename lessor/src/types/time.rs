@@ -6,7 +6,7 @@ use core::fmt;
 use core::ops::{Add, AddAssign, Sub, SubAssign};
 use core::time::Duration;
 
-/// A moment on the host's clock: nanoseconds since an epoch of the host's choosing.
+/// An instant on the host's clock: nanoseconds since an epoch of the host's choosing.
 ///
 /// The clock must be monotonic. [`Lessor`](crate::Lessor) treats a step backward as no time passing.
 /// If the clock stops while the machine is suspended, as that of `TokioRuntime` does, leases last longer
@@ -15,8 +15,8 @@ use core::time::Duration;
 /// [`Instant::MAX`], 584 years after the epoch, is the end of time. A deadline beyond it is at `MAX` and
 /// never comes.
 ///
-/// Arithmetic never panics: `+` saturates at `MAX`, `-` at [`Instant::ZERO`], and the span from a moment
-/// to an earlier one is zero.
+/// Arithmetic never panics: `+` saturates at `MAX`, `-` at [`Instant::ZERO`], and the span from an instant to an
+/// earlier one is zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
@@ -28,19 +28,19 @@ impl Instant {
     /// The end of time. No clock reaches it.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The moment `nanos` nanoseconds after the epoch.
+    /// The instant `nanos` nanoseconds after the epoch.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// The moment `millis` milliseconds after the epoch, at most [`Instant::MAX`].
+    /// The instant `millis` milliseconds after the epoch, at most [`Instant::MAX`].
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// The moment `secs` seconds after the epoch, at most [`Instant::MAX`].
+    /// The instant `secs` seconds after the epoch, at most [`Instant::MAX`].
     #[must_use]
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs.saturating_mul(1_000_000_000))
@@ -52,13 +52,13 @@ impl Instant {
         self.0
     }
 
-    /// The moment `span` later, at most [`Instant::MAX`].
+    /// The instant `span` later, at most [`Instant::MAX`].
     #[must_use]
     pub fn saturating_add(self, span: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// The time from `earlier` to this moment, zero if `earlier` is later.
+    /// The time from `earlier` to this instant, zero if `earlier` is later.
     #[must_use]
     pub fn saturating_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -80,7 +80,7 @@ impl AddAssign<Duration> for Instant {
     }
 }
 
-/// The moment `span` earlier, at least [`Instant::ZERO`].
+/// The instant `span` earlier, at least [`Instant::ZERO`].
 impl Sub<Duration> for Instant {
     type Output = Self;
 

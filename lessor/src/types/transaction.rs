@@ -1,4 +1,4 @@
-//! A member's changes that its backend makes durable at once.
+//! A member's changes that its backend makes durable atomically.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,13 +9,13 @@ use crate::{Digest, HostCommand, LogIndex, RangeDelete, Write};
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Transaction {
-    /// The log index of the store before it. A store at another index refuses.
+    /// The log index of the store before it. A store at a different index rejects it.
     pub after: LogIndex,
     /// The log index of the store after it.
     pub applied: LogIndex,
-    /// The digest of the whole state after it, by which a reader finds damage.
+    /// The digest of the resulting state, to detect corruption.
     pub digest: Digest,
-    /// Whether everything stored is removed first. Then the changes are a whole state.
+    /// Whether everything stored is removed first. Then the changes are a snapshot.
     pub reset: bool,
     /// The changes, in order.
     pub changes: Vec<Change>,
@@ -31,9 +31,9 @@ pub enum Change {
     /// The deletion of the items of a revoked lease: of their rows in the lease store, and of everything
     /// that the host keeps under their keys.
     RangeDelete(RangeDelete),
-    /// A command of the host, to be carried out on what the host keeps, and its log index. Indexes rise, and no two
-    /// commands share one.
+    /// A host command, to be executed on what the host keeps, and its log index. Indexes rise, and no two commands
+    /// share one.
     Host(LogIndex, Box<HostCommand>),
-    /// Everything that the host of another member keeps, in a transaction that [resets](Transaction::reset).
+    /// The host state from a peer's snapshot, in a transaction that [resets](Transaction::reset).
     HostState(Vec<u8>),
 }

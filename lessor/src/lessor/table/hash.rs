@@ -1,19 +1,18 @@
-//! The hashes by which leases and items are found: with a secret key, because users choose ids and keys.
+//! Hashes for lease and item lookup. Keyed, because clients choose IDs and item keys.
 
 use siphasher::sip::SipHasher13;
 
 use crate::{Item, LeaseId};
 
-/// A hash function that nobody knows without its key.
+/// A hash function that is unpredictable without its key.
 ///
-/// Ids, and items with short keys, take a fifth of the instructions of SipHash. First each of their words is
-/// multiplied by a secret number of 128 bits of its own, and all are added to another. The upper halves of two such
-/// sums are independent of each other, whatever the words are (Dietzfelbinger 1996; Lemire and Kaser 2014). So whoever
-/// does not know the key cannot pick ids or keys that share a bucket.
+/// IDs, and items with short keys, take a fifth of the instructions of SipHash. First each of their words is multiplied
+/// by a secret number of 128 bits of its own, and all are added to another. The upper halves of two such sums are
+/// independent of each other, whatever the words are (Dietzfelbinger 1996; Lemire and Kaser 2014). So an attacker
+/// without the key cannot pick IDs or keys that share a bucket.
 ///
-/// Up to there, ids at equal distances have hashes at equal distances. For one key in a thousand that is a bad
-/// distance, and who measures times might find it. So the result is mixed, one to one, after which there is no
-/// pattern.
+/// That step is linear: evenly spaced IDs get evenly spaced hashes. For one key in a thousand the stride clusters,
+/// which a timing attack might find. A final bijective mix removes the pattern.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyedHash {
     long: SipHasher13,
@@ -34,7 +33,7 @@ impl KeyedHash {
         self.of_words([id.get().cast_unsigned()])
     }
 
-    /// Of 32 bits, which are kept with each item, so that a table that grows need not look at the keys.
+    /// 32 bits, stored with each item so that the table can grow without reading keys.
     pub(crate) fn of_item(&self, item: &Item) -> u32 {
         let hash = match item.words() {
             Some(words) => self.of_words(words),
@@ -65,11 +64,11 @@ mod tests {
 
     use super::*;
 
-    /// A table picks the place by the lowest bits, and tells those that share it apart by the highest.
+    /// A table picks the bucket by the low bits and the tag by the high bits.
     const BUCKETS: usize = 1 << 12;
     const TAGS: usize = 1 << 7;
 
-    /// How many times more pairs of these ids share a bucket, and a tag, than by chance.
+    /// How many times more pairs of these IDs share a bucket, and a tag, than by chance.
     fn pairs(key: u128, ids: &[i64]) -> [f64; 2] {
         let hash = KeyedHash::new(key);
         let (mut buckets, mut tags) = (vec![0.0; BUCKETS], vec![0.0; TAGS]);
@@ -85,13 +84,13 @@ mod tests {
         })
     }
 
-    /// Of 40,000 patterns and keys, none had more than 1.1 times as many pairs. Of 20,000, none needed more than 2.23 steps,
-    /// which is also the most for random numbers.
+    /// Of 40,000 patterns and keys, none had more than 1.1 times as many pairs. Of 20,000, none needed more than 2.23
+    /// steps, which is also the most for random numbers.
     fn is_spread(key: u128, ids: &[i64]) -> bool {
         pairs(key, ids).iter().all(|pairs| *pairs < 1.25) && steps(key, ids) < 2.5
     }
 
-    /// How many words are looked at to find one of these ids in an index that is full.
+    /// The probes needed to find one of these IDs in a full index.
     fn steps(key: u128, ids: &[i64]) -> f64 {
         let (hash, mut taken, mut steps) = (KeyedHash::new(key), vec![false; BUCKETS], 0);
         let ids = &ids[..BUCKETS / 8 * 5];
@@ -118,7 +117,7 @@ mod tests {
         }
     }
 
-    /// Whoever knows the key can fill a bucket, but for this key only.
+    /// An attacker who knows the key can fill a bucket, but for this key only.
     #[test]
     fn ids_that_were_picked_for_one_key_are_spread_for_any_other() {
         let known = KeyedHash::new(47);

@@ -1,4 +1,4 @@
-//! Finds the row of a lease by the hash of its id.
+//! Finds the row of a lease by the hash of its ID.
 //!
 //! Open addressing with linear probing, over words of four bytes. A word is the slot of a lease and, in the bits that
 //! are left, a part of its hash. So a lookup reads one cache line here, and then hardly ever a wrong row. `hashbrown`
@@ -10,9 +10,9 @@ use alloc::vec::Vec;
 /// The slots of all leases.
 #[derive(Clone, Debug)]
 pub(crate) struct Index {
-    /// A power of two of them.
+    /// The length is a power of two.
     words: Vec<u32>,
-    /// The bits of a word that are its slot, counted from one.
+    /// The mask of a word's slot bits. Slots are stored plus one.
     slots: u32,
     /// How many words are not free.
     used: usize,
@@ -33,24 +33,24 @@ pub(crate) struct Vacant {
 }
 
 impl Index {
-    /// An empty one with room for so many leases.
+    /// An empty index with capacity for `leases`.
     pub(crate) fn with_capacity(leases: usize) -> Self {
         let words = (leases * 8 / 5 + 1).next_power_of_two().max(8);
         let slots = u32::try_from(words - 1).expect("an index has at most 2^32 words");
         Self { words: vec![FREE; words], slots, used: 0 }
     }
 
-    /// Whether there is room for another lease. Those that have left may take some of it.
+    /// Whether another lease fits. Tombstones count as used.
     pub(crate) fn has_room(&self) -> bool {
         self.used < self.capacity()
     }
 
-    /// How many leases it has room for: with more, a lookup passes too many others.
+    /// The maximum load; beyond it, probe sequences get too long.
     pub(crate) fn capacity(&self) -> usize {
         self.words.len() / 8 * 5
     }
 
-    /// The lease with this hash whose slot is the right one, or where it would be. A slot that is asked about may be none.
+    /// Finds the entry that `is_it` accepts, or a vacancy. `is_it` may be passed an invalid slot.
     #[inline]
     pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Result<Found, Vacant> {
         let (mut at, part) = (lower_half(hash) & self.slots, self.part(hash));
@@ -71,14 +71,14 @@ impl Index {
         }
     }
 
-    /// Adds a lease. There must be [room](Self::has_room).
+    /// Adds a lease. There must be [capacity](Self::has_room).
     pub(crate) fn insert(&mut self, Vacant { at, hash }: Vacant, slot: u32) {
         let word = self.part(hash) | (slot + 1);
         let before = core::mem::replace(&mut self.words[at as usize], word);
         self.used += usize::from(before == FREE);
     }
 
-    /// Adds a lease that is not there. There must be [room](Self::has_room), and nobody may have left.
+    /// Adds a new lease. Requires [capacity](Self::has_room) and no tombstones.
     pub(crate) fn push(&mut self, hash: u64, slot: u32) {
         let mut at = lower_half(hash) & self.slots;
         while self.words[at as usize] != FREE {
@@ -98,7 +98,7 @@ impl Index {
     pub(crate) fn remove(&mut self, Found { mut at, .. }: Found) {
         let left = self.left();
         self.words[at as usize] = left;
-        // If nobody is behind it, nobody needs to pass here any more.
+        // Tombstones at the end of a probe sequence can be freed.
         if self.words[(at.wrapping_add(1) & self.slots) as usize] == FREE {
             while self.words[at as usize] == left {
                 self.words[at as usize] = FREE;
@@ -108,17 +108,17 @@ impl Index {
         }
     }
 
-    /// How many leases there are, by a count.
+    /// Counts the leases by a full scan.
     pub(crate) fn count(&self) -> usize {
         self.words.iter().filter(|word| **word != FREE && **word != self.left()).count()
     }
 
-    /// The word of a lease that has left while others were behind it. There is no such slot.
+    /// The tombstone, which matches no valid slot.
     fn left(&self) -> u32 {
         self.slots
     }
 
-    /// What a word has of a hash.
+    /// The hash bits stored in a word.
     fn part(&self, hash: u64) -> u32 {
         (hash >> 32) as u32 & !self.slots
     }
@@ -143,7 +143,7 @@ mod tests {
     proptest! {
         #![proptest_config(fixed_seed())]
 
-        /// With hashes of which many are alike, and so few words that those who leave are in the way.
+        /// Uses many colliding hashes and a small table, so that probes cross tombstones.
         #[test]
         fn it_finds_what_a_map_finds(steps in vec_of((0_u64..12, 0_u32..3), 1..400)) {
             let (mut index, mut map) = (Index::with_capacity(10), BTreeMap::new());

@@ -7,8 +7,8 @@ use core::ops::Bound;
 
 use crate::Item;
 
-/// Most leases have one item, which is kept in place, or a few, which take no more room than they need. Many are in a
-/// tree, so that a million are not moved for one.
+/// Most leases have one item, stored inline, or a few, in an exact-size slice. Large sets use a tree, so that one
+/// insert does not shift a million items.
 #[derive(Clone, Debug)]
 pub(crate) enum Items {
     One(Item),
@@ -17,7 +17,7 @@ pub(crate) enum Items {
     Many(Box<BTreeSet<Item>>),
 }
 
-/// None.
+/// The empty set.
 impl Default for Items {
     fn default() -> Self {
         Self::Few(Box::default())
@@ -25,7 +25,7 @@ impl Default for Items {
 }
 
 impl Items {
-    /// These, in order.
+    /// `items` must be sorted.
     fn few(mut items: Vec<Item>) -> Self {
         match items.pop() {
             Some(item) if items.is_empty() => Self::One(item),
@@ -52,7 +52,7 @@ impl Items {
         }
     }
 
-    /// Those behind this one, or all.
+    /// The items after `after`, or all.
     pub(crate) fn after(&self, after: Option<&Item>) -> impl Iterator<Item = &Item> {
         let (few, many) = match self {
             Self::One(item) => (core::slice::from_ref(item), None),
@@ -127,7 +127,7 @@ impl Items {
     }
 }
 
-/// More than these are many.
+/// The maximum length of `Items::Few`.
 const FEW: usize = 32;
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! All leases: a dense array of small records, and a hash index from the id to the row in it.
+//! All leases: a dense array of small records, and a hash index from the ID to the row in it.
 //!
-//! The array has no holes: the last record moves into the place of a removed one, so a pass over
-//! all leases is linear and memory comes back. The index is looked up and never iterated, so the
-//! key of its hasher cannot be observed.
+//! The array has no holes: the last record moves into the place of a removed one, so a pass over all leases is linear
+//! and memory can be freed. The index is looked up and never iterated, so the key of its hasher cannot be observed.
 
 use alloc::vec::Vec;
 
@@ -34,14 +33,13 @@ pub(crate) struct Table {
     /// By item: the other direction of `Cold::items`.
     holders: HashTable<Held>,
     hash: KeyedHash,
-    /// There once somebody has listed by id.
+    /// Built by the first listing by ID.
     by_id: Option<Order<LeaseId>>,
-    /// There while somebody lists by expiry.
+    /// Kept while listings by expiry use it.
     by_expiry: Option<Order<(Instant, LeaseId)>>,
 }
 
-/// The lease that holds an item, as bytes that need no gap behind them, and the hash of the key, which is with the
-/// lease.
+/// An item's holder, as bytes to avoid padding, and the hash of its key. The key is stored with the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Held {
     lease: [u8; 8],
@@ -69,7 +67,7 @@ impl Table {
         Self { rows: Vec::new(), index, holders, hash, by_id: None, by_expiry: None }
     }
 
-    /// An empty table with the same key, and room for so many leases.
+    /// An empty table with the same key, and capacity for `leases`.
     pub(crate) fn emptied(&self, leases: usize) -> Self {
         let (rows, index) = (Vec::with_capacity(leases), Index::with_capacity(leases));
         Self {
@@ -82,32 +80,32 @@ impl Table {
         }
     }
 
-    /// Begins to keep the ids in order, or goes on with at most `count` leases.
+    /// Builds the ID order by up to `count` more leases.
     pub(crate) fn grow_order_by_id(&mut self, count: usize) {
         self.by_id.get_or_insert_default().grow(&self.rows, count);
     }
 
-    /// Begins to keep the expiries in order, or goes on with at most `count` leases.
+    /// Builds the expiry order by up to `count` more leases.
     pub(crate) fn grow_order_by_expiry(&mut self, count: usize) {
         self.by_expiry.get_or_insert_default().grow(&self.rows, count);
     }
 
-    /// Begins to keep the expiries in order no more, or goes on with at most `count` leases.
+    /// Removes up to `count` leases from the expiry order, and drops it once empty.
     pub(crate) fn shrink_order_by_expiry(&mut self, count: usize) {
         self.by_expiry.take_if(|order| !order.shrink(&self.rows, count));
     }
 
-    /// The ids in order, if all of them are by now.
+    /// The ID order, if complete.
     pub(crate) fn by_id(&self) -> Option<&Order<LeaseId>> {
         self.by_id.as_ref().filter(|order| order.is_complete(self.rows.len()))
     }
 
-    /// The expiries in order, if all of them are by now.
+    /// The expiry order, if complete.
     pub(crate) fn by_expiry(&self) -> Option<&Order<(Instant, LeaseId)>> {
         self.by_expiry.as_ref().filter(|order| order.is_complete(self.rows.len()))
     }
 
-    /// Whether an order by id is there, complete or not.
+    /// Whether an order by ID is there, complete or not.
     pub(crate) fn has_order_by_id(&self) -> bool {
         self.by_id.is_some()
     }
@@ -125,7 +123,7 @@ impl Table {
         &self.rows
     }
 
-    /// Gives every lease the expiry that `another` says, and drops their order, which all of them leave.
+    /// Sets every expiry to the result of `another`, and drops the invalidated expiry order.
     pub(crate) fn set_all_expiries(&mut self, mut another: impl FnMut(u32, &mut Row) -> Instant) {
         self.by_expiry = None;
         for (slot, row) in (0..).zip(&mut self.rows) {
@@ -153,7 +151,7 @@ impl Table {
         self.found(id).ok().map(|found| found.slot)
     }
 
-    /// The slot of a lease that had the one in `due` when it was armed.
+    /// The current slot of a lease, which may have moved since `due` was armed.
     pub(crate) fn slot(&self, due: &Due) -> u32 {
         match self.rows.get(due.slot as usize) {
             Some(row) if row.id == due.id() => due.slot,
@@ -161,17 +159,17 @@ impl Table {
         }
     }
 
-    /// Adds a lease; `None` if its id is there already.
+    /// Adds a lease; `None` if its ID is there already.
     pub(crate) fn insert(&mut self, id: LeaseId, ttl: Ttl, expiry: Instant) -> Option<u32> {
         let vacant = self.vacancy(id)?;
         Some(self.insert_at(vacant, id, ttl, expiry))
     }
 
-    /// Where a new lease belongs; `None` if its id is there already.
+    /// Where a new lease belongs; `None` if its ID is there already.
     #[inline]
     pub(crate) fn vacancy(&mut self, id: LeaseId) -> Option<Vacant> {
         if !self.index.has_room() {
-            // So much that those who have left do not fill it soon again, and no more than twice as much as before.
+            // Enough that tombstones do not refill it soon, but at most double the size.
             self.index_rows(self.rows.len() + self.rows.len() / 8 * 7 + 1);
         }
         self.found(id).err()
@@ -207,7 +205,7 @@ impl Table {
         self.index.find(self.hash.of_id(id), is_it)
     }
 
-    /// Makes the index anew, with room for so many leases.
+    /// Rebuilds the index with capacity for `leases`.
     #[cold]
     fn index_rows(&mut self, leases: usize) {
         let mut index = Index::with_capacity(leases);
@@ -304,7 +302,7 @@ impl Table {
     }
 
     fn forget_holder(&mut self, held: Held) {
-        // Should two items of a lease have the same hash, one is as good as the other.
+        // Entries with the same lease and hash are interchangeable.
         let found = self.holders.find_entry(held.place(), |other| *other == held);
         found.expect("every item has a holder").remove();
     }
@@ -315,7 +313,7 @@ impl Table {
         }
     }
 
-    /// Panics unless the index and the array say the same and no box is kept for nothing.
+    /// Panics unless the indexes match the rows and no empty box is allocated.
     pub(crate) fn check(&self) {
         let (indexed, leases) = (self.index.count(), self.rows.len());
         assert!(indexed == leases, "{indexed} leases are indexed, but there are {leases}");
@@ -363,7 +361,7 @@ impl Table {
     }
 }
 
-/// A table looks at the first and the last bits of a hash.
+/// The hash table uses both the high and the low bits.
 fn spread_out(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

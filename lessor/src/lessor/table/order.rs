@@ -1,8 +1,7 @@
-//! All leases in an order, for listings: by id, and by expiry.
+//! All leases in an order, for listings: by ID, and by expiry.
 //!
-//! An order is not there until somebody lists by it, because it makes every change that bears on it
-//! dearer. Then it is made in pieces, so that no call takes long: the first rows of the table are in
-//! it, and more of them with each piece. In the same way it can be taken apart.
+//! An order slows down every change to its keys, so it is built only when a listing needs it. It covers a prefix of the
+//! table, and is built and dropped in chunks to bound the latency of each call.
 
 use alloc::collections::BTreeSet;
 use core::ops::Bound;
@@ -12,14 +11,14 @@ use super::row::Row;
 use crate::recording::state as record;
 use crate::{Instant, LeaseId};
 
-/// The keys of the first so many rows of the table, in order.
+/// The sorted keys of the table's first `rows` rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Order<K> {
     keys: BTreeSet<K>,
     rows: usize,
 }
 
-/// By what rows are in order. Each has one of its own.
+/// A sort key, unique per row.
 pub(crate) trait Key: Copy + Ord {
     fn of(row: &Row) -> Self;
 }
@@ -43,14 +42,14 @@ impl<K> Default for Order<K> {
 }
 
 impl<K: Key> Order<K> {
-    /// Takes in the next rows, at most `count`.
+    /// Adds up to `count` more rows.
     pub(crate) fn grow(&mut self, rows: &[Row], count: usize) {
         let end = rows.len().min(self.rows.saturating_add(count));
         self.keys.extend(rows[self.rows..end].iter().map(K::of));
         self.rows = end;
     }
 
-    /// Gives up the last rows, at most `count`, and says whether there are more.
+    /// Removes up to `count` rows from the end. Returns whether any remain.
     pub(crate) fn shrink(&mut self, rows: &[Row], count: usize) -> bool {
         let end = self.rows.saturating_sub(count);
         for row in &rows[end..self.rows] {
@@ -60,12 +59,12 @@ impl<K: Key> Order<K> {
         end > 0
     }
 
-    /// Whether all of so many rows are in it.
+    /// Whether it covers all `rows` rows.
     pub(crate) fn is_complete(&self, rows: usize) -> bool {
         self.rows == rows
     }
 
-    /// Follows a row that is new at the end of the table.
+    /// Call when a row is appended to the table.
     pub(crate) fn inserted(&mut self, slot: usize, key: K) {
         if self.rows == slot {
             self.keys.insert(key);
@@ -73,7 +72,7 @@ impl<K: Key> Order<K> {
         }
     }
 
-    /// Follows a row whose key changes.
+    /// Call when a row's key changes.
     pub(crate) fn moved(&mut self, slot: usize, from: K, to: K) {
         if slot < self.rows && from != to {
             self.keys.remove(&from);
@@ -81,7 +80,7 @@ impl<K: Key> Order<K> {
         }
     }
 
-    /// Follows a row that leaves, before the last row moves into its slot.
+    /// Call when a row is removed, before the last row moves into its slot.
     pub(crate) fn swap_removed(&mut self, slot: usize, rows: &[Row]) {
         if slot >= self.rows {
             return;
@@ -95,7 +94,7 @@ impl<K: Key> Order<K> {
         }
     }
 
-    /// The keys behind this one, or all.
+    /// The keys after `key`, or all.
     pub(crate) fn after(&self, key: Option<K>) -> impl Iterator<Item = K> {
         let from = key.map_or(Bound::Unbounded, Bound::Excluded);
         self.keys.range((from, Bound::Unbounded)).copied()

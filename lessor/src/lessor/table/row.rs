@@ -9,7 +9,7 @@ use super::items::Items;
 use crate::recording::state as record;
 use crate::{Instant, Item, LeaseId, LeaseRecord, Ticket, Ttl};
 
-/// One lease: what every renew touches, and a box for what most leases lack.
+/// One lease: the hot fields that every renew touches, and a box for the cold ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) id: LeaseId,
@@ -18,21 +18,21 @@ pub(crate) struct Row {
     pub(super) cold: Option<Box<Cold>>,
 }
 
-/// What most leases lack.
+/// Fields that most leases do not need.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cold {
-    /// What was left at the last checkpoint since the last renew.
+    /// The remaining time at the last checkpoint since the last renew.
     pub(crate) remaining: Option<Ttl>,
     pub(super) items: Items,
     renewing: Option<Box<Renewing>>,
 }
 
-/// What a renew has to wait for, and the renews that do.
+/// A lease's in-flight checkpoints and waiting renews.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Renewing {
     pub(crate) in_flight: InFlight,
-    /// Renews that wait, and whether each came in time: then it waits for the "unset", and the lease does not expire
-    /// before it is answered. Else it waits for the revoke. Who comes behind one in time is in time as well.
+    /// Waiting renews, and whether each arrived in time. A timely one waits for the checkpoint reset and keeps the
+    /// lease from expiring; a late one waits for the revoke. Any renew queued after a timely one is timely too.
     pub(crate) waiting: Vec<(Ticket, bool)>,
 }
 
@@ -50,12 +50,12 @@ impl Row {
         self.cold.as_ref().and_then(|cold| cold.remaining)
     }
 
-    /// What is there to share among a new reign: what was left at the last checkpoint, else all.
+    /// The checkpointed remainder, or else the full TTL.
     pub(crate) fn ttl_at_promotion(&self) -> Ttl {
         self.remaining().unwrap_or(self.ttl)
     }
 
-    /// Whether a checkpoint is, or may come to be, in the state, which a renew must take back first.
+    /// Whether a checkpoint is applied or in flight, so that a renew must reset it first.
     pub(crate) fn needs_reset(&self) -> bool {
         self.cold.as_deref().is_some_and(|cold| {
             cold.remaining.is_some()
@@ -70,7 +70,7 @@ impl Row {
         self.renewing().is_some_and(|renewing| !renewing.waiting.is_empty())
     }
 
-    /// Whether a renew that came in time waits for its "unset": it keeps the lease from expiring.
+    /// Whether a timely renew waits for a checkpoint reset, which keeps the lease from expiring.
     pub(crate) fn is_kept(&self) -> bool {
         let last = self.renewing().and_then(|renewing| renewing.waiting.last());
         last.is_some_and(|(_, in_time)| *in_time)
@@ -97,7 +97,7 @@ impl Row {
         self.cold.as_ref().is_some_and(|cold| cold.items.has(item))
     }
 
-    /// The box, which is made if it is not there.
+    /// The cold fields, allocated on demand.
     pub(crate) fn cold_mut(&mut self) -> &mut Cold {
         self.cold.get_or_insert_default()
     }
@@ -106,17 +106,17 @@ impl Row {
         self.cold.as_deref()?.renewing.as_deref()
     }
 
-    /// What a renew has to wait for, which is made if it is not there.
+    /// The renew state, allocated on demand.
     pub(crate) fn renewing_mut(&mut self) -> &mut Renewing {
         self.cold_mut().renewing.get_or_insert_default()
     }
 
-    /// The same if it is there.
+    /// The renew state, if allocated.
     pub(crate) fn renewing_if_any(&mut self) -> Option<&mut Renewing> {
         self.cold.as_deref_mut()?.renewing.as_deref_mut()
     }
 
-    /// Gives boxes back that hold nothing.
+    /// Frees empty boxes.
     pub(crate) fn free_if_empty(&mut self) {
         if let Some(cold) = &mut self.cold {
             cold.renewing.take_if(|renewing| renewing.is_empty());

@@ -7,9 +7,9 @@ use crate::{Instant, LeaseId};
 /// A lease that is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Due {
-    /// When it is due; afterwards when it is due at the target rate.
+    /// When it is due. Smoothing may delay it.
     pub(crate) at: Instant,
-    /// Its id with the sign bit turned, so that unsigned order is the order of ids.
+    /// Its ID with the sign bit flipped, so that unsigned order is the order of IDs.
     pub(crate) rank: u64,
     /// Its row in the table, unless it has moved since.
     pub(crate) slot: u32,
@@ -24,32 +24,32 @@ impl Due {
         LeaseId::new((self.rank ^ SIGN).cast_signed()).expect("it was one")
     }
 
-    /// By which it is ordered.
+    /// The sort key.
     pub(crate) fn key(&self) -> (Instant, u64) {
         (self.at, self.rank)
     }
 }
 
-/// What the queue asks the owner of the leases.
+/// The wheel's view of the lease table.
 pub(crate) trait Source {
     /// The lease in a slot.
     fn id(&self, slot: u32) -> LeaseId;
 
-    /// Where a lease is now that was in the slot of `due`.
+    /// The current slot of the lease in `due`.
     fn slot(&self, due: &Due) -> u32;
 
-    /// The earliest moment at which the deadline may really fire; later than armed if it has moved.
+    /// The earliest instant at which the deadline may really fire; later than armed if it has moved.
     fn due(&self, slot: u32) -> Instant;
 }
 
-/// Sorts by due time, equal ones by id.
+/// Sorts by due time, equal ones by ID.
 pub(crate) fn sort(dues: &mut [Due]) {
     let capacity = if dues.len() < FEW { 0 } else { dues.len() };
     sort_parts(dues, &mut vec![Due { at: Instant::ZERO, rank: 0, slot: 0 }; capacity]);
 }
 
-/// Sorts in linear time, because the number of leases may be millions: they are dealt out by the first bits in which
-/// they differ, most often to parts of a few.
+/// MSD radix sort, linear because there may be millions of leases. Partitions by the highest differing bits, which
+/// usually yields small parts.
 fn sort_parts(dues: &mut [Due], scratch: &mut [Due]) {
     if dues.len() < FEW {
         return dues.sort_unstable_by_key(Due::key);
@@ -75,7 +75,7 @@ fn sort_parts(dues: &mut [Due], scratch: &mut [Due]) {
         *place += 1;
     }
     dues.copy_from_slice(scratch);
-    // Each place is the end of its part now. If no bits are left, all in a part are alike.
+    // Each offset now marks the end of its part. If no bits remain, a part's keys are equal.
     let mut start = 0;
     for end in places.into_iter().filter(|_| shift > 0) {
         sort_parts(&mut dues[start..end], &mut scratch[start..end]);
@@ -83,7 +83,7 @@ fn sort_parts(dues: &mut [Due], scratch: &mut [Due]) {
     }
 }
 
-/// So few are sorted by comparing them.
+/// Shorter slices use a comparison sort.
 const FEW: usize = 512;
 
 /// With more parts than 2^12, each write would miss the caches.

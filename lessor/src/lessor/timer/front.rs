@@ -1,6 +1,6 @@
-//! The deadlines that come up next, in the order (time, id).
+//! The deadlines that come up next, in the order (time, ID).
 //!
-//! A bucket of the wheel is put in order once, in a vector. A map holds what is armed while that is worked off.
+//! Each wheel bucket is sorted once, in a vector. A map holds the deadlines armed while it drains.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,14 +13,14 @@ use crate::recording::state as record;
 /// Deadlines with their slots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Front {
-    /// The first is at the end. What was removed from the middle has the slot [`TOMBSTONE`].
+    /// Earliest last. Removed entries have the slot [`TOMBSTONE`].
     bucket: Vec<Due>,
-    /// What was armed since, by time and rank.
+    /// Deadlines armed since the sort, by time and rank.
     late: BTreeMap<(Instant, u64), u32>,
 }
 
 impl Front {
-    /// Whether the last bucket is worked off, so that there is room for the [next](Self::gather).
+    /// Whether the bucket is empty, so that the [next](Self::gather) can be loaded.
     pub(crate) fn is_drained(&self) -> bool {
         self.bucket.is_empty()
     }
@@ -48,7 +48,7 @@ impl Front {
         self.trim();
     }
 
-    /// The moment of the first deadline.
+    /// The time of the first deadline.
     pub(crate) fn first(&self) -> Option<Instant> {
         let first = self.bucket.last().map(|due| due.at);
         match self.late.first_key_value() {
@@ -74,8 +74,7 @@ impl Front {
         Some(due)
     }
 
-    /// Finds out where the leases are now that come next. So the processor waits for the memory of all of them at once,
-    /// and not for that of each when its turn comes.
+    /// Resolves the slots of the next leases in one batch, so that their cache misses overlap.
     fn prefetch(&mut self, now: Instant, source: &impl Source) {
         let next = self.bucket.iter_mut().rev().take(PREFETCH).take_while(|due| due.at <= now);
         for due in next.filter(|due| due.slot != TOMBSTONE) {
@@ -89,7 +88,7 @@ impl Front {
         self.bucket.iter().copied().filter(|due| due.slot != TOMBSTONE).chain(late)
     }
 
-    /// Sees to it that the last one in the bucket is there.
+    /// Drops trailing tombstones, and frees an empty bucket.
     fn trim(&mut self) {
         while self.bucket.pop_if(|due| due.slot == TOMBSTONE).is_some() {}
         if self.bucket.is_empty() {
@@ -98,9 +97,9 @@ impl Front {
     }
 }
 
-/// So many leases are found at once.
+/// Slots resolved per batch.
 const PREFETCH: usize = 64;
-/// In place of a slot. There are [fewer](super::wheel::MAX_SLOTS).
+/// Marks a removed entry. Above [every valid slot](super::wheel::MAX_SLOTS).
 const TOMBSTONE: u32 = u32::MAX;
 
 #[cfg(feature = "recording")]

@@ -1,11 +1,10 @@
 //! A queue of deadlines, earliest first: at most one entry for each lease.
 //!
-//! A hierarchical timing wheel (Varghese and Lauck, 1987) over buckets of about half a second, whose
-//! lists run through one small node a lease, and in front of it the bucket that is being worked off,
-//! [in order](Near), so that deadlines come exact and in the order (time, id).
+//! A hierarchical timing wheel (Varghese and Lauck, 1987) with buckets of about half a second, linked through one small
+//! node per lease. The current bucket is [sorted](Front), so deadlines fire exactly, in (time, ID) order.
 //!
-//! Moving a deadline *later* costs nothing here: whoever owns the deadlines writes down the new one,
-//! and the queue asks for it when the old one comes up ([`Source::due`]). etcd: `lease_queue.go`.
+//! *Postponing* a deadline is free: the owner stores the new one, and the wheel reads it when the old one fires
+//! ([`Source::due`]). etcd: `lease_queue.go`.
 
 use alloc::vec::Vec;
 
@@ -59,12 +58,12 @@ impl Wheel {
         }
     }
 
-    /// Makes room for the deadlines of so many slots.
+    /// Reserves capacity for `slots` slots.
     pub(crate) fn reserve(&mut self, slots: usize) {
         self.nodes.reserve(slots.saturating_sub(self.nodes.len()));
     }
 
-    /// Arms the deadline of a slot, or moves it. With calls of it, and of what it calls, a grant would cost a tenth more.
+    /// Arms or moves a slot's deadline. Inlined with its callees, or a grant would cost 10% more.
     #[inline(always)]
     pub(crate) fn set(&mut self, slot: u32, at: Instant, source: &impl Source) {
         if self.nodes.len() <= slot as usize {
@@ -94,7 +93,7 @@ impl Wheel {
         let Some(&node) = self.nodes.get(from as usize) else { return };
         match node.next {
             IDLE => return,
-            // It is looked for when it comes up.
+            // Its slot is resolved when it fires.
             FRONT => {}
             _ => {
                 if node.next != NIL {
@@ -111,7 +110,7 @@ impl Wheel {
         self.nodes[from as usize] = Node::IDLE;
     }
 
-    /// Gives memory back down to `slots` slots, above which there is no deadline.
+    /// Shrinks to `slots` slots. Higher slots must have no deadline.
     pub(crate) fn shrink(&mut self, slots: usize) {
         if self.nodes.len() > slots {
             self.nodes.truncate(slots);
@@ -121,8 +120,7 @@ impl Wheel {
         }
     }
 
-    /// Takes the earliest deadline out if it is due, or says that there is none. The wheel must have been
-    /// [advanced](Self::advance) to `now`.
+    /// Pops the earliest deadline if it is due. The wheel must have been [advanced](Self::advance) to `now`.
     pub(crate) fn pop_due(&mut self, now: Instant, source: &impl Source) -> Option<u32> {
         while let Some(front) = self.front.pop_due(now, source) {
             let slot = source.slot(&front);
@@ -137,8 +135,8 @@ impl Wheel {
         None
     }
 
-    /// Works off the buckets up to `now`: afterwards [`first`](Self::first) is later than `now`
-    /// unless something is due.
+    /// Processes the buckets up to `now`: afterwards [`first`](Self::first) is later than `now` unless something is
+    /// due.
     pub(crate) fn advance(&mut self, now: Instant, source: &impl Source) {
         let (to, is_new) = (tick(now), self.front.is_drained());
         while let Some((start, level, bucket)) = self.next_bucket() {
@@ -155,7 +153,7 @@ impl Wheel {
                 if tick(at) > to {
                     self.link(slot, at, source);
                 } else {
-                    // At once, not through each level below.
+                    // Straight to the front, without cascading through lower levels.
                     let due = Due::new(at, source.id(slot), slot);
                     if is_new {
                         self.front.gather(due);
@@ -173,7 +171,7 @@ impl Wheel {
         self.elapsed = self.elapsed.max(to);
     }
 
-    /// A moment before which nothing is due, exact within the bucket that is being worked off.
+    /// A lower bound on the earliest deadline, exact within the current bucket.
     pub(crate) fn first(&self) -> Option<Instant> {
         let next = || self.next_bucket().map(|(start, ..)| Instant::from_nanos(start << TICK_BITS));
         self.front.first().or_else(next)
@@ -184,12 +182,12 @@ impl Wheel {
         self.len
     }
 
-    /// The moment for which a slot is armed.
+    /// The instant for which a slot is armed.
     pub(crate) fn armed(&self, slot: u32) -> Option<Instant> {
         self.nodes.get(slot as usize).filter(|node| node.next != IDLE).map(|node| node.armed)
     }
 
-    /// Panics unless every entry is exactly where it is looked for.
+    /// Panics unless every entry is in its correct position.
     pub(crate) fn check(&self, source: &impl Source) {
         let mut found = 0;
         for due in self.front.iter() {
@@ -264,8 +262,8 @@ impl Wheel {
         }
     }
 
-    /// Where a deadline belongs while the wheel stands at `elapsed`. It stays the same until the
-    /// wheel reaches the start of its bucket, so that an entry is found again where it was put.
+    /// A deadline's position, given `elapsed`. Stable until the wheel reaches the start of its bucket, so entries can
+    /// be found again.
     fn position(&self, at: Instant) -> Position {
         let at = tick(at);
         if at <= self.elapsed {
@@ -289,7 +287,7 @@ impl Node {
     const IDLE: Self = Self { armed: Instant::MAX, next: IDLE, prev: NIL };
 }
 
-/// The number of the bucket of the lowest level that a moment falls into.
+/// The number of the bucket of the lowest level that an instant falls into.
 fn tick(at: Instant) -> u64 {
     at.as_nanos() >> TICK_BITS
 }
@@ -302,11 +300,11 @@ const BUCKETS: usize = 1 << LEVEL_BITS;
 const LEVELS: usize = 6;
 /// The end of a list.
 const NIL: u32 = u32::MAX;
-/// Instead of `next`: the entry is near.
+/// Sentinel for `next`: the entry is in the front.
 const FRONT: u32 = u32::MAX - 1;
-/// Instead of `next`: the slot has no deadline.
+/// Sentinel for `next`: the slot has no deadline.
 const IDLE: u32 = u32::MAX - 2;
-/// The most slots that can be told from the marks above.
+/// Slots must stay below the sentinels.
 pub(crate) const MAX_SLOTS: usize = IDLE as usize;
 
 #[cfg(feature = "recording")]
@@ -369,7 +367,7 @@ mod tests {
         }
     }
 
-    /// Where the bits of a tick say in which level a deadline belongs, and a bucket begins.
+    /// Covers the ticks at level and bucket boundaries.
     #[test]
     fn a_deadline_at_the_edge_of_a_bucket_is_exact_at_every_level() {
         for level in 0..LEVELS {
@@ -416,7 +414,7 @@ mod tests {
         assert_eq!(popped, [3, 1, 4, 0, 2]);
     }
 
-    /// Else every deadline would be kept in order, and moving one would cost more the more there are.
+    /// Otherwise all deadlines would be sorted, and moving one would not be O(1).
     #[test]
     fn only_deadlines_of_the_bucket_that_is_worked_off_are_near() {
         let rows = vec![row(1, 1), row(2, 600_000_000), row(3, 60_000_000_000)];
@@ -479,18 +477,18 @@ mod tests {
         assert!(wheel.nodes.capacity() <= 4 * 64, "{} nodes are left", wheel.nodes.capacity());
     }
 
-    /// The slots that a step names are taken modulo those that there are.
+    /// Slots are taken modulo the slot count.
     #[derive(Clone, Copy, Debug)]
     enum Step {
-        /// A new lease in a new slot, with a deadline so far from now, or with none.
+        /// A new lease in a new slot, with an optional deadline relative to now.
         Insert(Option<u64>),
         Set(u32, u64),
-        /// The owner writes down a later moment and tells nobody.
+        /// The owner postpones the deadline without notifying the wheel.
         Later(u32, u64),
         Clear(u32),
-        /// The last lease moves into the slot of one that goes.
+        /// The last lease moves into the slot of a removed one.
         Remove(u32),
-        /// Time passes, and so many are popped at most.
+        /// Advances time and pops at most this many.
         Pass(u64, usize),
         Advance(u64),
     }
@@ -508,7 +506,7 @@ mod tests {
         ]
     }
 
-    /// Of each order of magnitude, and with some that many share.
+    /// Spans of every magnitude, with frequent duplicates.
     fn span() -> impl Strategy<Value = u64> {
         prop_oneof![
             2 => prop::sample::select(&[0, 1, 1 << TICK_BITS, 500_000_000, 1_000_000_000][..]),
@@ -566,7 +564,7 @@ mod tests {
         fn step(&mut self, step: Step) -> Result<(), TestCaseError> {
             match step {
                 Step::Insert(span) => {
-                    // An odd factor gives each a number of its own, in no order.
+                    // An odd factor yields unique, unordered IDs.
                     self.granted += 1;
                     let id = self.granted.wrapping_mul(0x5851_f42d_4c95_7f2d);
                     let at = self.now.saturating_add(span.unwrap_or(0));
@@ -675,7 +673,7 @@ mod tests {
             Ok(())
         }
 
-        /// Follows what the wheel says of when to look: that ends, and passes over nothing.
+        /// Follows the wheel's wake-up times, which must terminate and skip no deadline.
         fn pass_until_empty(&mut self) -> Result<(), TestCaseError> {
             let mut looks = 0;
             while let Some(first) = self.wheel.first().filter(|at| *at < Instant::MAX) {
