@@ -217,7 +217,7 @@ impl fmt::Display for ConfigError {
         match self {
             Self::MinTtlTooLarge(min_ttl) => write!(
                 f,
-                "min_ttl is {} ms, but no ttl may be above {} ms; set it lower",
+                "min_ttl of {} ms exceeds the maximum TTL of {} ms; lower it",
                 min_ttl.as_millis(),
                 Ttl::MAX.as_millis()
             ),

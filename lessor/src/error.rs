@@ -61,10 +61,10 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::LeaseTwice(id) => write!(f, "lease {id} is there twice"),
-            Self::TtlOutOfRange(id) => write!(f, "the ttl of lease {id} is out of range"),
+            Self::LeaseTwice(id) => write!(f, "duplicate lease {id}"),
+            Self::TtlOutOfRange(id) => write!(f, "the TTL of lease {id} is out of range"),
             Self::UnknownHolder(id) => write!(f, "an item is held by lease {id}, which is missing"),
-            Self::ItemTwice(id) => write!(f, "an item of lease {id} is there twice"),
+            Self::ItemTwice(id) => write!(f, "duplicate item in lease {id}"),
         }
     }
 }

@@ -21,7 +21,7 @@ fn a_test_that_hangs_is_ended() {
 ///
 /// If the check passes, since it would then miss a real bug too.
 pub(crate) fn panic_message(check: impl FnOnce()) -> String {
-    let panic = catch_unwind(AssertUnwindSafe(check)).expect_err("the check finds nothing");
+    let panic = catch_unwind(AssertUnwindSafe(check)).expect_err("the check must fail");
     match panic.downcast::<String>() {
         Ok(text) => *text,
         Err(panic) => (*panic.downcast::<&str>().expect("a check panics with a text")).into(),

@@ -17,11 +17,11 @@ pub enum DriverError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// The stored state, or a snapshot from the log, is inconsistent.
-    #[error("the lease state is inconsistent: {0}; restore the store from a copy")]
+    #[error("the lease state is inconsistent: {0}; restore the store from a backup")]
     State(#[from] SnapshotError),
     /// The stored state is consistent, but does not match the stored digest.
     #[error(
-        "the lease state has the digest {found}, but {stored} was stored with it; restore the store from a copy"
+        "lease state digest mismatch: computed {found}, stored {stored}; restore the store from a backup"
     )]
     Digest {
         /// The stored digest.
@@ -30,12 +30,12 @@ pub enum DriverError {
         found: Digest,
     },
     /// The log cannot start, or it has ended.
-    #[error("the log of the lease engine is out of service: {0}")]
+    #[error("the lease engine's log failed: {0}")]
     Log(LogError),
     /// The engine was ended by [`Handle::abort`](super::Handle::abort), or its task is gone: it was aborted, it
     /// panicked, or its runtime was shut down. A commit in flight may still reach the store. Until then the store stays
     /// locked.
-    #[error("the lease engine was aborted, or its task is gone; open it again")]
+    #[error("the lease engine was aborted, or its task was dropped; reopen it")]
     Aborted,
 }
 
@@ -50,9 +50,7 @@ pub enum CallError {
     Failed(Arc<DriverError>),
     /// The task that renews the lease of a [`KeepAlive`](super::KeepAlive) is gone, for instance with its
     /// runtime.
-    #[error(
-        "the lease is no longer renewed: the task that renewed it is gone; keep it alive again"
-    )]
+    #[error("the lease is no longer renewed: its keep-alive task ended; call `keep_alive` again")]
     Unattended,
 }
 

@@ -374,7 +374,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         &mut self,
         work: impl FnOnce(&mut B) -> Result<Done, BackendError> + Send + 'static,
     ) {
-        let mut backend = self.backend.take().expect("it is doing nothing else");
+        let mut backend = self.backend.take().expect("no backend job is in flight");
         let work = self.runtime.run_blocking(move || (work(&mut backend), backend));
         self.job = Some(Box::pin(work));
     }
@@ -385,7 +385,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         let undeleted = backend.undeleted();
         for Undeleted { lease, items, reason } in &undeleted {
             if self.undeleted.binary_search(lease).is_err() {
-                error!(target: TARGET, %lease, items, reason, "the items of a lease cannot be deleted yet");
+                error!(target: TARGET, %lease, items, reason, "cannot delete a lease's items; will retry");
             }
         }
         self.undeleted = undeleted.into_iter().map(|undeleted| undeleted.lease).collect();

@@ -1,7 +1,7 @@
 //! The flight recorder: records the inputs and outputs of a member, for a later replay.
 #![expect(
     clippy::disallowed_methods,
-    reason = "it writes from a thread of its own, and notes the time of day for people; nothing comes back"
+    reason = "the writer thread and the wall-clock timestamps never affect the engine"
 )]
 
 use std::collections::VecDeque;
@@ -227,7 +227,7 @@ impl Observer for FlightRecorder {
         match thread.spawn(move || ring.record(&queue)) {
             Ok(thread) => self.thread = Some(thread),
             Err(error) => {
-                error!(%error, "the engine is not recorded, its recorder has no thread");
+                error!(%error, "recording disabled: cannot spawn the writer thread");
                 self.behind = true;
             }
         }
@@ -454,7 +454,7 @@ impl Ring {
     fn has_written(&mut self, ended: Vec<Vec<u8>>, block: &[u8]) -> bool {
         let written = self.write_all(ended, block);
         if let Err(error) = &written {
-            error!(%error, folder = ?self.files, "the engine is recorded no more");
+            error!(%error, folder = ?self.files, "recording stopped: write failed");
         }
         written.is_ok()
     }
@@ -493,7 +493,7 @@ impl Ring {
             if let Some((oldest, _)) = self.lengths.pop_front()
                 && let Err(error) = self.files.remove(oldest)
             {
-                warn!(%error, number = oldest, "an old file of a recording cannot be removed");
+                warn!(%error, number = oldest, "cannot remove an old recording file");
             }
         }
         Ok(())

@@ -132,7 +132,7 @@ impl Handle {
     /// [`Error::LeaseNotFound`], or an error of any call.
     pub async fn renew(&self, id: LeaseId) -> Result<Ttl, CallError> {
         let Response::Renewed { ttl } = self.request(Request::Renew { id }).await? else {
-            unreachable!("a renew is not answered so")
+            unreachable!("unexpected response to Renew")
         };
         Ok(ttl)
     }
@@ -202,7 +202,7 @@ impl Handle {
     /// command may have been executed. So it should be idempotent.
     pub async fn host(&self, command: HostCommand) -> Result<Replied, CallError> {
         let Response::Host { index, reply } = self.request(Request::Host(command)).await? else {
-            unreachable!("a command of the host is not answered so")
+            unreachable!("unexpected response to Host")
         };
         Ok(Replied { index, reply })
     }
@@ -216,7 +216,7 @@ impl Handle {
     /// An error of any call.
     pub async fn lookup(&self, id: LeaseId) -> Result<Option<LeaseStatus>, CallError> {
         let Response::Lookup(status) = self.request(Request::Lookup { id }).await? else {
-            unreachable!("a lookup is not answered so")
+            unreachable!("unexpected response to Lookup")
         };
         Ok(status)
     }
@@ -228,7 +228,7 @@ impl Handle {
     /// [`Error::LeaseNotFound`], or an error of any call.
     pub async fn time_to_live(&self, id: LeaseId) -> Result<Duration, CallError> {
         let Response::TimeToLive(found) = self.request(Request::TimeToLive { id }).await? else {
-            unreachable!("a question for the time is not answered so")
+            unreachable!("unexpected response to TimeToLive")
         };
         found
             .map(|found| found.remaining)
@@ -249,7 +249,7 @@ impl Handle {
     ) -> Result<Option<Vec<Item>>, CallError> {
         let Response::Items(items) = self.request(Request::Items { id, after, limit }).await?
         else {
-            unreachable!("a question for items is not answered so")
+            unreachable!("unexpected response to Items")
         };
         Ok(items)
     }
@@ -269,7 +269,7 @@ impl Handle {
         let Response::Leases(leases) =
             self.request(Request::Leases { order, after, limit }).await?
         else {
-            unreachable!("a listing is not answered so")
+            unreachable!("unexpected response to Leases")
         };
         Ok(leases)
     }
@@ -283,7 +283,7 @@ impl Handle {
         let Response::LeaseOf(holder) =
             self.request(Request::LeaseOf { item: item.into() }).await?
         else {
-            unreachable!("a question for a holder is not answered so")
+            unreachable!("unexpected response to LeaseOf")
         };
         Ok(holder)
     }
@@ -436,7 +436,7 @@ impl Handle {
         }
         tokio::select! {
             biased;
-            permit = self.engine.permits.acquire() => Ok(permit.expect("it is never closed")),
+            permit = self.engine.permits.acquire() => Ok(permit.expect("the semaphore is never closed")),
             () = self.engine.ended.closed() => Err(self.engine.ended.error()),
         }
     }
@@ -454,21 +454,21 @@ impl Handle {
 
     async fn granted(&self, request: Request) -> Result<Granted, CallError> {
         let Response::Granted { id, ttl, index } = self.request(request).await? else {
-            unreachable!("a grant is not answered so")
+            unreachable!("unexpected response to a grant")
         };
         Ok(Granted { id, ttl, index })
     }
 
     async fn applied(&self, request: Request) -> Result<LogIndex, CallError> {
         let Response::Applied { index } = self.request(request).await? else {
-            unreachable!("a change is not answered so")
+            unreachable!("unexpected response to a change")
         };
         Ok(index)
     }
 
     async fn done(&self, request: Request) -> Result<(), CallError> {
         let Response::Done = self.request(request).await? else {
-            unreachable!("a change of the role is not answered so")
+            unreachable!("unexpected response to a role change")
         };
         Ok(())
     }

@@ -139,13 +139,9 @@ impl Drop for Level {
 }
 
 fn describe() {
-    describe_counter!(GRANTED, Unit::Count, "The leases that were granted.");
-    describe_counter!(
-        REVOKED,
-        Unit::Count,
-        "The leases that were revoked, expired ones among them."
-    );
-    describe_counter!(RENEWED, Unit::Count, "The renews that were answered with success.");
+    describe_counter!(GRANTED, Unit::Count, "Leases granted.");
+    describe_counter!(REVOKED, Unit::Count, "Leases revoked, including expired ones.");
+    describe_counter!(RENEWED, Unit::Count, "Successful renews.");
     describe_counter!(
         EXPIRED,
         Unit::Count,
@@ -156,25 +152,17 @@ fn describe() {
         Unit::Count,
         "The batches of expired leases that a subscriber has missed, counted for each subscriber."
     );
-    describe_histogram!(TTL, Unit::Seconds, "The ttls of the leases that were granted.");
-    describe_histogram!(COMMIT, Unit::Seconds, "How long a commit took, with its sync.");
-    describe_gauge!(LEASES, Unit::Count, "The leases that there are.");
+    describe_histogram!(TTL, Unit::Seconds, "TTLs of granted leases.");
+    describe_histogram!(COMMIT, Unit::Seconds, "Commit duration, including fsync.");
+    describe_gauge!(LEASES, Unit::Count, "Current leases.");
     describe_gauge!(
         UNDELETED,
         Unit::Count,
         "The leases that have ended though their items could not be deleted yet."
     );
-    describe_gauge!(
-        WAITING,
-        Unit::Count,
-        "The renews that wait for a revoke, or for a checkpoint to be taken back."
-    );
-    describe_gauge!(PENDING, Unit::Count, "The requests in the engine that have no answer yet.");
-    describe_gauge!(
-        HELD,
-        Unit::Count,
-        "The batches of expired leases for which a subscriber has no room."
-    );
+    describe_gauge!(WAITING, Unit::Count, "Renews waiting for a revoke or a checkpoint reset.");
+    describe_gauge!(PENDING, Unit::Count, "Requests in flight.");
+    describe_gauge!(HELD, Unit::Count, "Expired batches blocked by a subscriber's full buffer.");
     describe_gauge!(PRIMARY, Unit::Count, "1 if this member is the primary, else 0.");
 }
 

@@ -43,7 +43,7 @@ impl Lessor {
     ///
     /// If another command is not done yet.
     pub fn begin(&mut self, now: Instant, command: Command) -> Result<bool, Error> {
-        assert!(self.partial.is_none(), "a command that was begun comes to its end first");
+        assert!(self.partial.is_none(), "a command is partly applied; call `resume_apply` first");
         self.set_clock(now);
         self.moved_from.clear();
         match command {
@@ -126,7 +126,7 @@ impl Lessor {
             }
         }
         let done = match &mut partial {
-            Partial::Claim { .. } => unreachable!("looked at above"),
+            Partial::Claim { .. } => unreachable!("claims are handled above"),
             Partial::Attach { slot, items } => {
                 self.attach(*slot, items.by_ref().take(self.chunk_size));
                 items.len() == 0

@@ -16,8 +16,8 @@ impl Lessor {
         self.expiries.check(&Expiries(&self.table));
         self.checkpoints.check(&Checkpoints(&self.table));
         let leases = if self.primary { self.len() } else { 0 };
-        assert!(self.expiries.len() == leases, "a primary has one deadline a lease, others none");
-        assert!(self.checkpoints.len() <= leases, "only leases of a primary have checkpoints due");
+        assert!(self.expiries.len() == leases, "wrong number of expiry timers");
+        assert!(self.checkpoints.len() <= leases, "too many checkpoint timers");
     }
 
     fn check_leases(&self) {
@@ -25,8 +25,8 @@ impl Lessor {
         for (slot, row) in (0..).zip(self.table.rows()) {
             let id = row.id;
             digest.add_lease(&row.record());
-            assert!(row.ttl <= Ttl::MAX, "lease {id} has a ttl that can be granted");
-            assert!(row.remaining() <= Some(row.ttl), "lease {id} has no more left than its ttl");
+            assert!(row.ttl <= Ttl::MAX, "lease {id} exceeds the maximum TTL");
+            assert!(row.remaining() <= Some(row.ttl), "lease {id} has a checkpoint above its TTL");
             for item in row.items() {
                 digest.add_item(item, id);
             }
@@ -35,13 +35,13 @@ impl Lessor {
                 let latest = row.expiry().max(self.now.saturating_add(self.retry_interval));
                 assert!(armed.is_some_and(|at| at <= latest), "lease {id} fires at {armed:?}");
             } else {
-                assert!(row.expiry() == Instant::MAX, "lease {id} has no expiry");
-                assert!(!row.has_waiters(), "nobody waits for lease {id}");
+                assert!(row.expiry() == Instant::MAX, "lease {id} has an expiry on a non-primary");
+                assert!(!row.has_waiters(), "lease {id} has waiting renews on a non-primary");
             }
             let waits_for = row.is_expired(self.now) || row.needs_reset();
-            assert!(!row.has_waiters() || waits_for, "renews of lease {id} wait for something");
+            assert!(!row.has_waiters() || waits_for, "renews of lease {id} wait without cause");
         }
-        assert!(digest == self.digest, "the digest is that of the state");
+        assert!(digest == self.digest, "the digest does not match the state");
     }
 }
 
@@ -61,13 +61,13 @@ mod tests {
             ("lease 2 is indexed at None, not 1", |lessor| {
                 lessor.table.row_mut(1).id = LeaseId::new(2).unwrap();
             }),
-            ("lease 7 has a ttl that can be granted", |lessor| {
+            ("lease 7 exceeds the maximum TTL", |lessor| {
                 lessor.table.row_mut(0).ttl = Ttl::from_secs(9_000_000_001);
             }),
-            ("lease 7 has no more left than its ttl", |lessor| {
+            ("lease 7 has a checkpoint above its TTL", |lessor| {
                 lessor.table.row_mut(0).cold_mut().remaining = Some(Ttl::from_secs(11));
             }),
-            ("the digest is that of the state", |lessor| {
+            ("the digest does not match the state", |lessor| {
                 lessor.digest = Digest::default();
             }),
         ];
@@ -84,10 +84,10 @@ mod tests {
             ("lease 7 fires at Some(11.000000000s)", |lessor| {
                 lessor.expiries.set(0, Instant::from_secs(11), &Expiries(&lessor.table));
             }),
-            ("renews of lease 7 wait for something", |lessor| {
+            ("renews of lease 7 wait without cause", |lessor| {
                 lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
             }),
-            ("a primary has one deadline a lease, others none", |lessor| {
+            ("wrong number of expiry timers", |lessor| {
                 lessor.expiries.set(2, Instant::MAX, &Expiries(&lessor.table));
             }),
         ];
@@ -99,14 +99,16 @@ mod tests {
     #[test]
     fn the_check_finds_damage_of_a_member_that_is_not_primary() {
         let damages: [(&str, Damage); 4] = [
-            ("lease 7 has no expiry", |lessor| lessor.table.set_expiry(0, Instant::from_secs(10))),
-            ("nobody waits for lease 7", |lessor| {
+            ("lease 7 has an expiry on a non-primary", |lessor| {
+                lessor.table.set_expiry(0, Instant::from_secs(10))
+            }),
+            ("lease 7 has waiting renews on a non-primary", |lessor| {
                 lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
             }),
-            ("a primary has one deadline a lease, others none", |lessor| {
+            ("wrong number of expiry timers", |lessor| {
                 lessor.expiries.set(0, Instant::MAX, &Expiries(&lessor.table));
             }),
-            ("only leases of a primary have checkpoints due", |lessor| {
+            ("too many checkpoint timers", |lessor| {
                 lessor.checkpoints.set(0, Instant::MAX, &Checkpoints(&lessor.table));
             }),
         ];

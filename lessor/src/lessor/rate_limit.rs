@@ -37,7 +37,7 @@ impl RateLimit {
             return;
         }
         self.taken += count;
-        assert!(self.taken <= self.limit, "no more leave than there is room for");
+        assert!(self.taken <= self.limit, "rate limit exceeded");
         self.log.push_back((now, count));
     }
 
@@ -84,7 +84,7 @@ mod tests {
                 let free = (now..).find(|at| in_window(&left, *at) < limit).unwrap();
                 let expected = (free > now).then(|| Instant::from_nanos(free));
                 prop_assert_eq!(rate.free_at(), expected);
-                prop_assert!(rate.log.len() <= limit, "what did not leave is not noted");
+                prop_assert!(rate.log.len() <= limit, "empty emissions must not be logged");
             }
         }
     }

@@ -65,7 +65,7 @@ struct Span {
 
 /// Sorts by (due time, ID) and delays what piles up, in time linear in the number of leases.
 pub(crate) fn spread(dues: &mut [Due], target: usize) {
-    assert!(target > 0, "a rate is positive");
+    assert!(target > 0, "the target rate must be positive");
     sort(dues);
     for i in target..dues.len() {
         dues[i].at = dues[i].at.max(dues[i - target].at.saturating_add(SECOND));

@@ -15,7 +15,7 @@ impl Member {
     pub(super) fn drain_local_effects(&mut self, now: Instant) {
         self.drain_effects(now);
         let entry = self.queue.partial().is_some();
-        assert!(entry || self.changes.is_empty(), "only an applied entry changes what is stored");
+        assert!(entry || self.changes.is_empty(), "stored state changed outside an apply");
     }
 
     /// Handles the effects of the lessor.
@@ -84,8 +84,7 @@ impl Member {
     }
 
     fn renewed(&mut self, now: Instant, ticket: Ticket, result: Result<Ttl, Error>) {
-        let (id, deadline) =
-            self.renewals.remove(ticket).expect("every renew is noted before it is made");
+        let (id, deadline) = self.renewals.remove(ticket).expect("the renew was registered");
         let answer = match result {
             Ok(ttl) => Ok(Response::Renewed { ttl }),
             Err(Error::NotPrimary) => return self.fail(ticket, self.not_primary()),

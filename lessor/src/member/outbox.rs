@@ -330,7 +330,9 @@ mod tests {
 
     fn tickets(outbox: &mut Outbox) -> Vec<u64> {
         let ticket = |output| {
-            let Output::Answer { ticket, .. } = output else { panic!("{output:?} is no answer") };
+            let Output::Answer { ticket, .. } = output else {
+                panic!("{output:?} is not a response")
+            };
             ticket.0
         };
         core::iter::from_fn(|| outbox.poll()).map(ticket).collect()

@@ -75,7 +75,7 @@ impl Member {
             | Request::LeaseOf { .. } => {
                 self.queue_read(caller, request);
             }
-            Request::Promote | Request::Demote => unreachable!("taken above"),
+            Request::Promote | Request::Demote => unreachable!("role changes are handled above"),
         }
     }
 

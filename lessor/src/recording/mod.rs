@@ -240,7 +240,7 @@ impl Writer {
 
     fn write(&mut self, record: &impl Serialize) {
         let bytes = Bytes(&mut self.records);
-        postcard::serialize_with_flavor(record, bytes).expect("a vector takes all bytes");
+        postcard::serialize_with_flavor(record, bytes).expect("writing to a Vec cannot fail");
     }
 }
 
@@ -389,7 +389,7 @@ impl Checksum {
     /// Out of line, to keep the fast paths cheap.
     #[cold]
     fn add_bytes(&mut self, output: &Output) {
-        postcard::serialize_with_flavor(output, self).expect("it takes all bytes");
+        postcard::serialize_with_flavor(output, self).expect("checksumming cannot fail");
     }
 
     /// The checksum of all that was added, of 24 bits.

@@ -53,7 +53,7 @@ struct Seen {
 #[non_exhaustive]
 pub enum LogViolation {
     /// Entries are missing.
-    #[error("member {member} has the log up to {applied} and gets {index} next")]
+    #[error("log gap: member {member} received {index} after {applied}")]
     Gap {
         /// The member.
         member: MemberId,
@@ -63,7 +63,7 @@ pub enum LogViolation {
         index: LogIndex,
     },
     /// Two members got different entries with the same index.
-    #[error("member {member} gets another entry {index} than others")]
+    #[error("member {member} diverges from its peers at entry {index}")]
     OtherHistory {
         /// The member.
         member: MemberId,
@@ -71,7 +71,7 @@ pub enum LogViolation {
         index: LogIndex,
     },
     /// A committed proposal belongs to a different term, or was never proposed.
-    #[error("entry {index} of term {term} has a proposal that nobody made in that term")]
+    #[error("entry {index} of term {term} was not proposed in that term")]
     Foreign {
         /// The index.
         index: LogIndex,
@@ -79,9 +79,7 @@ pub enum LogViolation {
         term: Term,
     },
     /// A proposal was committed twice, or after a later one of its term.
-    #[error(
-        "proposal {sequence} of term {term} is at {index}, out of its order or for the second time"
-    )]
+    #[error("proposal {sequence} of term {term} at {index} is out of order or duplicated")]
     Order {
         /// The index.
         index: LogIndex,
@@ -101,7 +99,7 @@ pub enum LogViolation {
         other: MemberId,
     },
     /// A member leads a term again that it has left, or an earlier one.
-    #[error("member {member} leads term {term} again, or a later one before it")]
+    #[error("member {member} leads term {term} after leading it or a later term")]
     LeadsAgain {
         /// The member.
         member: MemberId,
@@ -120,7 +118,7 @@ pub enum LogViolation {
     },
     /// A ReadIndex response was based on state older than its request.
     #[error(
-        "member {member} is confirmed up to {committed}, but {known} was committed, or another led, before it asked"
+        "stale read index {committed} at member {member}: commit {known} or a newer leader preceded the request"
     )]
     Stale {
         /// The member.
@@ -146,7 +144,7 @@ pub enum LogViolation {
         error: LogError,
     },
     /// A proposal did not reach every member, with no faults active.
-    #[error("a group that nothing disturbs has not got further than {applied} at member {member}")]
+    #[error("member {member} stalled at index {applied} with no faults active")]
     Stuck {
         /// The member that is behind.
         member: MemberId,

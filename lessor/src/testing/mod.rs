@@ -222,7 +222,7 @@ impl ManualLessor {
                 Effect::Renewed { ticket, result } => {
                     self.answers.insert(ticket, result);
                 }
-                Effect::Host(_) => unreachable!("it takes no command of the host"),
+                Effect::Host(_) => unreachable!("ManualLessor applies no host commands"),
             }
         }
     }

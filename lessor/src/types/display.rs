@@ -32,12 +32,12 @@ impl Display for HostCommand {
     }
 }
 
-/// For example: `lease 7 5s left`, or `lease 7 unset`.
+/// For example: `lease 7 5s left`, or `lease 7 reset`.
 impl Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.remaining {
             Some(left) => write!(f, "lease {} {left} left", self.id),
-            None => write!(f, "lease {} unset", self.id),
+            None => write!(f, "lease {} reset", self.id),
         }
     }
 }

@@ -245,7 +245,7 @@ impl fmt::Display for RequestError {
                 write!(f, "not a primary lessor, member {leader} leads")
             }
             Self::NotPrimary { leader: None } => f.write_str("not a primary lessor"),
-            Self::Unknown => f.write_str("no answer in time, it may or may not have been done"),
+            Self::Unknown => f.write_str("outcome unknown: the request may have been applied"),
             Self::Stopped => f.write_str("the member was stopped"),
         }
     }

@@ -104,25 +104,25 @@ fn canary_each_rule_that_is_broken_is_found() {
     };
     let follows = LogEvent::Role(Role::Follower { leader: None });
     let cases = [
-        (ONE, vec![committed(4, 1, None)], "member 1 has the log up to #2 and gets #4 next"),
-        (TWO, vec![committed(1, 2, None)], "member 2 gets another entry #1 than others"),
+        (ONE, vec![committed(4, 1, None)], "log gap: member 1 received #4 after #2"),
+        (TWO, vec![committed(1, 2, None)], "member 2 diverges from its peers at entry #1"),
         (
             ONE,
             vec![committed(3, 2, Some(proposal(1, 2)))],
-            "entry #3 of term 2 has a proposal that nobody made in that term",
+            "entry #3 of term 2 was not proposed in that term",
         ),
         (
             ONE,
             vec![committed(3, 1, Some(proposal(1, 9)))],
-            "entry #3 of term 1 has a proposal that nobody made in that term",
+            "entry #3 of term 1 was not proposed in that term",
         ),
         (
             ONE,
             vec![committed(3, 1, Some(proposal(1, 1)))],
-            "proposal 1 of term 1 is at #3, out of its order or for the second time",
+            "proposal 1 of term 1 at #3 is out of order or duplicated",
         ),
         (TWO, vec![leads(1, 0)], "members 1 and 2 both lead term 1"),
-        (ONE, vec![follows, leads(1, 0)], "member 1 leads term 1 again, or a later one before it"),
+        (ONE, vec![follows, leads(1, 0)], "member 1 leads term 1 after leading it or a later term"),
     ];
     for (member, events, expected) in cases {
         assert_eq!(breach(member, &events), expected);
@@ -151,8 +151,7 @@ fn canary_an_answer_that_is_older_than_its_question_is_found() {
         judge.handle_event(ONE, &confirmed(answer)).map_err(|breach| breach.to_string())
     };
     assert_eq!((ask(Some(2)), ask(None)), (Ok(()), Ok(())));
-    let stale =
-        "member 1 is confirmed up to #1, but #2 was committed, or another led, before it asked";
+    let stale = "stale read index #1 at member 1: commit #2 or a newer leader preceded the request";
     assert_eq!(ask(Some(1)), Err(stale.to_owned()));
     let mut judge = led();
     judge.confirm(TWO, Confirmation(1));

@@ -125,7 +125,7 @@ fn tickets_commands_and_requests_are_said_in_words() {
         (Command::Attach { id, items: items() }, "attach a, ö to lease 7"),
         (Command::Detach { id, items: Vec::new() }, "detach no items from lease 7"),
         (Command::Claim { id, items: items() }, "claim a, ö for lease 7"),
-        (Command::Checkpoint { checkpoints }, "checkpoint lease 7 500ms left, lease 7 unset"),
+        (Command::Checkpoint { checkpoints }, "checkpoint lease 7 500ms left, lease 7 reset"),
         (
             Command::Host(Box::new(HostCommand {
                 lease: Some(id),

@@ -172,7 +172,7 @@ mod tests {
             for (slot, hash) in map {
                 index.remove(index.find(hash, |other| other == slot).unwrap());
             }
-            prop_assert_eq!(index.used, 0, "who has left is in nobody's way");
+            prop_assert_eq!(index.used, 0, "tombstones remain in an empty index");
         }
     }
 }

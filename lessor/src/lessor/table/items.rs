@@ -13,7 +13,7 @@ use crate::Item;
 pub(crate) enum Items {
     One(Item),
     Few(Box<[Item]>),
-    #[expect(clippy::box_collection, reason = "a lease with one item would pay for the room")]
+    #[expect(clippy::box_collection, reason = "keeps single-item leases small")]
     Many(Box<BTreeSet<Item>>),
 }
 

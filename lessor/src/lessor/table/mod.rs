@@ -52,7 +52,7 @@ impl Held {
     }
 
     fn lease(&self) -> LeaseId {
-        LeaseId::new(i64::from_ne_bytes(self.lease)).expect("it was one")
+        LeaseId::new(i64::from_ne_bytes(self.lease)).expect("encoded from a valid lease ID")
     }
 
     fn place(&self) -> u64 {
@@ -155,7 +155,7 @@ impl Table {
     pub(crate) fn slot(&self, due: &Due) -> u32 {
         match self.rows.get(due.slot as usize) {
             Some(row) if row.id == due.id() => due.slot,
-            _ => self.find(due.id()).expect("a lease that is gone has no deadline"),
+            _ => self.find(due.id()).expect("a deadline's lease must exist"),
         }
     }
 
@@ -323,7 +323,7 @@ impl Table {
             assert!(
                 !row.cold.as_deref().is_some_and(Cold::is_empty)
                     && !row.renewing().is_some_and(Renewing::is_empty),
-                "the box of lease {} holds something",
+                "lease {} has an empty box",
                 row.id
             );
         }
@@ -333,17 +333,17 @@ impl Table {
                 held += 1;
                 assert!(
                     self.holder(item) == Some(slot),
-                    "{item} of lease {} is indexed so",
+                    "{item} of lease {} is misindexed",
                     row.id
                 );
             }
         }
-        assert!(held == self.holders.len(), "every item is held by a lease");
+        assert!(held == self.holders.len(), "the item index has stale entries");
         let (rows, index, items) =
             (self.rows.capacity(), self.index.capacity(), self.holders.capacity());
         assert!(
             rows <= 4 * leases.max(64) && index <= 16 * leases.max(64) && items <= 4 * held.max(64),
-            "there is room for {rows} leases, {index} in the index, and {items} items"
+            "excess capacity: {rows} rows, {index} index entries, {items} items"
         );
         if let Some(order) = &self.by_id {
             order.check(&self.rows);
@@ -425,25 +425,25 @@ mod tests {
     fn the_check_finds_what_is_damaged() {
         type Damage = fn(&mut Table);
         let damages: [(&str, Damage); 9] = [
-            ("a of lease 1 is indexed so", |table| {
+            ("a of lease 1 is misindexed", |table| {
                 table.rows[0].cold_mut().items.insert("a".into());
             }),
-            ("every item is held by a lease", |table| {
+            ("the item index has stale entries", |table| {
                 table.attach(0, &"a".into());
                 table.rows[0].cold = None;
             }),
-            ("lease 3 is in order", |table| {
+            ("lease 3 is missing from the order", |table| {
                 let order = table.by_id.as_mut().unwrap();
                 order.swap_removed(2, &table.rows);
                 order.inserted(2, id(99));
             }),
-            ("2 leases are in order, of 3 rows", |table| {
+            ("the order has 2 keys for 3 rows", |table| {
                 let order = table.by_id.as_mut().unwrap();
                 order.swap_removed(2, &table.rows);
                 order.inserted(2, id(1));
             }),
-            ("there is room for 300 leases", |table| table.rows.reserve_exact(297)),
-            ("the box of lease 1 holds something", |table| _ = table.rows[0].cold_mut()),
+            ("excess capacity: 300 rows", |table| table.rows.reserve_exact(297)),
+            ("lease 1 has an empty box", |table| _ = table.rows[0].cold_mut()),
             ("3 leases are indexed, but there are 2", |table| drop(table.rows.pop())),
             ("is indexed at Some(1), not 2", |table| table.rows[2].id = table.rows[1].id),
             ("lease 99 is indexed at None, not 2", |table| table.rows[2].id = id(99)),

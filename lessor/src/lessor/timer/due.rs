@@ -21,7 +21,7 @@ impl Due {
     }
 
     pub(crate) fn id(&self) -> LeaseId {
-        LeaseId::new((self.rank ^ SIGN).cast_signed()).expect("it was one")
+        LeaseId::new((self.rank ^ SIGN).cast_signed()).expect("encoded from a valid lease ID")
     }
 
     /// The sort key.

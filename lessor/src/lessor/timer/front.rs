@@ -37,13 +37,13 @@ impl Front {
 
     pub(crate) fn insert(&mut self, due: Due) {
         let displaced = self.late.insert(due.key(), due.slot);
-        assert!(displaced.is_none(), "a lease has one deadline");
+        assert!(displaced.is_none(), "duplicate deadline for a lease");
     }
 
     pub(crate) fn remove(&mut self, due: Due) {
         if self.late.remove(&due.key()).is_none() {
             let position = self.bucket.binary_search_by(|other| due.key().cmp(&other.key()));
-            self.bucket[position.expect("a near deadline is in one of the two")].slot = TOMBSTONE;
+            self.bucket[position.expect("the deadline is in the front")].slot = TOMBSTONE;
         }
         self.trim();
     }

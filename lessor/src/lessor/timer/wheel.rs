@@ -193,24 +193,30 @@ impl Wheel {
         for due in self.front.iter() {
             let (armed, slot) = (due.at, source.slot(&due));
             let node = self.nodes[slot as usize];
-            assert!(node.next == FRONT && node.armed == armed, "slot {slot} is near at {armed}");
-            assert!(tick(armed) <= self.elapsed, "slot {slot} is not near at {armed}");
+            assert!(
+                node.next == FRONT && node.armed == armed,
+                "slot {slot} mismatches its front entry at {armed}"
+            );
+            assert!(
+                tick(armed) <= self.elapsed,
+                "slot {slot} is in the front too early for {armed}"
+            );
             found += 1;
         }
         for (index, level) in self.levels.iter().enumerate() {
             let any = if level.heads == [NIL; BUCKETS] { 0..0 } else { 0..BUCKETS };
             let mut left = any.fold(0, |bits, at| bits | u64::from(level.heads[at] != NIL) << at);
-            assert!(left == level.occupied, "the buckets of level {index} are marked as they are");
+            assert!(left == level.occupied, "wrong occupancy mask at level {index}");
             while left != 0 {
                 let bucket = left.trailing_zeros() as usize;
                 let (mut slot, mut prev) = (level.heads[bucket], NIL);
                 while slot != NIL {
                     let node = self.nodes[slot as usize];
-                    assert!(node.prev == prev, "slot {slot} knows who is before it");
+                    assert!(node.prev == prev, "slot {slot} has a wrong prev link");
                     assert!(
                         matches!(self.position(node.armed), Position::Bucket { level, bucket: position }
                             if level == index && position == bucket),
-                        "slot {slot} is in the bucket of {}",
+                        "slot {slot} is in the wrong bucket for {}",
                         node.armed
                     );
                     found += 1;
@@ -433,15 +439,17 @@ mod tests {
     fn the_check_finds_what_is_damaged() {
         type Damage = fn(&mut Wheel, &mut Vec<Row>);
         let damages: [(&str, Damage); 8] = [
-            ("slot 0 is near at 1.000", |wheel, _| wheel.nodes[0].armed = Instant::ZERO),
-            ("slot 0 is near at 1.000", |wheel, _| wheel.nodes[0].next = NIL),
-            ("a lease that is gone has no deadline", |_, rows| rows[0] = row(9, 1_000_000_000)),
-            ("slot 0 is not near at 1.000", |wheel, _| wheel.elapsed = 0),
-            ("the buckets of level 2 are marked as they are", |wheel, _| {
+            ("slot 0 mismatches its front entry at 1.000", |wheel, _| {
+                wheel.nodes[0].armed = Instant::ZERO
+            }),
+            ("slot 0 mismatches its front entry at 1.000", |wheel, _| wheel.nodes[0].next = NIL),
+            ("a deadline's lease must exist", |_, rows| rows[0] = row(9, 1_000_000_000)),
+            ("slot 0 is in the front too early for 1.000", |wheel, _| wheel.elapsed = 0),
+            ("wrong occupancy mask at level 2", |wheel, _| {
                 wheel.levels[2].occupied ^= 1 << 7;
             }),
-            ("slot 1 knows who is before it", |wheel, _| wheel.nodes[1].prev = 0),
-            ("slot 2 is in the bucket of 9.000", |wheel, _| {
+            ("slot 1 has a wrong prev link", |wheel, _| wheel.nodes[1].prev = 0),
+            ("slot 2 is in the wrong bucket for 9.000", |wheel, _| {
                 wheel.nodes[2].armed = Instant::from_secs(9);
             }),
             ("3 deadlines found, 4 counted", |wheel, _| wheel.len += 1),
@@ -528,7 +536,7 @@ mod tests {
 
         fn slot(&self, due: &Due) -> u32 {
             let slot = self.iter().position(|row| row.id == due.id());
-            slot.expect("a lease that is gone has no deadline").try_into().unwrap()
+            slot.expect("a deadline's lease must exist").try_into().unwrap()
         }
 
         fn due(&self, slot: u32) -> Instant {
@@ -681,7 +689,7 @@ mod tests {
                 self.pop(usize::MAX)?;
                 self.check()?;
                 looks += 1;
-                prop_assert!(looks <= 10 * self.rows.len(), "too many looks at nothing");
+                prop_assert!(looks <= 10 * self.rows.len(), "too many spurious wake-ups");
             }
             prop_assert!(self.model.values().all(|at| *at == Instant::MAX));
             Ok(())
