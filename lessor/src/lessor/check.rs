@@ -100,7 +100,7 @@ mod tests {
     fn the_check_finds_damage_of_a_member_that_is_not_primary() {
         let damages: [(&str, Damage); 4] = [
             ("lease 7 has an expiry on a non-primary", |lessor| {
-                lessor.table.set_expiry(0, Instant::from_secs(10))
+                lessor.table.set_expiry(0, Instant::from_secs(10));
             }),
             ("lease 7 has waiting renews on a non-primary", |lessor| {
                 lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
