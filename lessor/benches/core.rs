@@ -144,7 +144,7 @@ fn piece_of_a_revoke(bencher: Bencher<'_, '_>) {
     drain(&mut lessor);
     lessor.begin(NOW, Command::Revoke { id: id(0) }).expect("it is there");
     bencher.bench_local(|| {
-        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand pieces")
+        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand pieces");
     });
 }
 

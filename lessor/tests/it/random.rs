@@ -362,7 +362,7 @@ impl Adapter {
                 None => self.core.renew(at, ticket, id),
             },
             Input::RenewAsked { asked, ticket, id } => {
-                self.core.renew_received_at(at, asked, ticket, id)
+                self.core.renew_received_at(at, asked, ticket, id);
             }
             Input::ForgetRenew { ticket, id } => self.core.forget_renew(at, ticket, id),
             Input::Promote { extend } => self.core.promote(at, extend),

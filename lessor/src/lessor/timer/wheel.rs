@@ -440,7 +440,7 @@ mod tests {
         type Damage = fn(&mut Wheel, &mut Vec<Row>);
         let damages: [(&str, Damage); 8] = [
             ("slot 0 mismatches its front entry at 1.000", |wheel, _| {
-                wheel.nodes[0].armed = Instant::ZERO
+                wheel.nodes[0].armed = Instant::ZERO;
             }),
             ("slot 0 mismatches its front entry at 1.000", |wheel, _| wheel.nodes[0].next = NIL),
             ("a deadline's lease must exist", |_, rows| rows[0] = row(9, 1_000_000_000)),

@@ -229,7 +229,7 @@ fn by_methods(record: &Record) -> Vec<Seen> {
             Input::Apply(command) => return lessor.apply(now, command),
             Input::Renew { ticket, id } => lessor.renew(now, ticket, id),
             Input::RenewAsked { asked, ticket, id } => {
-                lessor.renew_received_at(now, asked, ticket, id)
+                lessor.renew_received_at(now, asked, ticket, id);
             }
             Input::ForgetRenew { ticket, id } => lessor.forget_renew(now, ticket, id),
             Input::Promote { extend } => lessor.promote(now, extend),
