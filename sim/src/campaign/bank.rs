@@ -88,6 +88,16 @@ impl Bug {
         paths.iter().map(load).collect()
     }
 
+    /// The files that it changes.
+    pub(crate) fn files(&self) -> BTreeSet<&Path> {
+        self.hunks.iter().map(|hunk| &*hunk.file).collect()
+    }
+
+    /// The test that its origin names, as in "the test `name`".
+    pub(crate) fn regression_test(&self) -> Option<&str> {
+        self.head.origin.split_once("the test `")?.1.split('`').next()
+    }
+
     /// Verifies that the patch, which was applied in `folder`, did what it was meant to.
     ///
     /// # Errors

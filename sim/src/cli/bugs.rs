@@ -1,4 +1,4 @@
-//! `cargo sim bugs`: brings the known bugs back, one at a time, and counts who finds them.
+//! `cargo sim bugs`: injects the known bugs, and measures how often they are detected.
 #![expect(
     clippy::disallowed_methods,
     reason = "programs are built and run, in real time; nothing of it gets into a trace"
@@ -6,64 +6,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::PathBuf;
-use std::time::Duration;
 
-use clap::Args;
 use serde_json::json;
 
+pub(crate) use self::args::{BUGS_HELP, BugsArgs};
+use self::bank::{BASELINE, Bank};
+use self::measure::Runner;
+use self::schemata::Schemata;
+use super::Tool;
+use super::output::{BAD_INPUT, REGRESSED, Target, complain, count, print};
 use crate::campaign::bank::{Baseline, Bug, Figures};
 
-use self::bank::Bank;
-use super::Tool;
-use super::input::{shard, time};
-use super::output::{BAD_INPUT, REGRESSED, Target, complain, count, print};
-
+mod args;
 mod bank;
+mod measure;
 mod program;
-
-#[derive(Args)]
-pub(crate) struct BugsArgs {
-    /// Which bugs, by number or by the beginning of their names [default: all]
-    #[arg(value_name = "NAME")]
-    names: Vec<String>,
-    /// How many seeds each campaign replays
-    #[arg(long, value_name = "N", default_value = "2000", value_parser = clap::value_parser!(u64).range(1..))]
-    seeds: u64,
-    /// How long to shrink a failure of each campaign, such as 30s; 0s to skip it
-    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = time)]
-    shrink: Duration,
-    /// Runs only the campaigns, not the tests of lessor
-    #[arg(long)]
-    no_tests: bool,
-    /// The folder of the patches and their baseline [default: scenarios/bugs, here or in a parent folder]
-    #[arg(long, value_name = "DIR")]
-    folder: Option<PathBuf>,
-    /// In place of the known bugs, plants up to so many of the mutants that cargo-mutants makes of lessor
-    #[arg(long, value_name = "N", conflicts_with_all = ["names", "folder", "list", "check", "gate", "bless"])]
-    mutants: Option<usize>,
-    /// Plants only every N-th of them, from the I-th on, for I from 1 to N
-    #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = shard)]
-    shard: (u64, u64),
-    /// The package whose program replays the seeds; tests run only for lessor-sim
-    #[arg(long, value_name = "NAME", default_value = OURS)]
-    package: String,
-    /// Only prints the table of the baseline
-    #[arg(long, conflicts_with_all = ["check", "gate", "bless", "no_tests", "json"])]
-    list: bool,
-    /// Only verifies that each patch applies, and only to the functions that it names
-    #[arg(long, conflicts_with_all = ["gate", "bless", "no_tests"])]
-    check: bool,
-    /// Fails if a bug is missed, or found much less often than in the baseline
-    #[arg(long, conflicts_with = "bless")]
-    gate: bool,
-    /// Stores the figures as the baseline, scenarios/bugs/baseline.json
-    #[arg(long)]
-    bless: bool,
-    /// Writes the figures as JSON to a file, or to standard output (`-`) instead of the table
-    #[arg(long, value_name = "FILE|-")]
-    json: Option<PathBuf>,
-}
+mod schemata;
+mod workspace;
 
 /// Measures the known bugs, and gives the exit code.
 pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
@@ -71,7 +30,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
         Ok(target) => target,
         Err(code) => return code,
     };
-    let mut bank = match Bank::open(tool, args) {
+    let bank = match Bank::open(args) {
         Ok(bank) => bank,
         Err((what, code)) => {
             complain(&what);
@@ -99,50 +58,83 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
             return BAD_INPUT;
         }
     };
-    let bugs = count(bank.bugs.len(), "bug", "bugs");
-    let verb = if args.check { "applying" } else { "planting, building and measuring" };
-    complain(&format!("{verb} {bugs}, one at a time"));
-    // What it finds must be the bugs.
-    if !args.check
-        && (args.names.is_empty() || args.gate || args.bless)
-        && let Err(what) = bank.control(args)
-    {
-        complain(&format!("the unchanged workspace fails, with no bug planted: {what}"));
-        return REGRESSED;
-    }
-    let (mut measured, mut stale) = (BTreeMap::new(), Vec::new());
-    for (position, bug) in bank.bugs.iter().enumerate() {
-        let before = baseline.as_ref().and_then(|baseline| baseline.bugs.get(&bug.name));
-        let outcome = bank.plant(bug).and_then(|()| {
-            if args.check { Ok(None) } else { bank.measure(&bug.name, args, before).map(Some) }
-        });
-        match outcome {
-            Ok(None) => {}
-            Ok(Some(figures)) => {
-                complain(&format!("{}/{} {}: {figures}", position + 1, bank.bugs.len(), bug.name));
-                measured.insert(bug.name.clone(), figures);
-                // At once, so that a run of an hour that is interrupted was not for nothing.
-                if args.bless
-                    && let Err(what) = bank.bless(&measured)
-                {
-                    complain(&what);
-                    return BAD_INPUT;
-                }
-            }
-            Err(what) => stale.push(format!("{}: {what}", bug.path.display())),
+    complain(&format!("injecting {}", count(bank.bugs.len(), "bug", "bugs")));
+    let mut stale = false;
+    let mut reject = |number: usize, what: &str| {
+        complain(&format!("{}: {what}", bank.bugs[number].path.display()));
+        stale = true;
+    };
+    let (mut schemata, mut combined, mut separate) = (Schemata::default(), Vec::new(), Vec::new());
+    for (number, bug) in bank.bugs.iter().enumerate() {
+        match bank.workspace.inject(bug) {
+            Ok(edits) if schemata.add(number, &edits) => combined.push(number),
+            Ok(_) => separate.push(number),
+            Err(what) => reject(number, &what),
         }
     }
-    for what in &stale {
-        complain(what);
-    }
-    let stale = !stale.is_empty();
     if args.check {
         let patches = count(bank.bugs.len(), "patch", "patches");
         let all = if stale { "not all" } else { "all" };
         print(&format!("{patches}: {all} apply in the right place\n"));
         return if stale { REGRESSED } else { 0 };
     }
-    // What nobody ever found is no news to the gate.
+    let mut runner = Runner::new(&bank.workspace, args, tool.testbed.arguments());
+    let has_control = args.names.is_empty() || args.gate || args.bless;
+    while (has_control || !combined.is_empty())
+        && let Err(what) = bank.workspace.inject_all(&schemata).and_then(|()| runner.build())
+    {
+        if combined.is_empty() {
+            complain(&format!("the unchanged workspace fails: {what}"));
+            return REGRESSED;
+        }
+        let unviable = bank.workspace.unviable(&schemata);
+        if unviable.is_empty() {
+            // No single bug is to blame.
+            schemata = Schemata::default();
+            separate.append(&mut combined);
+        }
+        for number in combined.extract_if(.., |number| unviable.contains(number)) {
+            schemata.remove(number);
+            reject(number, "does not compile");
+        }
+    }
+    if has_control {
+        match runner.control(&bank.bugs) {
+            Ok(figures) if !figures.is_found() => complain(&format!("control run: {figures}")),
+            failed => {
+                let what = failed.map_or_else(|what| what, |figures| found_by(&figures).join(", "));
+                complain(&format!("the unchanged workspace fails: {what}"));
+                return REGRESSED;
+            }
+        }
+    }
+    let mut measured = BTreeMap::new();
+    for &number in combined.iter().chain(&separate) {
+        let bug = &bank.bugs[number];
+        let before = baseline.as_ref().and_then(|baseline| baseline.bugs.get(&bug.name));
+        let injected =
+            if separate.contains(&number) { bank.workspace.inject(bug).map(drop) } else { Ok(()) };
+        match injected.and_then(|()| runner.measure(number, bug, before)) {
+            Ok(figures) => {
+                complain(&format!(
+                    "{}/{} {}: {figures}",
+                    measured.len() + 1,
+                    bank.bugs.len(),
+                    bug.name
+                ));
+                measured.insert(bug.name.clone(), figures);
+            }
+            Err(what) => reject(number, &what),
+        }
+        // After each bug, so that an interrupted run keeps its results.
+        if args.bless
+            && let Err(what) = bank.bless(&measured)
+        {
+            complain(&what);
+            return BAD_INPUT;
+        }
+    }
+    // The gate accepts a miss that the baseline has too.
     let failed = match &baseline {
         Some(baseline) => regressions(baseline, &measured) > 0,
         None => measured.values().any(|figures| !figures.is_found()),
@@ -213,22 +205,3 @@ fn table(bugs: &[Bug], measured: &BTreeMap<String, Figures>) -> String {
     }
     text
 }
-
-const BUGS: &str = "scenarios/bugs";
-const BASELINE: &str = "baseline.json";
-/// The package of the product's own simulator.
-const OURS: &str = "lessor-sim";
-
-pub(crate) const BUGS_HELP: &str = "\
-Examples:
-  cargo sim bugs                                       all bugs: campaigns of 2000 seeds, and the tests
-  cargo sim bugs 07 24 --seeds 500                     two of them, by their numbers
-  cargo sim bugs --list                                the bugs and their baseline
-  cargo sim bugs --check                               does each patch still apply?
-  cargo sim bugs --gate --no-tests                     do campaigns still find the same bugs?
-  cargo sim bugs --mutants 40 --seeds 300 --no-tests   what does a campaign alone find, of 40 mutants?
-  cargo sim bugs --shard 1/4                           a quarter of the bugs
-  cargo sim bugs --folder my/bugs --package my-sim     the bugs of your own simulator
-
-Results and shrunk scenarios are kept in target/sim/bugs. Exit codes: 0 every bug is found · 2 bad input ·
-4 no such bug · 6 a bug is missed, a patch does not apply, the unchanged workspace fails, or the gate fails.";

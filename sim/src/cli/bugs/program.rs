@@ -1,9 +1,15 @@
-//! Other programs, each with a limit of time and a file for what it prints.
+//! Runs child processes with a timeout and a log file.
 
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
+
+use process_wrap::std::{CommandWrap, ProcessGroup};
+
+use crate::cli::interrupt::Interrupt;
+use crate::cli::output::INTERRUPTED;
 
 /// The file that what a program prints goes to.
 pub(super) struct LogFile(pub(super) PathBuf);
@@ -24,9 +30,9 @@ impl LogFile {
     }
 }
 
-/// Runs a program, and gives its exit code. None if it had to be ended.
+/// Runs a program and returns its exit code. At the timeout, kills its process group and returns `None`.
 pub(super) fn within(
-    command: &mut Command,
+    mut command: Command,
     limit: Duration,
     log: &LogFile,
 ) -> Result<Option<i32>, String> {
@@ -34,16 +40,20 @@ pub(super) fn within(
     let output = File::create(&log.0).map_err(|error| log.failed(&error))?;
     let errors = File::create(log.errors()).map_err(|error| log.failed(&error))?;
     command.stdin(Stdio::null()).stdout(output).stderr(errors);
-    let (start, mut child) = (Instant::now(), command.spawn().map_err(failed)?);
+    // The terminal's Ctrl-C does not reach another process group.
+    static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(|| Interrupt::listen("stopping"));
+    let (start, interrupt) = (Instant::now(), &*INTERRUPT);
+    let mut child =
+        CommandWrap::from(command).wrap(ProcessGroup::leader()).spawn().map_err(failed)?;
     loop {
         if let Some(status) = child.try_wait().map_err(failed)? {
             return Ok(Some(status.code().unwrap_or(-1)));
         }
-        if start.elapsed() > limit {
-            // First what it has started, which would go on and slow down whoever comes next.
-            let mut children = Command::new("pkill");
-            children.args(["-KILL", "-P", &child.id().to_string()]).status().ok();
-            child.kill().and_then(|()| child.wait()).map_err(failed)?;
+        if start.elapsed() > limit || interrupt.is_asked() {
+            child.kill().map_err(failed)?;
+            if interrupt.is_asked() {
+                std::process::exit(INTERRUPTED.into());
+            }
             return Ok(None);
         }
         std::thread::sleep(Duration::from_millis(50));

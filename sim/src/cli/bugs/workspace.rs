@@ -1,0 +1,174 @@
+//! A copy of the workspace, in which bugs are injected and built.
+
+use std::collections::BTreeSet;
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::program::{LogFile, within};
+use super::schemata::{Edit, Schemata};
+use crate::campaign::bank::Bug;
+
+/// The copy, locked against other runs.
+pub(super) struct Workspace {
+    /// Holds the copy, its builds and all results.
+    pub(super) folder: PathBuf,
+    pub(super) tree: PathBuf,
+    /// The original repository.
+    root: PathBuf,
+    /// Where cargo runs, relative to the root.
+    inside: PathBuf,
+    _lock: File,
+}
+
+impl Workspace {
+    pub(super) fn open(original: &Path, folder: PathBuf) -> Result<Self, String> {
+        let root = repository(original);
+        let inside = original.strip_prefix(&root).unwrap_or(Path::new("")).to_path_buf();
+        Ok(Self { _lock: lock(&folder)?, tree: folder.join("tree"), folder, root, inside })
+    }
+
+    /// Resets the copy, applies one patch, and returns the files that it changed.
+    pub(super) fn inject(&self, bug: &Bug) -> Result<Vec<Edit>, String> {
+        self.inject_all(&Schemata::default())?;
+        // Else a patch that only adds lines might be applied twice.
+        if self.git_apply(bug, &["--reverse", "--check"])?.status.success() {
+            let name = bug.path.strip_prefix(&self.root).unwrap_or(&bug.path).display();
+            return Err(format!(
+                "the workspace already has this bug; remove it: git apply --reverse {name}"
+            ));
+        }
+        let applied = self.git_apply(bug, &[])?;
+        if !applied.status.success() {
+            let what = String::from_utf8_lossy(&applied.stderr);
+            return Err(format!("does not apply: {}", what.trim().replace('\n', "; ")));
+        }
+        bug.has_landed(&self.tree)?;
+        let edit = |path: &Path| {
+            let read = |root: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
+            Edit { path: path.into(), original: read(&self.root), patched: read(&self.tree) }
+        };
+        Ok(bug.files().into_iter().map(edit).collect())
+    }
+
+    /// Resets the copy, with all bugs of `schemata` in it.
+    pub(super) fn inject_all(&self, schemata: &Schemata) -> Result<(), String> {
+        self.copy(schemata).map_err(|error| format!("cannot copy the workspace: {error}"))
+    }
+
+    /// Runs cargo in the copy, and returns the executables that it built.
+    pub(super) fn build(&self, args: &[&str]) -> Result<Vec<PathBuf>, String> {
+        let (mut cargo, log) = (Command::new("cargo"), self.build_log());
+        cargo.args(args).args(["--message-format", "json"]);
+        cargo.env("CARGO_TARGET_DIR", self.folder.join("build"));
+        cargo.current_dir(self.tree.join(&self.inside));
+        match within(cargo, BUILD_TIMEOUT, &log)? {
+            Some(0) => Ok(self
+                .messages()
+                .iter()
+                .filter_map(|line| Some(line["executable"].as_str()?.into()))
+                .collect()),
+            Some(_) => Err(format!("does not build; see {}", log.0.display())),
+            None => Err(format!("the build timed out after {} s", BUILD_TIMEOUT.as_secs())),
+        }
+    }
+
+    /// The bugs in whose code the last build had errors.
+    pub(super) fn unviable(&self, schemata: &Schemata) -> BTreeSet<usize> {
+        let messages = self.messages();
+        let errors =
+            messages.iter().map(|line| &line["message"]).filter(|it| it["level"] == "error");
+        let spans = errors.filter_map(|error| error["spans"].as_array()).flatten();
+        let bug = |span: &Value| {
+            let offset = span["byte_start"].as_u64()?.try_into().ok()?;
+            schemata.bug_at(Path::new(span["file_name"].as_str()?), offset)
+        };
+        spans.filter(|span| span["is_primary"] == true).filter_map(bug).collect()
+    }
+
+    fn build_log(&self) -> LogFile {
+        LogFile(self.folder.join("build.json"))
+    }
+
+    fn messages(&self) -> Vec<Value> {
+        let text = self.build_log().read().unwrap_or_default();
+        text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
+    /// Applies a patch to the copy.
+    fn git_apply(&self, bug: &Bug, how: &[&str]) -> Result<Output, String> {
+        let mut apply = Command::new("git");
+        // Else git would take the copy for a part of the repository around it.
+        apply.env("GIT_CEILING_DIRECTORIES", &self.folder);
+        apply.args(["apply", "--whitespace=nowarn"]).args(how).arg(&bug.path);
+        apply.current_dir(&self.tree).output().map_err(|error| format!("git: {error}"))
+    }
+
+    /// Copies the files that git knows. Unchanged ones keep their timestamps, so cargo rebuilds little.
+    fn copy(&self, schemata: &Schemata) -> std::io::Result<()> {
+        let mut list = Command::new("git");
+        list.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
+        let listed = list.current_dir(&self.root).output()?;
+        if !listed.status.success() {
+            return Err(std::io::Error::other(
+                "git cannot list its files; is it a git repository?",
+            ));
+        }
+        let names = String::from_utf8_lossy(&listed.stdout);
+        let mut known = BTreeSet::new();
+        for name in names.split('\0').filter(|name| !name.is_empty()) {
+            let (from, to) = (self.root.join(name), self.tree.join(name));
+            let Ok(bytes) = std::fs::read(&from) else { continue };
+            let bytes = schemata.text(Path::new(name)).map_or(bytes, String::into_bytes);
+            known.insert(to.clone());
+            if std::fs::read(&to).is_ok_and(|there| there == bytes) {
+                continue;
+            }
+            std::fs::create_dir_all(to.parent().expect("it is in the copy"))?;
+            std::fs::write(&to, bytes)?;
+        }
+        remove_others(&self.tree, &known)
+    }
+}
+
+/// The repository that a folder is in, whose names the patches have; without one, the folder.
+fn repository(folder: &Path) -> PathBuf {
+    let mut asked = Command::new("git");
+    let asked = asked.args(["rev-parse", "--show-toplevel"]).current_dir(folder).output();
+    let found = asked.ok().filter(|output| output.status.success());
+    let found = found.and_then(|output| String::from_utf8(output.stdout).ok());
+    found.map_or(folder.to_path_buf(), |path| path.trim_end().into())
+}
+
+/// Makes a folder, and keeps others from using it for as long as the file is open.
+fn lock(folder: &Path) -> Result<File, String> {
+    let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
+    std::fs::create_dir_all(folder).map_err(failed)?;
+    let file = File::create(folder.join("lock")).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(format!(
+            "{}: another run is using this folder; wait until it ends",
+            folder.display()
+        )),
+        Err(TryLockError::Error(error)) => Err(failed(error)),
+    }
+}
+
+/// Removes the files below a folder that are not among these.
+fn remove_others(folder: &Path, known: &BTreeSet<PathBuf>) -> std::io::Result<()> {
+    for entry in folder.read_dir()? {
+        let path = entry?.path();
+        if path.is_dir() {
+            remove_others(&path, known)?;
+        } else if !known.contains(&path) {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+const BUILD_TIMEOUT: Duration = Duration::from_secs(1_200);
