@@ -56,7 +56,7 @@ fn keep_a_store(folder: &Path) -> Done {
     let (path, copy) = (folder.join("leases.redb"), folder.join("copy"));
     let [first, second] = [1, 2].map(|id| LeaseId::new(id).expect("it is not zero"));
     let refused = RedbBackend::open(folder.join("none/leases.redb")).map(drop);
-    let says = |error: BackendError| error.to_string().contains("make it first");
+    let says = |error: BackendError| error.to_string().contains("create it first");
     must(refused.is_err_and(says), "nobody is told to make the folder of a store first")?;
     let left_over = folder.join("leases.redb.new.1.0");
     fs::write(&left_over, "")?;
@@ -79,7 +79,7 @@ fn keep_a_store(folder: &Path) -> Done {
     let refused = store.commit(next);
     must(matches!(refused, Err(BackendError::Replaced { .. })), "a removed store takes a commit")?;
     let refused = RedbBackend::open(folder).map(drop);
-    let says = |error: BackendError| error.to_string().contains("it is a folder");
+    let says = |error: BackendError| error.to_string().contains("it is a directory");
     must(refused.is_err_and(says), "a folder is taken for a store")
 }
 

@@ -218,7 +218,7 @@ fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<Strin
         }
         1 => {
             content = b"host = 1\n".repeat(600);
-            ("not a lease store (no redb file)", None)
+            ("not a lease store (not a redb file)", None)
         }
         2 => {
             // Where redb says in which format the file is.
@@ -227,10 +227,10 @@ fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<Strin
         }
         3 => {
             content.truncate(content.len() / 2);
-            ("damaged lease store", None)
+            ("corrupt lease store", None)
         }
-        4 => ("it is a folder", Some(io::ErrorKind::IsADirectory)),
-        _ => ("not a lease store (no regular file)", Some(io::ErrorKind::InvalidInput)),
+        4 => ("it is a directory", Some(io::ErrorKind::IsADirectory)),
+        _ => ("not a lease store (not a regular file)", Some(io::ErrorKind::InvalidInput)),
     };
     let other = folder.names().create(path).expect("the name is free");
     other.disk.put_back(&content);
