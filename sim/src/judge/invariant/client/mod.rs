@@ -1,0 +1,9 @@
+//! Guarantees that clients can observe.
+
+pub(super) mod claim;
+pub(super) mod display_text;
+pub(super) mod keep_alive;
+pub(super) mod linearizability;
+mod revokes;
+pub(super) mod ttl_guarantee;
+pub(super) mod unique_id;

@@ -1,0 +1,99 @@
+//! S2b, a picked id is new: the id of a lease that was granted without one was never that of another lease, not
+//! even of one that is gone because all members were restored from an older copy. Its lessee may still hold it.
+//!
+//! Needs nothing. Broken by ids that follow from the log alone, which comes again after a restore.
+
+use std::collections::BTreeMap;
+
+use lessor::{Command, LeaseId, LogIndex, Request, Response};
+
+use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+
+/// Where each id was granted first: in which log, and at which index.
+#[derive(Debug, Default)]
+pub(crate) struct UniqueId {
+    granted: BTreeMap<LeaseId, (u32, LogIndex)>,
+    /// How often the log has begun anew.
+    log: u32,
+}
+
+impl Invariant for UniqueId {
+    fn observe(
+        &mut self,
+        _: &Scene<'_>,
+        fact: &Fact<'_>,
+        judged: &mut Judgements,
+    ) -> Result<(), Broken> {
+        match fact {
+            Fact::BeganAnew => self.log += 1,
+            Fact::Agreed { entry, applied } => {
+                if let Some(proposal) = &entry.proposal
+                    && let Command::Grant { id, .. } = proposal.command
+                    && applied.leases.contains(&id)
+                {
+                    self.granted.entry(id).or_insert((self.log, entry.index));
+                }
+            }
+            Fact::Answered {
+                request: Request::Grant { id: None, .. },
+                answer: Ok(Response::Granted { id, index, .. }),
+                ..
+            } => {
+                if self.granted.get(id).is_some_and(|first| *first != (self.log, *index)) {
+                    let what = format!("lease {id} got an id that another lease has had");
+                    return Err(Broken::new(Property::S2b, what).about(Some(*id)));
+                }
+                return judged.hold(&[Property::S2b]);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn outlives_the_log(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use lessor::Ttl;
+
+    use super::*;
+    use crate::judge::invariant::harness::{History, Judged, granted, lease, revoked};
+
+    fn picked(history: &mut History<UniqueId>, id: i64, index: u64) -> Result<Judged, Property> {
+        let ttl = Ttl::from_secs(10);
+        let answer = &Ok(Response::Granted { id: lease(id), ttl, index: LogIndex(index) });
+        let request = &Request::Grant { id: None, ttl };
+        let (began, sent) = (Duration::ZERO, Duration::ZERO);
+        let answered = Fact::Answered { request, began, sent, answer };
+        history.see(answered).map_err(|broken| broken.property)
+    }
+
+    #[test]
+    fn canary_an_id_that_comes_again_is_found() {
+        let mut history = History::<UniqueId>::default();
+        history.log(1, granted(7, 10_000));
+        assert_eq!(picked(&mut history, 7, 1), Ok(Judged::Holds));
+        history.log(2, revoked(7));
+        history.log(3, granted(7, 10_000));
+        assert_eq!(picked(&mut history, 7, 3), Err(Property::S2b));
+    }
+
+    #[test]
+    fn canary_an_id_that_comes_again_after_a_restore_is_found() {
+        let mut history = History::<UniqueId>::default();
+        history.log(1, granted(7, 10_000));
+        history.log(2, granted(8, 10_000));
+        history.holds(Fact::BeganAnew);
+        history.state().leases.clear();
+        history.log(1, granted(7, 10_000));
+        history.log(2, granted(8, 10_000));
+        assert_eq!(picked(&mut history, 8, 2), Err(Property::S2b));
+        history.log(3, granted(9, 10_000));
+        assert_eq!(picked(&mut history, 9, 3), Ok(Judged::Holds));
+    }
+}

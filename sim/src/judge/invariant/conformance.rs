@@ -1,0 +1,135 @@
+//! Comparisons that the oracle or the host has already made.
+//!
+//! - S12, determinism: members with equal inputs produce equal outputs. Needs `twins`.
+//! - S15, no panic: no input causes a panic.
+//! - S21, flight recording: replaying a recording reproduces the outputs. Needs `twins`.
+//! - S23, metrics: an idle engine's metrics match its history. Its gauges are zero once it ends.
+//! - SPEC, specification: a member with few leases matches `lessor-spec` at each input and output.
+//!   A deviation counts only if nothing else fails, because other properties explain more.
+
+use strum::VariantArray;
+
+use super::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::model::{Metric, Metrics};
+
+#[derive(Debug, Default)]
+pub(super) struct Conformance;
+
+impl Invariant for Conformance {
+    fn observe(
+        &mut self,
+        _: &Scene<'_>,
+        fact: &Fact<'_>,
+        judged: &mut Judgements,
+    ) -> Result<(), Broken> {
+        match fact {
+            Fact::Twin { differs: None, .. } => judged.hold(&[Property::S12]),
+            Fact::Twin { differs: Some(what), lease } => {
+                Err(Broken::new(Property::S12, what.clone()).about(*lease))
+            }
+            Fact::Stands { .. } => judged.hold(&[Property::S15]),
+            Fact::Panicked { what } => Err(Broken::new(Property::S15, (*what).to_owned())),
+            Fact::Recorded { differs: None } => judged.hold(&[Property::S21]),
+            Fact::Recorded { differs: Some(what) } => Err(Broken::new(Property::S21, what.clone())),
+            Fact::Shows { shown, least, most } => check_metrics(shown, least, most, judged),
+            Fact::Deviated(deviation) => {
+                Err(Broken::new(Property::SPEC, deviation.to_string()).about(deviation.lease))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_metrics(
+    shown: &Metrics,
+    least: &Metrics,
+    most: &Metrics,
+    judged: &mut Judgements,
+) -> Result<(), Broken> {
+    let is_wrong =
+        |metric: &&Metric| !(least[**metric]..=most[**metric]).contains(&shown[**metric]);
+    let Some(&metric) = Metric::VARIANTS.iter().find(is_wrong) else {
+        return judged.hold(&[Property::S23]);
+    };
+    let (name, shown): (&str, _) = (metric.into(), shown[metric]);
+    let (bound, right) = match (least[metric], most[metric]) {
+        (least, most) if least == most => ("", least),
+        (least, _) if shown < least => ("at least ", least),
+        (_, most) => ("at most ", most),
+    };
+    let what = format!("the metric {name} is {shown}, and should be {bound}{right}");
+    Err(Broken::new(Property::S23, what))
+}
+
+#[cfg(test)]
+mod tests {
+    use lessor::{
+        Config, Digest, Instant, LeaseId, LogIndex, Member, MemberInput, Role, StateAt, Term,
+    };
+    use lessor_spec::Specification;
+
+    use super::super::harness::{History, Judged};
+    use super::*;
+
+    /// It is promoted though its log is not applied.
+    #[test]
+    fn canary_a_member_that_leads_too_early_deviates() {
+        let (config, state, now) = (Config::default(), StateAt::default(), Instant::ZERO);
+        let mut specification = Specification::new(&config, &state);
+        let mut member = Member::new(&config, &state).expect("an empty state is consistent");
+        let leads =
+            |barrier| MemberInput::Role(Role::Leader { term: Term(1), barrier: LogIndex(barrier) });
+        specification.input(now, &leads(3));
+        member.handle_input(now, leads(0)).expect("nothing is installed");
+        let deviation = specification.handled(&member).expect_err("it leads");
+        let mut history = History::<Conformance>::default();
+        let other = history.see(Fact::Deviated(&deviation));
+        assert_eq!(other.map_err(|broken| broken.property), Err(Property::SPEC));
+    }
+
+    #[test]
+    fn canary_a_panic_is_found() {
+        let mut history = History::<Conformance>::default();
+        let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
+        assert_eq!(history.see(stands), Ok(Judged::Holds));
+        let panicked = history.see(Fact::Panicked { what: "panicked at lessor.rs:1: no" });
+        assert_eq!(panicked.map_err(|broken| broken.property), Err(Property::S15));
+    }
+
+    #[test]
+    fn canary_a_twin_that_says_something_else_is_found() {
+        let mut history = History::<Conformance>::default();
+        assert_eq!(history.see(Fact::Twin { differs: None, lease: None }), Ok(Judged::Holds));
+        let differs = Some("its twin says nothing, where it says: renew lease 7".to_owned());
+        let other = history.see(Fact::Twin { differs, lease: LeaseId::new(7) });
+        assert_eq!(other.map_err(|broken| broken.property), Err(Property::S12));
+    }
+
+    #[test]
+    fn canary_a_recording_that_cannot_be_replayed_is_found() {
+        let mut history = History::<Conformance>::default();
+        assert_eq!(history.see(Fact::Recorded { differs: None }), Ok(Judged::Holds));
+        let lacks = history.see(Fact::Recorded { differs: Some("it has 8 of 9".to_owned()) });
+        assert_eq!(lacks.map_err(|broken| broken.property), Err(Property::S21));
+    }
+
+    #[test]
+    fn canary_a_lease_that_is_not_counted_is_found() {
+        let mut history = History::<Conformance>::default();
+        let mut see = |shown| {
+            let (mut least, mut most) = (Metrics::default(), Metrics::default());
+            (least[Metric::Revoked], most[Metric::Revoked]) = (2.0, 3.0);
+            let mut metrics = least;
+            metrics[Metric::Revoked] = shown;
+            let fact = Fact::Shows { shown: &metrics, least: &least, most: &most };
+            history.see(fact).map_err(|broken| (broken.property, broken.what))
+        };
+        let wrong = |what: &str| {
+            let what = format!("the metric lessor_lease_revoked_total is {what}");
+            Err((Property::S23, what))
+        };
+        assert_eq!(see(2.0), Ok(Judged::Holds));
+        assert_eq!(see(1.0), wrong("1, and should be at least 2"));
+        assert_eq!(see(4.0), wrong("4, and should be at most 3"));
+    }
+}

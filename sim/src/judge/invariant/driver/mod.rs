@@ -1,0 +1,8 @@
+//! Request handling and subscriptions.
+
+pub(super) mod admission;
+pub(super) mod cancellation;
+pub(super) mod forwarding;
+pub(super) mod single_response;
+pub(super) mod subscription;
+pub(super) mod timeout;

@@ -1,0 +1,10 @@
+//! Deadlines and expiry on the primary.
+
+mod earliest;
+pub(super) mod early_expiry;
+pub(super) mod expiry_order;
+pub(super) mod monotonicity;
+pub(super) mod rate_limit;
+pub(super) mod renew_race;
+pub(super) mod smoothing;
+pub(super) mod unique_deadline;

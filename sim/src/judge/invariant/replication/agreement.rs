@@ -1,0 +1,144 @@
+//! S5, one history: members that stand at the same index of the log have applied the same entries
+//! and have equal digests. A term has one leader, and a log hands each entry to all members, after the
+//! one before it. A member that is alone leads in a new term after a restart.
+
+use std::collections::BTreeMap;
+
+use lessor::{Digest, Entry, LogIndex, MemberId, Term};
+
+use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+
+/// What the first member at each index had.
+#[derive(Debug, Default)]
+pub(crate) struct Agreement {
+    entries: BTreeMap<LogIndex, Entry>,
+    digests: BTreeMap<LogIndex, (MemberId, Digest)>,
+    leaders: BTreeMap<Term, MemberId>,
+    /// The last term in the store of a member that is alone, until it leads again.
+    past: Option<Term>,
+}
+
+impl Invariant for Agreement {
+    fn observe(
+        &mut self,
+        scene: &Scene<'_>,
+        fact: &Fact<'_>,
+        judged: &mut Judgements,
+    ) -> Result<(), Broken> {
+        match fact {
+            Fact::Applied { entry, .. } => {
+                let first = self.entries.entry(entry.index).or_insert_with(|| (*entry).clone());
+                if first == *entry {
+                    return judged.hold(&[Property::S5]);
+                }
+                let what = format!("{} is another entry than elsewhere", entry.index);
+                Err(Broken::new(Property::S5, what))
+            }
+            Fact::Stands { applied, digest } => {
+                let &mut (member, first) =
+                    self.digests.entry(*applied).or_insert((scene.member, *digest));
+                if first == *digest {
+                    return judged.hold(&[Property::S5]);
+                }
+                let what =
+                    format!("at {applied} its digest is {digest}, member {member} had {first}");
+                Err(Broken::new(Property::S5, what))
+            }
+            Fact::Elected { term, leader } => {
+                if let Some(past) = self.past.take().filter(|past| past >= term) {
+                    let what = format!("leads term {term}, but has entries of term {past}");
+                    return Err(Broken::new(Property::S5, what).of(*leader));
+                }
+                let first = *self.leaders.entry(*term).or_insert(*leader);
+                if first == *leader {
+                    return judged.hold(&[Property::S5]);
+                }
+                let what = format!("member {leader} leads term {term}, which member {first} led");
+                Err(Broken::new(Property::S5, what).of(*leader))
+            }
+            Fact::Handed { entry, agreed } => match agreed {
+                Some(agreed) if agreed == entry => judged.hold(&[Property::S5]),
+                Some(_) => {
+                    let what = format!("is handed another entry {} than elsewhere", entry.index);
+                    Err(Broken::new(Property::S5, what))
+                }
+                None => {
+                    let what = format!("is handed entry {} before the one before it", entry.index);
+                    Err(Broken::new(Property::S5, what))
+                }
+            },
+            Fact::Vanished { after } => {
+                self.entries.retain(|index, _| index <= after);
+                self.digests.retain(|index, _| index <= after);
+                self.past = self.entries.values().next_back().map(|entry| entry.term);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::invariant::harness::{History, Judged, entry, granted};
+    use crate::model::Applied;
+
+    #[test]
+    fn canary_members_that_part_are_found() {
+        let mut history = History::<Agreement>::default();
+        let stands =
+            |digest| Fact::Stands { applied: LogIndex(4), digest: Digest::from_u64(digest) };
+        history.on(1);
+        assert_eq!(history.see(stands(1)), Ok(Judged::Holds));
+        history.on(2);
+        assert_eq!(history.see(stands(1)), Ok(Judged::Holds));
+        assert_eq!(history.see(stands(2)).map_err(|b| b.property), Err(Property::S5));
+    }
+
+    #[test]
+    fn canary_a_restart_in_an_old_term_is_found() {
+        for (term, holds) in [(1, false), (2, true)] {
+            let mut history = History::<Agreement>::default();
+            let elected = |term| Fact::Elected { term: Term(term), leader: MemberId(1) };
+            history.holds(elected(1));
+            history.log(1, granted(7, 10_000));
+            history.log(2, granted(8, 10_000));
+            history.holds(Fact::Vanished { after: LogIndex(1) });
+            assert_eq!(history.see(elected(term)).is_ok(), holds);
+            // Another entry has the place of the one that is gone.
+            assert_eq!(history.try_log(2, granted(9, 10_000)), Ok(Judged::Holds));
+            assert!(history.try_log(1, granted(9, 10_000)).is_err());
+        }
+    }
+
+    #[test]
+    fn canary_two_leaders_of_a_term_are_found() {
+        let mut history = History::<Agreement>::default();
+        let elected = |leader| Fact::Elected { term: Term(3), leader: MemberId(leader) };
+        assert_eq!(history.see(elected(1)), Ok(Judged::Holds));
+        assert_eq!(history.see(elected(1)), Ok(Judged::Holds));
+        assert_eq!(history.see(elected(2)).map_err(|b| b.property), Err(Property::S5));
+    }
+
+    #[test]
+    fn canary_a_log_that_hands_out_another_entry_or_leaves_one_out_is_found() {
+        let mut history = History::<Agreement>::default();
+        let (one, other) = (&entry(1, granted(7, 10_000)), &entry(1, granted(8, 10_000)));
+        let handed = |agreed| Fact::Handed { entry: one, agreed };
+        assert_eq!(history.see(handed(Some(one))), Ok(Judged::Holds));
+        for agreed in [Some(other), None] {
+            assert_eq!(history.see(handed(agreed)).map_err(|b| b.property), Err(Property::S5));
+        }
+    }
+
+    #[test]
+    fn canary_members_that_apply_different_entries_are_found() {
+        let mut history = History::<Agreement>::default();
+        let applied = Applied::default();
+        let (one, other) = (entry(1, granted(7, 10_000)), entry(1, granted(8, 10_000)));
+        history.holds(Fact::Applied { entry: &one, applied: &applied });
+        let other = Fact::Applied { entry: &other, applied: &applied };
+        assert_eq!(history.see(other).map_err(|b| b.property), Err(Property::S5));
+    }
+}
