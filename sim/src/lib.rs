@@ -35,6 +35,7 @@ compile_error!(concat!(
 pub mod campaign;
 #[cfg(madsim)]
 mod cli;
+mod compat;
 pub mod env;
 pub mod generate;
 #[cfg(madsim)]

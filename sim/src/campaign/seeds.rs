@@ -362,7 +362,7 @@ pub fn fingerprint(report: &Report) -> String {
         (Some(panic), _) => {
             format!("panic-{}-{}", portable(&panic.file).replace('/', "-"), panic.line)
         }
-        (None, Some(violation)) => violation.property.id().to_owned(),
+        (None, Some(violation)) => violation.id().to_owned(),
         (None, None) => "expectation".to_owned(),
     }
 }
@@ -370,8 +370,8 @@ pub fn fingerprint(report: &Report) -> String {
 impl Tally {
     fn add(&mut self, outcome: Outcome, report: &Report, verified: bool) {
         self.seeds.push(outcome);
-        for (property, judged) in report.judged.iter() {
-            *self.judged.entry(property.id().to_owned()).or_default() += judged;
+        for (id, judged) in report.judged.by_id() {
+            *self.judged.entry(id.to_owned()).or_default() += judged;
         }
         for (kind, injected) in &report.faults {
             let sum = self.faults.entry((*kind).to_owned()).or_default();

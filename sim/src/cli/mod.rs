@@ -227,7 +227,7 @@ fn run(tool: Tool) -> u8 {
         Some(Verb::Bundle(args)) => bundle::run(tool, &args),
         Some(Verb::Determinism(args)) => determinism::run(tool, &args),
         Some(Verb::Bugs(args)) => bugs::run(tool, &args),
-        Some(Verb::Properties(args)) => properties::run(&args),
+        Some(Verb::Properties(args)) => properties::run(tool, &args),
     };
     output::exit_code(code)
 }

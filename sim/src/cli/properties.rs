@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::judge::Property;
 
+use super::Tool;
 use super::output::{Target, print};
 
 #[derive(Args)]
@@ -18,30 +19,31 @@ pub(crate) struct PropertiesArgs {
 }
 
 /// Prints the catalogue, and gives the exit code.
-pub(crate) fn run(args: &PropertiesArgs) -> u8 {
+pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
+    let properties = tool.testbed.checkers().properties().map(|property| {
+        let known = Property::of_id(property.id);
+        let (needs, broken_by) = known.map_or(("", ""), |it| (it.needs(), it.broken_by()));
+        (property.id, property.title, needs, broken_by)
+    });
     if args.json.is_some() {
         let target = match Target::open(args.json.as_deref()) {
             Ok(target) => target,
             Err(code) => return code,
         };
-        let properties = Property::ALL.map(|property| {
-            json!({
-                "id": property.id(),
-                "title": property.title(),
-                "needs": property.needs(),
-                "broken_by": property.broken_by(),
-            })
-        });
-        let document = json!({ "schema": 1, "properties": &properties[..] });
+        let properties = properties.map(|(id, title, needs, broken_by)| {
+json!({ "id": id, "title": title, "needs": needs, "broken_by": broken_by })
+});
+        let document = json!({ "schema": 1, "properties": properties.collect::<Vec<_>>() });
         return target.write_json(0, &document);
     }
     let mut text = String::new();
-    for property in Property::ALL {
-        let _ = write!(text, "{:<5}{}", property.id(), property.title());
-        if !property.needs().is_empty() {
-            let _ = write!(text, "; needs {}", property.needs());
+    for (id, title, needs, broken_by) in properties {
+        let _ = writeln!(text, "{title} ({id})");
+        for (label, value) in [("needs", needs), ("violated by", broken_by)] {
+            if !value.is_empty() {
+                let _ = writeln!(text, "    {label} {value}");
+            }
         }
-        let _ = writeln!(text, "\n     broken by {}", property.broken_by());
     }
     print(&text);
     0

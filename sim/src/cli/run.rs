@@ -205,9 +205,9 @@ fn summary(
         judgements.add(&one.report.judged);
     }
     let judgements: Vec<_> = judgements
-        .iter()
+        .by_id()
         .filter(|(_, count)| *count > 0)
-        .map(|(property, count)| format!("{} {count}", property.id()))
+        .map(|(id, count)| format!("{id} {count}"))
         .collect();
     let _ = writeln!(text, "\njudged: {}", judgements.join(", "));
     text
@@ -238,7 +238,7 @@ pub(crate) fn record(replayed: &Replayed) -> serde_json::Value {
 }
 
 fn judged(judged: &Judgements) -> serde_json::Value {
-    judged.iter().map(|(property, count)| (property.id().to_owned(), json!(count))).collect()
+    judged.by_id().map(|(id, count)| (id.to_owned(), json!(count))).collect()
 }
 
 fn millis(span: Duration) -> u64 {

@@ -123,6 +123,7 @@ impl Testbed {
         }
         catch_panics();
         let mut world = World::new(scenario);
+        world.set_checkers(self.checkers());
         match &options.events {
             None => world.look_at(&options.focus),
             Some(detail) => {

@@ -18,6 +18,7 @@ use super::raft;
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::generate::{change_groups, generate, generate_alone};
+use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario};
 
 /// Runs a member on a machine of the simulation.
@@ -59,6 +60,7 @@ pub struct Testbed {
     log: Option<PartName>,
     command: Option<String>,
     arguments: Vec<String>,
+    checkers: Registry,
 }
 
 /// Opens a store on a disk.
@@ -125,6 +127,7 @@ impl Testbed {
             log: None,
             command: None,
             arguments: Vec::new(),
+            checkers: registry(),
         };
         none.add_store(PartName::REDB_KEYS.as_str(), |disk, host| KeyedStore::open(&disk, host));
         none.add_store(PartName::REDB.as_str(), |disk, host| host.open(&disk));
@@ -193,6 +196,24 @@ impl Testbed {
         let open = move |seat| open(seat).map(|log| Box::new(log) as Box<dyn AnyLog>);
         self.log = Some(add(&mut self.logs, "log", name, Some(Arc::new(open))));
         self
+    }
+
+    /// Adds a checker, which `new` builds for each run of a scenario. It runs after the built-in ones.
+    ///
+    /// # Panics
+    ///
+    /// If its property's ID is in use, or the ID or title is
+    /// [invalid](crate::judge::PropertyDef::safety).
+    #[must_use]
+    pub fn with_checker<C: Checker>(
+        self,
+        new: impl Fn(&Scenario) -> C + Send + Sync + 'static,
+    ) -> Self {
+        Self { checkers: self.checkers.with(new), ..self }
+    }
+
+    pub(crate) fn checkers(&self) -> &Registry {
+        &self.checkers
     }
 
     /// Has the scenarios of seeds use a log that there is, in place of the one that was added last.

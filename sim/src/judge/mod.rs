@@ -1,5 +1,6 @@
 //! Judges whether a run keeps the promises of docs/SEMANTICS.md.
 
+mod checker;
 mod event;
 mod fact;
 mod invariant;
@@ -8,8 +9,11 @@ mod property;
 mod situation;
 mod violation;
 
+pub(crate) use self::checker::Registry;
+pub use self::checker::{Check, Checker, PropertyDef};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
+pub(crate) use self::invariant::registry;
 pub use self::invariant::{Invariant, all};
 pub use self::property::Property;
 pub use self::situation::{Doing, Role, Situation};

@@ -11,13 +11,14 @@ use lessor::{
 
 use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
+use crate::judge::checker::{Checkers, Input, Registry};
 use crate::judge::{
     Broken, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property, Scene, Unanswered,
     Violation,
 };
 use crate::model::text;
 use crate::model::{Difference, State};
-use crate::scenario::{Clocks, Configs, Fault};
+use crate::scenario::{Clocks, Configs, Fault, Scenario};
 
 use self::listed::misread;
 use self::lockstep::Deviated;
@@ -46,6 +47,7 @@ pub struct Oracle {
     /// Since when faults are over, if they are, on the clock of lessees.
     healed: Option<Duration>,
     invariants: Vec<Box<dyn Invariant>>,
+    checkers: Checkers,
     /// How often each property was judged.
     judged: Judgements,
     violations: Vec<Violation>,
@@ -86,6 +88,7 @@ impl Oracle {
             clocks_steady: true,
             healed: None,
             invariants: super::all(),
+            checkers: Checkers::default(),
             judged: Judgements::default(),
             violations: Vec::new(),
             log: Vec::new(),
@@ -291,6 +294,21 @@ impl Oracle {
             | Kind::LostOnTheWay { answer: None, .. }
             | Kind::Expected { .. } => {}
         }
+        for broken in self.checkers.check(Input::Event(event), &mut self.judged) {
+            self.object(now, member, broken);
+        }
+        if let Kind::Ended(_) = event.kind {
+            self.tell_deviation();
+        }
+    }
+
+    pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Scenario) {
+        self.checkers = registry.build(scenario, &mut self.judged);
+    }
+
+    /// The IDs of the checkers that do not apply to this run.
+    pub(crate) fn inapplicable(&self) -> impl Iterator<Item = &'static str> {
+        self.checkers.inapplicable()
     }
 
     /// Nobody knows what happened in which order: only panics are judged, and whether twins say the same.
@@ -402,7 +420,6 @@ impl Oracle {
             self.stands_as_the_log_says(now, *member, difference);
         }
         self.judge(now, NOBODY, Instant::ZERO, &Fact::Ended { end });
-        self.tell_deviation();
     }
 
     fn stands_as_the_log_says(
@@ -460,6 +477,7 @@ impl Oracle {
                 broken.push(wrong);
             }
         }
+        broken.extend(self.checkers.check(Input::Fact(&scene, fact), &mut self.judged));
         for broken in broken {
             self.object(now, member, broken);
         }

@@ -1,5 +1,6 @@
 //! What a property objects to, and how often each was judged.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -42,9 +43,10 @@ impl Broken {
 }
 
 /// A property that did not hold, with when and where.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
+    /// For a [`Checker`](super::Checker), a stand-in: `SPEC` for safety, `L12` for liveness.
+    /// [`id`](Self::id) and [`title`](Self::title) give the actual property.
     pub property: Property,
     /// What was seen, as a sentence.
     pub what: String,
@@ -67,13 +69,13 @@ impl Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, title) = (self.property.id(), self.property.title());
+        let (id, title) = (self.id(), self.title());
         let (secs, millis) = (self.at_ms() / 1_000, self.at_ms() % 1_000);
         write!(f, "{id} ({title}) at {secs}.{millis:03}")?;
         if let Some(member) = self.member {
             write!(f, " on member {member}")?;
         }
-        write!(f, ": {}", self.what)?;
+        write!(f, ": {}", self.message())?;
         match &self.lessee {
             Some(lessee) => write!(f, " (its lessee is {lessee})"),
             None => Ok(()),
@@ -85,8 +87,8 @@ impl fmt::Display for Violation {
 impl Serialize for Violation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = serializer.serialize_struct("Violation", 6)?;
-        fields.serialize_field("property", self.property.id())?;
-        fields.serialize_field("what", &self.what)?;
+        fields.serialize_field("property", self.id())?;
+        fields.serialize_field("what", self.message())?;
         fields.serialize_field("at_ms", &self.at_ms())?;
         fields.serialize_field("member", &self.member.map_or(0, |member| member.0))?;
         fields.serialize_field("lease", &self.lease.map(LeaseId::get))?;
@@ -97,11 +99,14 @@ impl Serialize for Violation {
 
 /// How often each property was judged.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Judgements([u64; Property::ALL.len()]);
+pub struct Judgements {
+    fixed: [u64; Property::ALL.len()],
+    open: BTreeMap<&'static str, u64>,
+}
 
 impl Default for Judgements {
     fn default() -> Self {
-        Self([0; Property::ALL.len()])
+        Self { fixed: [0; Property::ALL.len()], open: BTreeMap::new() }
     }
 }
 
@@ -120,19 +125,32 @@ impl Judgements {
 
     /// This property was judged.
     pub fn add_one(&mut self, property: Property) {
-        self.0[property as usize] += 1;
+        self.fixed[property as usize] += 1;
     }
 
     /// Each property, with how often it was judged.
     pub fn iter(&self) -> impl Iterator<Item = (Property, u64)> {
-        Property::ALL.into_iter().zip(self.0)
+        Property::ALL.into_iter().zip(self.fixed)
     }
 
     /// Adds those of another run.
     pub fn add(&mut self, other: &Self) {
-        for (sum, count) in self.0.iter_mut().zip(other.0) {
+        for (sum, count) in self.fixed.iter_mut().zip(other.fixed) {
             *sum += count;
         }
+        for (id, count) in &other.open {
+            self.add_open(id, *count);
+        }
+    }
+
+    /// The count for each property ID, including those of [`Checker`](super::Checker)s.
+    pub fn by_id(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let fixed = self.iter().map(|(property, count)| (property.id(), count));
+        fixed.chain(self.open.iter().map(|(id, count)| (*id, *count)))
+    }
+
+    pub(super) fn add_open(&mut self, id: &'static str, count: u64) {
+        *self.open.entry(id).or_default() += count;
     }
 }
 

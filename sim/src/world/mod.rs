@@ -16,7 +16,7 @@ use crate::env::disk::FaultyDisk;
 use crate::env::lessee::Lessee;
 use crate::env::packet::Content;
 use crate::env::raft::{Note, Raft};
-use crate::judge::{Event, Kind, OverBy, Role};
+use crate::judge::{Event, Kind, OverBy, Registry, Role};
 use crate::model::clock::Clock;
 use crate::record::events::{Detail, EventLog};
 use crate::record::recorder::WithRole;
@@ -189,6 +189,11 @@ impl World {
         for (member, machine) in self.machines.iter() {
             machine.disk.note_operations(focus.sees_disk(member));
         }
+    }
+
+    /// Builds the registered checkers. Call it before the first event.
+    pub(crate) fn set_checkers(&mut self, registry: &Registry) {
+        self.watch.oracle.set_checkers(registry, &self.scenario);
     }
 
     /// Has it write its events as data.

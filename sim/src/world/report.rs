@@ -86,6 +86,7 @@ impl World {
         let other_log = self.scenario.log_name != PartName::MODELLED;
         let same_disk = self.scenario.log_name.is_beside_the_leases();
         unseen
+            .chain(self.watch.oracle.inapplicable())
             .chain(NEEDS_HANDLE.into_iter().filter(|_| no_handle))
             .chain(NEEDS_COMMANDS.into_iter().filter(|_| !self.scenario.carries_out_commands()))
             .chain(NEEDS_MODELLED_LOG.into_iter().filter(|_| other_log))
@@ -101,7 +102,7 @@ impl World {
 
     /// The properties never judged, the marks never reached, and the faults never seen to have an effect.
     fn unobserved(&self) -> impl Iterator<Item = &'static str> {
-        let properties = self.watch.oracle.judged().iter().map(|(of, count)| (of.id(), count));
+        let properties = self.watch.oracle.judged().by_id();
         let marks = MARKS.iter().map(|(_, name, _)| *name).zip(self.watch.coverage.counts());
         let faults =
             FaultKind::VARIANTS.iter().map(|kind| (kind.name(), self.injected.effective(*kind)));

@@ -313,7 +313,7 @@ fn what_the_members_log_is_shown_with_virtual_time_and_changes_no_trace() {
 #[test]
 fn the_properties_are_listed() {
     let table = stdout(&sim(&["properties"]));
-    assert!(table.contains("\nS15  no panic\n     broken by #6093, #6537, #21186\n"), "{table}");
+    assert!(Property::ALL.iter().all(|property| table.contains(property.title())), "{table}");
     let json = stdout(&sim(&["properties", "--json", "-"]));
     let json: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
     let ids: Vec<&str> = json["properties"]

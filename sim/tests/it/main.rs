@@ -18,6 +18,8 @@ mod guided;
 mod installed;
 mod laws;
 #[cfg(madsim)]
+mod own_checker;
+#[cfg(madsim)]
 mod own_host;
 #[cfg(madsim)]
 mod own_log;

@@ -10,6 +10,7 @@ use lessor::{
 };
 
 use super::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::{Check, Checker};
 use crate::model::State;
 
 /// What came of a fact.
@@ -92,7 +93,7 @@ impl<I: Invariant> History<I> {
         let mut judged = Judgements::default();
         let verdict = self.invariant.observe(&scene, &fact, &mut judged);
         match verdict {
-            Err(broken) if blind() != Some(broken.property) => Err(broken),
+            Err(broken) if !is_blind(broken.property.id()) => Err(broken),
             Err(_) | Ok(()) if judged.iter().any(|(_, count)| count > 0) => Ok(Judged::Holds),
             Err(_) | Ok(()) => Ok(Judged::NotConcerned),
         }
@@ -173,9 +174,14 @@ pub(crate) fn transaction(after: u64, applied: u64) -> Transaction {
 
 /// The property whose objections are ignored, to see that its canaries notice.
 #[expect(clippy::disallowed_methods, reason = "a test asks for it, and decides what no run does")]
-fn blind() -> Option<Property> {
-    let id = std::env::var(BLIND).ok()?;
-    Property::of_id(&id)
+fn is_blind(id: &str) -> bool {
+    std::env::var(BLIND).is_ok_and(|blind| blind == id)
+}
+
+/// What the canary of a [`Checker`] asserts, so that `every_property_has_a_canary` sees it.
+#[allow(dead_code, reason = "the registry may be empty")]
+pub(crate) fn fails<C: Checker>(check: &Check) -> bool {
+    check.is_failure() && !is_blind(C::PROPERTY.id)
 }
 
 /// The variable that names it.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, Request, Response, Ttl};
 
+use super::checker::Registry;
 use super::event::GuardNews;
 use super::fact::{End, Fact, Scene, Unanswered};
 use super::property::Property;
@@ -44,6 +45,11 @@ pub trait Invariant: Send {
     fn outlives_the_log(&self) -> bool {
         false
     }
+}
+
+/// The built-in [`Checker`](super::Checker)s. Add one with a line `.with(subject::file::Type::new)`.
+pub(crate) fn registry() -> Registry {
+    Registry::default()
 }
 
 /// A fresh judge for each of [`Property`]: each of these speaks for one or a few.
@@ -121,6 +127,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
+    use crate::judge::PropertyDef;
 
     /// Whether all canaries sing in a process in which the objections of a property are ignored.
     fn canaries_are_green(blind: &str) -> bool {
@@ -135,8 +142,7 @@ mod tests {
     #[test]
     fn every_property_has_a_canary() {
         assert!(canaries_are_green(""), "all are green with all checks");
-        for property in Property::ALL {
-            let (id, title) = (property.id(), property.title());
+        for PropertyDef { id, title, .. } in registry().properties() {
             assert!(!canaries_are_green(id), "{id}, {title}, has no canary");
             println!("{id:<4} {title}: green with its check, red without");
         }

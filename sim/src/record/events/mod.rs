@@ -249,13 +249,13 @@ impl EventLog {
             let member = violation.member.or(event.member);
             let (last, because) = match &self.deviated {
                 // It is judged at the end of the run.
-                Some(first) if violation.property == Property::SPEC => first.clone(),
+                Some(first) if violation.id() == Property::SPEC.id() => first.clone(),
                 _ => (before, self.because(violation.lease, member, Some(before))),
             };
             at.member = member;
             let lease = violation.lease.map(Number::from);
-            let (property, title) = (violation.property.id(), violation.property.title());
-            let what = &violation.what;
+            let (property, title) = (violation.id(), violation.title());
+            let what = violation.message();
             let mut ties = because.iter().rev().filter_map(|line| self.tie(*line));
             let call = ties.clone().find_map(|tie| tie.call);
             let index = ties.find_map(|tie| tie.index);

@@ -1,0 +1,43 @@
+//! Conversions between open types and released types that cannot grow.
+
+use crate::judge::{Broken, Property, PropertyDef, Violation};
+
+/// Stand-ins for properties without a variant, so that `Property::is_liveness` stays correct.
+const SAFETY: Property = Property::SPEC;
+const LIVENESS: Property = Property::L12;
+
+pub(crate) fn to_definition(property: Property) -> PropertyDef {
+    PropertyDef { id: property.id(), title: property.title(), is_liveness: property.is_liveness() }
+}
+
+/// `Broken` and `Violation` have no field for an open property, so it prefixes the text.
+pub(crate) fn to_broken(property: PropertyDef, message: &str) -> Broken {
+    let PropertyDef { id, title, is_liveness } = property;
+    Broken::new(if is_liveness { LIVENESS } else { SAFETY }, format!("[{id} {title}] {message}"))
+}
+
+impl Violation {
+    /// The identifier of the violated property, such as `S9d` or that of a custom checker.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        self.open_parts().map_or(self.property.id(), |(id, ..)| id)
+    }
+
+    /// The name of the violated property, such as "request timeout".
+    #[must_use]
+    pub fn title(&self) -> &str {
+        self.open_parts().map_or(self.property.title(), |(_, title, _)| title)
+    }
+
+    /// What was expected and what happened.
+    #[must_use]
+    pub fn message(&self) -> &str {
+        self.open_parts().map_or(&self.what, |(.., message)| message)
+    }
+
+    fn open_parts(&self) -> Option<(&str, &str, &str)> {
+        let (id, rest) = self.what.strip_prefix('[')?.split_once(' ')?;
+        let (title, message) = rest.split_once("] ")?;
+        matches!(self.property, SAFETY | LIVENESS).then_some((id, title, message))
+    }
+}

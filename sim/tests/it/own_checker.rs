@@ -1,0 +1,120 @@
+//! Custom checkers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lessor::{LeaseId, MemberId};
+use lessor_sim::campaign::seeds::{Plan, fingerprint, fuzz};
+use lessor_sim::campaign::shrink::{Budget, shrink};
+use lessor_sim::host::Testbed;
+use lessor_sim::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
+use lessor_sim::record::report::Verdict;
+use lessor_sim::scenario::Scenario;
+
+/// At most this many leases exist; `None` does not apply.
+struct Quota(Option<usize>);
+
+impl Checker for Quota {
+    const PROPERTY: PropertyDef = PropertyDef::safety("Q1", "lease quota");
+
+    fn applies(&self) -> bool {
+        self.0.is_some()
+    }
+
+    fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
+        let Fact::Agreed { .. } = fact else { return Check::skip() };
+        let leases = scene.state.leases.len();
+        if Some(leases) <= self.0 { Check::pass() } else { Check::fail("fewer leases", leases) }
+    }
+}
+
+/// Fails at the first response after a fault.
+struct Silence {
+    faulted: bool,
+}
+
+impl Checker for Silence {
+    const PROPERTY: PropertyDef = PropertyDef::liveness("A1", "silence");
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        self.faulted |= matches!(event.kind, Kind::Fault { .. });
+        if self.faulted
+            && let Kind::Answered { request, .. } = event.kind
+        {
+            return Check::fail("none", "[a] response")
+                .with_member(MemberId(1))
+                .with_lease(request.lease());
+        }
+        Check::skip()
+    }
+}
+
+fn scenario() -> Scenario {
+    let text = "schema = 1\nstore = \"journal\"\nduration = \"5s\"\n\
+        [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"30s\" }\n\
+        [[step]]\nat = \"2s\"\npause = { member = 1, for = \"1s\" }\n\
+        [[step]]\nat = \"4s\"\ngrant = { lease = 8, ttl = \"30s\" }\n";
+    Scenario::parse("two.toml", text).unwrap()
+}
+
+#[test]
+fn a_failure_is_reported_under_its_own_property() {
+    let testbed = Testbed::new().with_checker(|_| Silence { faulted: false });
+    let report = testbed.replay(&scenario());
+    assert_eq!((report.verdict(), &*fingerprint(&report)), (Verdict::Liveness, "A1"));
+    let violation = &report.violations[0];
+    assert_eq!((violation.member, violation.lease), (Some(MemberId(1)), LeaseId::new(8)));
+    let json = serde_json::to_value(violation).unwrap();
+    assert_eq!(json["property"], "A1");
+    assert_eq!(json["what"], "expected none, got [a] response");
+    for text in [report.findings().collect(), testbed.events(&scenario(), &report)] {
+        assert!(text.contains("silence") && !text.contains("L12"), "{text}");
+    }
+}
+
+#[test]
+fn a_failure_shrinks() {
+    let testbed = Testbed::new().with_checker(|scenario| Quota(Some(scenario.members.into())));
+    let budget =
+        Budget { time: Duration::from_secs(600), jobs: Some(1), interrupted: Arc::default() };
+    let shrunk = shrink(&testbed, &scenario(), "Q1", &budget, |_| {}).scenario;
+    assert_eq!((shrunk.steps.len(), testbed.replay(&shrunk).verdict()), (2, Verdict::Safety));
+}
+
+#[test]
+fn a_campaign_counts_checks_and_hides_a_checker_that_does_not_apply() {
+    let [active, inactive] = [Some(usize::MAX), None].map(|quota| {
+        let plan = Plan {
+            start: 3,
+            seeds: Some(1),
+            shard: (1, 1),
+            jobs: Some(1),
+            time: None,
+            keep_going: false,
+            guided: false,
+            until_stable: None,
+            program: env!("CARGO_BIN_EXE_lessor-sim").into(),
+            testbed: Testbed::new().with_checker(move |_| Quota(quota)),
+        };
+        fuzz(&plan, &false.into(), |_| {}, |_, _, _| {})
+    });
+    assert!(active.judged["Q1"] > 0 && !active.hidden.contains("Q1"));
+    assert!(inactive.judged["Q1"] == 0 && inactive.hidden.contains("Q1"));
+    assert_eq!(active.seeds[0].hash, inactive.seeds[0].hash);
+}
+
+#[test]
+#[should_panic(expected = "already in use")]
+fn a_duplicate_id_is_rejected() {
+    let _ = Testbed::new().with_checker(|_| Quota(None)).with_checker(|_| Quota(None));
+}
+
+#[test]
+#[should_panic(expected = "invalid property ID")]
+fn an_id_that_is_no_file_name_is_rejected() {
+    struct Invalid;
+    impl Checker for Invalid {
+        const PROPERTY: PropertyDef = PropertyDef::safety("A/1", "invalid");
+    }
+    let _ = Testbed::new().with_checker(|_| Invalid);
+}
