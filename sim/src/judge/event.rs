@@ -1,5 +1,4 @@
-//! What happens in a run. The world tells each event once: the oracle judges it, marks of coverage are
-//! counted from it, and the trace writes it down.
+//! The events of a run. Each goes to the oracle, the coverage counters and the trace.
 
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ pub struct Event<'a> {
 }
 
 /// What happens.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Debug)]
 pub enum Kind<'a> {
     // The log and its messages.
@@ -41,21 +40,21 @@ pub enum Kind<'a> {
     Log(&'a Note),
     /// The log has committed the next entry.
     Committed(&'a Entry),
-    /// A log of somebody else's hands its member an entry that is not the next one to be committed.
+    /// A custom log delivers an entry other than the next to commit.
     Handed {
         entry: &'a Entry,
-        /// Whether it leaves one out.
+        /// Whether it skips an entry.
         gap: bool,
     },
     /// A member hands a proposal to the log.
     Proposed(&'a Proposal),
-    /// A member tells its log that everything up to here is durable, so that the log need not keep it.
+    /// A member allows its log to compact up to this index.
     MayDrop(LogIndex),
-    /// A member asks the log whether it leads.
+    /// A member sends a `ReadIndex` request.
     Confirm(Confirmation),
     /// A member sends a message.
     Posted(&'a Packet),
-    /// A link does not let a message pass as it should.
+    /// A network fault affects a message.
     Disturbed {
         /// Its number.
         message: u64,
@@ -78,11 +77,11 @@ pub enum Kind<'a> {
     /// Its host is about to do an output.
     Output(&'a Output),
 
-    /// A replay of a recording has come to something that the member said.
+    /// A replay reached a recorded output.
     Compared {
-        /// What it says in the replay.
+        /// The replayed output.
         output: Option<&'a Output>,
-        /// How that is not what was recorded, if it is not.
+        /// How it differs from the recording.
         differs: Option<&'a str>,
     },
 
@@ -98,24 +97,24 @@ pub enum Kind<'a> {
     },
     /// All that is in its store was read, after a commit.
     ReadBack(&'a StateAt),
-    /// What its host keeps was compared with what the log says, when it had read its store.
+    /// Its host's data was compared with the log at start-up.
     DataCompared { differs: bool },
     /// It could not read its store.
     Unreadable,
-    /// Somebody else has its store open.
+    /// Another engine has locked its store.
     LockedOut,
-    /// Its store was opened a second time, or a second engine was refused for this reason.
+    /// Its store was opened a second time, or that failed for this reason.
     OpenedAgain(Option<&'a str>),
-    /// Its store was refused, and yet something was written to it.
+    /// Its store was rejected, yet modified.
     RefusedAndChanged,
-    /// Engines on a machine beside the members have created a store at once.
+    /// Engines on a separate machine created a store concurrently.
     CreatedAtOnce(&'a Creation),
     /// Its host has stopped as it was asked to.
     Stopped,
     /// Its host has failed.
     Failed {
         error: &'a str,
-        /// What its disk has refused to do since it started.
+        /// The disk failures since it started.
         met: DiskFailures,
         /// Whether bits have flipped on its disk.
         rotten: bool,
@@ -140,48 +139,48 @@ pub enum Kind<'a> {
     SlowDisk(Duration),
     /// A commit waits for a transaction of its host.
     StoreHeld,
-    /// Its engine goes on, after it has waited for a processor.
+    /// Its starved engine is scheduled.
     Scheduled,
-    /// Its engine does not end as it should: what is wrong.
+    /// Its engine shut down incorrectly, as described.
     EndsWrongly(&'a str),
     /// Its host refuses to delete the keys of a lease that has ended.
     DeletionRefused(LeaseId),
-    /// Its host has looked through its keys, and those of so many ended leases are left.
+    /// Its host scanned its keys, and found those of this many revoked leases.
     KeysLeft {
         leases: usize,
-        /// The same the last time.
+        /// The count at the previous scan.
         before: usize,
         /// Whether these should have been deleted long before.
         overdue: bool,
     },
-    /// The keys of its host are not those that leases have or had.
+    /// Its host's keys do not match the leases.
     KeysWrong {
         what: &'a str,
         /// The lease that misses one.
         lease: Option<LeaseId>,
     },
-    /// The stream of expired batches of a subscriber has ended, though the engine goes on.
+    /// A subscription ended while the engine runs.
     StreamEnded,
     /// A commit has failed, or the log of the member has.
     WriteFailed,
-    /// Its store was handed the last transaction again, and has refused that or has not.
+    /// Its store was given the last transaction again.
     CommittedAgain {
-        /// Whether it has.
+        /// Whether the store rejected it.
         refused: bool,
     },
     /// A subscriber has taken an expired batch, or was told that it missed some.
     BatchTaken {
-        /// The step that has made it subscribe; `None` if the process has ended since, and another one runs.
+        /// The step that subscribed; `None` if the process has restarted since.
         subscriber: Option<usize>,
         batch: &'a Result<ExpiredBatch, Missed>,
-        /// Whether another one takes nothing.
+        /// Whether another subscriber is stalled.
         others_sleep: bool,
     },
 
     // Faults.
-    /// A step orders a fault, or the ending does.
+    /// A step or the liveness phase injects a fault.
     Ordered {
-        /// The position of the step; those of the ending follow the last one.
+        /// The step's position; those of the liveness phase follow the last one.
         step: usize,
         fault: &'a Fault,
     },
@@ -206,18 +205,18 @@ pub enum Kind<'a> {
     },
     /// A machine starts again.
     Restarted,
-    /// A member's machine has another disk: what was durable is gone for that reason.
+    /// A member's disk was replaced, losing durable data.
     Exchanged(Exchange),
-    /// All members were restored from a copy, and the log begins anew behind what was in it.
+    /// The cluster was restored from a backup, where the log restarts.
     BeganAnew {
         /// The settings of all members from now on.
         config: &'a Configs,
         /// Entries that lead to the state of the copy.
         entries: &'a [Entry],
     },
-    /// It has got its vote in the group, or has left that and is switched off.
+    /// The member became a voter, or left the cluster and shut down.
     GroupChanged { joins: bool },
-    /// A process that stood still goes on.
+    /// A paused process resumes.
     Resumed,
     /// A member's clock has stepped, or runs at this rate less one, in millionths.
     ClockSet { ppm: i32, step: Option<Signed> },
@@ -233,25 +232,25 @@ pub enum Kind<'a> {
         all: bool,
     },
 
-    // Lessees and what they ask.
-    /// Somebody makes a request.
+    // Clients.
+    /// A client makes a request.
     Asked {
         call: u64,
         by: Asker<'a>,
         request: &'a Request,
-        /// Whether it was made before.
+        /// Whether it is a retry.
         again: bool,
     },
-    /// Nobody is there to be asked.
+    /// No member is available.
     NobodyToAsk {
         /// What would be asked.
         request: &'a Request,
-        /// What its lessee makes of that, in a word.
+        /// The outcome for the client, in a word.
         outcome: &'static str,
     },
-    /// A request is on its way to a member that runs.
+    /// A request is in flight to a running member.
     Sent { call: u64, request: &'a Request },
-    /// A request has an answer.
+    /// A client receives a response.
     Answered {
         call: u64,
         /// Who asked.
@@ -259,46 +258,46 @@ pub enum Kind<'a> {
         request: &'a Request,
         /// When it was sent.
         sent: Duration,
-        /// Whether another member was asked in vain before.
+        /// Whether an attempt at another member failed before.
         elsewhere: bool,
         answer: &'a Result<Response, RequestError>,
     },
-    /// A member has a request that another one was asked, and has taken to it.
+    /// A member receives a forwarded request.
     Forwarded { call: u64, request: &'a Request },
-    /// It has answered such a request, or nobody waits for the answer any more.
+    /// A forwarded request completed or was cancelled.
     ForwardingEnded { call: u64, request: &'a Request, given_up: bool },
-    /// The answer has come to the member that was asked, which gives it to whoever waits.
+    /// The forwarding member relays the response.
     BroughtBack { request: &'a Request, answer: &'a Result<Response, RequestError> },
-    /// A member has answered that takes requests to the one that leads.
+    /// A member with forwarding enabled responded.
     Forwards {
         request: &'a Request,
-        /// Whether it has taken this one there.
+        /// Whether it forwarded this request.
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
-    /// A request does not come to its member, or what it was answered does not come back.
+    /// A request or response is lost in transit.
     LostOnTheWay {
         call: u64,
         by: Asker<'a>,
         request: &'a Request,
-        /// The answer, if that is what was lost.
+        /// The response, if that was lost.
         answer: Option<&'a Result<Response, RequestError>>,
     },
-    /// Somebody has waited long enough for an answer.
+    /// A client times out.
     GaveUp {
         call: u64,
         by: Asker<'a>,
         /// What was asked.
         request: &'a Request,
-        /// Whether it, or its answer, was lost on the way.
+        /// Whether the request or response was lost.
         lost: bool,
     },
-    /// Something about the guard that keeps a lease alive.
+    /// A keep-alive guard's event.
     Guard {
-        /// The lease; nobody else renews it.
+        /// The lease, which no other client renews.
         lease: LeaseId,
         news: GuardNews<'a>,
-        /// What its lessee makes of that, in a word; `None` if it ignores it.
+        /// The outcome for the client, in a word; `None` if it is ignored.
         outcome: Option<&'static str>,
     },
 
@@ -320,7 +319,7 @@ pub enum Kind<'a> {
     Ended(&'a End),
 }
 
-/// Who asks.
+/// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Asker<'a> {
     /// A step of the scenario.
@@ -329,12 +328,12 @@ pub enum Asker<'a> {
         lessee: Option<&'a str>,
         /// The member that it asks, if it names one.
         member: Option<MemberId>,
-        /// The line of the scenario; 0 if it was drawn.
+        /// The line of the scenario; 0 if generated.
         line: usize,
     },
-    /// A lessee of a herd.
+    /// A client in a group.
     Herd {
-        /// What it makes of the answer, in a word.
+        /// The outcome for the client, in a word.
         outcome: &'static str,
     },
     /// An expectation of the scenario.
@@ -346,28 +345,28 @@ pub enum Asker<'a> {
 pub enum Disturbance {
     /// Nothing passes.
     Blocked,
-    /// It is lost by chance.
+    /// It is dropped at random.
     Lost,
     /// It takes longer.
     Slowed,
     /// It comes twice.
     Doubled,
-    /// The process that sends it or is to hear it has ended.
+    /// The sender or receiver is down.
     Dead,
 }
 
 /// What ends a fault that lasts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OverBy {
-    /// It has lasted as long as it was to.
+    /// Its duration has passed.
     Time,
     /// The fault `heal`.
     Heal,
-    /// The ending.
+    /// The liveness phase.
     Ending,
     /// The process that it was in has ended.
     Process,
-    /// Nothing: there was nobody that it could strike.
+    /// It had no target.
     Nothing,
 }
 
@@ -380,23 +379,23 @@ pub enum Exchange {
     Older,
 }
 
-/// What becomes of a guard.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// A keep-alive guard's event.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, Copy, Debug)]
 pub enum GuardNews<'a> {
-    /// A lessee wants one, on this clock, whose renews this member is asked for.
+    /// A client creates a guard on this clock, which renews at this member.
     Wanted {
         of: MemberId,
         clock: Clock,
         /// Whether the clock keeps the bound that lessees rely on.
         in_bound: bool,
     },
-    /// It looks at its clock. The last time that it does so before a renew comes in is when it asks for it.
+    /// It reads its clock. The last reading before a renew arrives is the send time.
     Looks,
     /// Its first renew has succeeded.
     Lives { call: u64 },
-    /// It says that the lease can no longer be counted on.
+    /// It reports the lease as lost.
     Lost { why: &'a CallError },
-    /// Its lessee wants it no more.
+    /// The client drops it.
     Dropped,
 }

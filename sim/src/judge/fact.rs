@@ -1,4 +1,4 @@
-//! What the oracle makes of [events](super::Event), for the properties.
+//! Facts that the oracle derives from [events](super::Event).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::event::GuardNews;
 use crate::model::{Applied, Difference, Metrics, State};
 
 /// Something that the oracle saw.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Debug)]
 pub enum Fact<'a> {
     /// The log has committed an entry.
@@ -25,9 +25,9 @@ pub enum Fact<'a> {
         /// What it does.
         applied: &'a Applied,
     },
-    /// The log begins anew: all members were restored from a copy. What it still has is agreed again.
+    /// The cluster was restored from a backup. The surviving entries are committed again.
     BeganAnew,
-    /// The log of a member that is alone has lost what its store does not have, and goes on from here.
+    /// A standalone member lost the entries that its store does not have.
     Vanished { after: LogIndex },
     /// A member has loaded its store.
     Opened {
@@ -40,19 +40,19 @@ pub enum Fact<'a> {
     },
     /// A member's store could not be read.
     Unreadable,
-    /// A member that opens its store has refused it, and bits had flipped on its disk.
+    /// A member rejected its corrupt store.
     Refused,
     /// A member's machine has got an empty disk.
     Replaced,
-    /// A member has installed a whole state instead of applying entries.
+    /// A member installed a snapshot.
     Installed,
     /// A member has applied an entry in memory.
     Applied {
         entry: &'a Entry,
-        /// What the log says that it does.
+        /// Its effect on the model.
         applied: &'a Applied,
     },
-    /// A member stands at an index of the log with this digest.
+    /// A member's applied index and digest, after a start or an input.
     Stands {
         applied: LogIndex,
         /// The member's digest.
@@ -69,34 +69,34 @@ pub enum Fact<'a> {
     Demoted,
     /// A member's process has ended.
     Gone,
-    /// Something about the guard that keeps a lease alive.
+    /// A keep-alive guard's event.
     Guard {
-        /// Of which lease; nobody else renews it.
+        /// The lease, which no other client renews.
         lease: LeaseId,
         news: GuardNews<'a>,
     },
     /// A member was elected for a term.
     Elected { term: Term, leader: MemberId },
-    /// A log of somebody else's hands its member an entry that is not the next one to be committed.
+    /// A custom log delivered an entry other than the next to commit.
     Handed {
         entry: &'a Entry,
-        /// What was committed at its index; `None` if nothing was, or if one is left out.
+        /// The entry committed at its index; `None` if there is none, or after a gap.
         agreed: Option<&'a Entry>,
     },
     /// A member is told that it leads a term.
     Leads { term: Term },
-    /// A member's timer has come.
+    /// A member's timer fired.
     Timer {
-        /// Whether it is due again at the same moment, with nothing to be done.
+        /// Whether it is due again immediately, without work.
         idle: bool,
     },
-    /// What a member that holds few leases knows after an input.
+    /// A member's state after an input, if it has few leases or was just promoted.
     After {
         /// Its leases.
         records: &'a [LeaseRecord],
         /// Each of them with its deadline, if it has one.
         deadlines: &'a BTreeMap<LeaseId, Option<Instant>>,
-        /// Whether its lessor waits for a moment.
+        /// Whether its lessor has a timer set.
         timer: bool,
         /// Whether it is primary.
         primary: bool,
@@ -108,15 +108,15 @@ pub enum Fact<'a> {
         /// The leases.
         batch: &'a ExpiredBatch,
     },
-    /// A request has come in to a member.
+    /// A member received a request.
     Came {
-        /// What the answer will carry.
+        /// Identifies the response.
         ticket: Ticket,
         request: &'a Request,
     },
-    /// A member is told whether a subscriber has no room for expired batches.
+    /// Subscriber backpressure starts or ends.
     Held {
-        /// Whether they are to wait.
+        /// Whether expired batches must wait.
         hold: bool,
     },
     /// A subscriber takes a batch of a member, or learns that it has missed some.
@@ -127,45 +127,44 @@ pub enum Fact<'a> {
     },
     /// A subscriber learns that it has missed batches of a member.
     Missed,
-    /// A subscriber has taken a batch, and no other one sleeps.
+    /// A subscriber took a batch, and no other is stalled.
     Taken,
-    /// A subscriber is told of nothing any more, though the engine goes on.
+    /// A subscription ended while its engine runs.
     StreamEnded,
-    /// A member has decided how to answer a request, and tells it when all that the answer speaks of is
-    /// durable.
+    /// A member decided a response, to be sent once the state it depends on is durable.
     Decided { ticket: Ticket, answer: &'a Result<Response, RequestError> },
-    /// A member is told that nobody waits any more for an answer.
+    /// A member learnt that a request was cancelled.
     Forgot {
-        /// To which request.
+        /// The request's ticket.
         ticket: Ticket,
     },
     /// A member is asked to stop, and takes no more requests.
     Stopping,
     /// A renew waits for the revoke of its lease.
     Waits { ticket: Ticket },
-    /// A request is on its way to a member.
+    /// A request is in flight to a member.
     Sent { call: u64, request: &'a Request },
-    /// A request that was sent to a member is answered, or its lessee waits no longer.
+    /// A call to a member ended.
     Left {
         call: u64,
         request: &'a Request,
-        /// Whether the answer is that nobody knows what became of it: it may have waited outside all the time.
+        /// Whether its outcome is unknown: it may never have been admitted.
         unknown: bool,
     },
-    /// A member has taken a request to the one that leads, and gives whoever asked this answer.
+    /// A member relays the leader's response to a forwarded request.
     BroughtBack { request: &'a Request, answer: &'a Result<Response, RequestError> },
-    /// The lessee of a request that was sent to a member waits no longer, as its patience is over.
+    /// A client timed out and cancelled its request.
     GivenUp { call: u64, request: &'a Request },
     /// A member or its engine stops, as it was asked to.
     Stopped {
-        /// A request that it has taken, and that it should have answered before.
+        /// An admitted request that lacks a response.
         unanswered: Option<(Ticket, &'a Request)>,
     },
-    /// A member's process goes on after it stood still.
+    /// A paused process resumed.
     Resumed,
-    /// A member's engine goes on after it has waited for a processor.
+    /// A starved engine was scheduled.
     Scheduled,
-    /// A member has decided to answer a request with success.
+    /// A member decided on a successful response.
     Served {
         /// What was asked.
         request: &'a Request,
@@ -185,36 +184,35 @@ pub enum Fact<'a> {
         /// The first difference between store and log afterwards.
         difference: Option<Difference>,
     },
-    /// A commit has come back: everything up to here is promised to be durable.
+    /// A commit returned: everything up to this index must be durable.
     Durable { applied: LogIndex },
-    /// A commit has failed, or the log: what was in it may be lost.
+    /// A write to the store or log failed, and may be lost.
     WriteFailed,
-    /// A member's host has looked through its keys.
+    /// A host scanned its keys.
     KeysLeft {
-        /// Whether it had some of ended leases long after it could delete them.
+        /// Whether a deletion is long overdue.
         overdue: bool,
     },
-    /// They are not those that leases have or had.
+    /// A host's keys do not match the leases.
     KeysWrong { what: &'a str, lease: Option<LeaseId> },
-    /// What the host of the member keeps was compared with what its commands in the log come to.
+    /// A host's data was compared with its commands in the log.
     DataCompared { differs: bool },
     /// A member's store was handed its last transaction once more.
     Repeated {
-        /// Whether it refused that.
+        /// Whether the store rejected it.
         refused: bool,
     },
-    /// A member answers a request.
+    /// A member sends a response.
     Told {
         ticket: Ticket,
-        /// Whether an answer was owed.
+        /// Whether the request was pending.
         asked: bool,
-        /// What it had applied when it decided the answer, if that is a success.
+        /// The index on which a success depends.
         speaks_of: LogIndex,
         /// Up to where its store is durable.
         durable: LogIndex,
     },
-    /// A second member was told all that a member was, and this is what it had to say where the member
-    /// said something.
+    /// An output was compared with that of a twin that gets the same inputs.
     Twin {
         /// What differs, in words.
         differs: Option<String>,
@@ -226,28 +224,27 @@ pub enum Fact<'a> {
         /// What is wrong with it, if anything is.
         differs: Option<String>,
     },
-    /// A member has done something else than the specification beside it says, and the run broke no other
-    /// property.
+    /// A member deviated from its specification, and no other property failed.
     Deviated(&'a Deviation),
-    /// A lessee asks.
+    /// A client sends a request.
     Asked { request: &'a Request },
-    /// A lessee has an answer that says what became of its request, or that nothing did.
+    /// A client received a definite response.
     Answered {
         request: &'a Request,
         /// When it was sent, in true time.
         began: Duration,
-        /// The same on the clock of lessees.
+        /// The same on the clients' clock.
         sent: Duration,
         answer: &'a Result<Response, RequestError>,
     },
-    /// A member has answered that takes requests to the one that leads.
+    /// A member with forwarding enabled responded.
     Forwards {
         request: &'a Request,
-        /// Whether it has taken this one there.
+        /// Whether it forwarded this request.
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
-    /// The metrics of a member show this, each value of which must be within bounds.
+    /// A member's metrics, with the bounds of each.
     Shows { shown: &'a Metrics, least: &'a Metrics, most: &'a Metrics },
     /// The code under test has panicked.
     Panicked {
@@ -267,12 +264,11 @@ pub struct End {
     pub connected: Vec<MemberId>,
     /// Whether a majority runs and is connected, so that liveness is owed.
     pub owed: bool,
-    /// Members of that majority that neither run nor have ended, long after they were told to.
+    /// Members of that majority that hang while starting or stopping.
     pub unsettled: Vec<MemberId>,
     /// A member of that majority whose host has keys of ended leases, long after it could delete them.
     pub with_old_keys: Option<MemberId>,
-    /// The last moment at which a fault, a repair or an election happened, or a clock stood still on which a log
-    /// relies.
+    /// The time of the last fault, repair or election, or stall of a clock that the log uses.
     pub stable_since: Duration,
     /// How many proposals were lost on purpose.
     pub losses: u32,
@@ -284,31 +280,31 @@ pub struct End {
     pub latency: Duration,
 }
 
-/// A request that has no answer.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// A request without a response.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unanswered {
-    /// Who was asked.
+    /// The member that received it.
     pub member: MemberId,
-    /// What the answer would carry.
+    /// Identifies the response.
     pub ticket: Ticket,
     /// When it came in.
     pub came: Duration,
     pub request: Request,
 }
 
-/// Where a fact happened.
+/// The context of a fact.
 #[derive(Clone, Copy, Debug)]
 pub struct Scene<'a> {
     /// True time since the start of the run.
     pub now: Duration,
-    /// The same on the clock of lessees.
+    /// The same on the clients' clock.
     pub lessees: Duration,
-    /// Whether no clock has gone faster than it may, so that promises can rely on clocks.
+    /// Whether no clock has run too fast, so that TTL guarantees apply.
     pub clocks_hold: bool,
     /// Whether no clock has stepped or gone too slow either.
     pub clocks_steady: bool,
-    /// Since when faults are over, if they are, on the clock of lessees.
+    /// When the faults ended, on the clients' clock.
     pub healed: Option<Duration>,
     /// How far the rate of any clock may be from true time, in millionths.
     pub bound_ppm: u32,
@@ -316,13 +312,12 @@ pub struct Scene<'a> {
     pub member: MemberId,
     /// That member's clock.
     pub clock: Instant,
-    /// Whether its host works on no more requests at a time than `Config::queue` says, as the product's driver.
+    /// Whether the host limits admitted requests to `Config::queue`, as the driver does.
     pub has_queue: bool,
-    /// The latest that its process has seen on it. A clock that steps back stands still for the core
-    /// that reads it: somewhere between the two, for a member need not tell its core every moment.
+    /// The highest clock reading of this process. After a backward step, the core's time lies
+    /// between `clock` and this, since it does not see every reading.
     pub latest: Instant,
-    /// Leases whose checkpoint was taken back, and that were then revoked, in the delivery of entries
-    /// that the member is at: their renews were decided between the two.
+    /// Leases renewed between a checkpoint reset and a revoke in the current delivery.
     pub renewed_and_gone: &'a BTreeSet<LeaseId>,
     /// What that member has applied in memory; for no member, what the log has committed.
     pub state: &'a State,

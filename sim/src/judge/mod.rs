@@ -1,4 +1,4 @@
-//! Judges whether a run keeps the promises of docs/SEMANTICS.md.
+//! Checks a run against the guarantees of docs/SEMANTICS.md.
 
 mod checker;
 mod event;

@@ -1,6 +1,5 @@
-//! The oracle: it watches everything that goes in and out of each member and what the lessees are
-//! told, keeps its own idea of what the log means, and lets every one of the
-//! [properties](super::Property) judge.
+//! The oracle keeps an independent model of the log, derives facts from events, and runs the
+//! checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,47 +19,45 @@ use crate::model::text;
 use crate::model::{Difference, State};
 use crate::scenario::{Clocks, Configs, Fault, Scenario};
 
-use self::listed::misread;
+use self::listing::misread;
 use self::lockstep::Deviated;
 pub(crate) use self::recording::is_whole_recording;
 use self::watched::Watched;
 
-mod listed;
+mod listing;
 mod lockstep;
 mod member;
 mod metrics;
+mod query;
 mod recording;
 mod spin;
-mod told;
 mod watched;
 
-/// Watches a run, and judges it.
+/// Checks one run.
 pub struct Oracle {
     config: Configs,
-    /// What a group is held to when nobody knows who led it.
+    /// The settings that apply when the leader is unknown.
     slowest: Config,
     clocks: Clocks,
     twins: bool,
     /// Whether no clock has gone too fast, and whether none has stepped or gone too slow either.
     clocks_hold: bool,
     clocks_steady: bool,
-    /// Since when faults are over, if they are, on the clock of lessees.
+    /// When the faults ended, on the clients' clock.
     healed: Option<Duration>,
     invariants: Vec<Box<dyn Invariant>>,
     checkers: Checkers,
-    /// How often each property was judged.
     judged: Judgements,
     violations: Vec<Violation>,
     /// What the log has committed.
     log: Vec<Entry>,
-    /// Whether nobody tells what the log has committed.
+    /// Whether committed entries cannot be observed.
     logless: bool,
     /// Whether members run on a custom host that has not used the tap so far.
     tapless: bool,
-    /// Whether hosts work on no more requests at a time than `Config::queue` says.
+    /// Whether hosts limit admitted requests to `Config::queue`.
     has_queue: bool,
-    /// Whether the log is that of a member that is alone: an entry is agreed on once the member has it in its
-    /// store, and may vanish until then.
+    /// Whether the log is a standalone member's, whose entries commit only once stored.
     local: bool,
     /// When the log last restarted from an older copy.
     restored_at: Duration,
@@ -70,13 +67,12 @@ pub struct Oracle {
     members: BTreeMap<MemberId, Watched>,
     /// When each lease first was in an expired batch.
     expired: BTreeMap<LeaseId, Duration>,
-    /// How a member did something else than its specification says.
+    /// The first deviation from the specification.
     deviated: Option<Deviated>,
 }
 
 impl Oracle {
-    /// An oracle of members with these settings; with `twins`, each has a second one beside it that must
-    /// say the same.
+    /// With `twins`, each member has a copy that must produce the same outputs.
     #[must_use]
     pub fn new(config: &Configs, clocks: &Clocks, twins: bool) -> Self {
         Self {
@@ -105,13 +101,13 @@ impl Oracle {
         }
     }
 
-    /// Judges an event.
+    /// Checks an event.
     pub fn observe(&mut self, event: &Event<'_>) {
         let Event { now, clock, .. } = *event;
-        let member = event.member.unwrap_or(NOBODY);
+        let member = event.member.unwrap_or(NO_MEMBER);
         match &event.kind {
             Kind::Committed(entry) => self.committed(now, entry),
-            Kind::BeganAnew { config, entries } => self.begin_anew(now, config, entries),
+            Kind::BeganAnew { config, entries } => self.restore(now, config, entries),
             Kind::Handed { entry, gap } => {
                 let agreed = entry_at(&self.log, entry.index).filter(|_| !gap).cloned();
                 let handed = Fact::Handed { entry, agreed: agreed.as_ref() };
@@ -120,10 +116,10 @@ impl Oracle {
             Kind::Log(note) => {
                 if let Note::Elected { term, leader, .. } = note {
                     let (term, leader) = (*term, *leader);
-                    self.judge(now, NOBODY, Instant::ZERO, &Fact::Elected { term, leader });
+                    self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
                 }
             }
-            // It may have begun in the middle, and nothing of it is judged.
+            // Without the log, the member's starting state is unknown.
             Kind::Input(_) | Kind::Handled { .. } | Kind::Output(_) if self.logless => {}
             Kind::Input(input) => self.before(now, member, clock, input),
             Kind::Handled { member: handled, shows, .. } => {
@@ -138,20 +134,23 @@ impl Oracle {
             Kind::Opened { stored, rotten, .. } => self.opened(now, member, clock, stored, *rotten),
             Kind::Unreadable => self.judge(now, member, Instant::ZERO, &Fact::Unreadable),
             Kind::OpenedAgain(None) => {
-                let what = "the store was opened a second time while an engine had it".to_owned();
-                self.object(now, member, Broken::new(Property::S4, what));
+                let what =
+                    "expected the store to be locked, but a second engine opened it".to_owned();
+                self.report_violation(now, member, Broken::new(Property::S4, what));
             }
             Kind::RefusedAndChanged => {
-                let what = "the store was refused, and written to all the same".to_owned();
-                self.object(now, member, Broken::new(Property::S4d, what));
+                let what =
+                    "expected a rejected store to stay unchanged, but it was written".to_owned();
+                self.report_violation(now, member, Broken::new(Property::S4d, what));
             }
             Kind::EndsWrongly(what) => {
-                let what = format!("the engine does not end as it should: {what}");
-                self.object(now, member, Broken::new(Property::L10, what));
+                let what = format!("expected a clean shutdown, got: {what}");
+                self.report_violation(now, member, Broken::new(Property::L10, what));
             }
             Kind::CreatedAtOnce(creation) => {
                 if let Some(what) = creation.mistake() {
-                    self.object(now, NOBODY, Broken::new(Property::S4, what));
+                    let what = format!("expected concurrent creation to be safe, got: {what}");
+                    self.report_violation(now, NO_MEMBER, Broken::new(Property::S4, what));
                 }
             }
             Kind::Failed { error, met, rotten, opening } => {
@@ -159,8 +158,8 @@ impl Oracle {
                     self.judge(now, member, Instant::ZERO, &Fact::Refused);
                 }
                 if *met == DiskFailures::default() && !rotten {
-                    let what = format!("the member failed: {error}");
-                    self.object(now, member, Broken::new(Property::S4, what));
+                    let what = format!("expected no failure on a healthy disk, got: {error}");
+                    self.report_violation(now, member, Broken::new(Property::S4, what));
                 }
             }
             Kind::Down { .. } => {
@@ -175,12 +174,14 @@ impl Oracle {
             Kind::ReadBack(state) => {
                 let durable = &self.watched(member).durable;
                 let difference = durable.difference(&state.snapshot).map(|it| it.to_string());
-                let stands = (durable.applied != state.applied)
-                    .then(|| format!("it stands at {}, not at {}", state.applied, durable.applied));
+                let stands = (durable.applied != state.applied).then(|| {
+                    format!("applied index {} instead of {}", state.applied, durable.applied)
+                });
                 let misread = || misread(&state.snapshot).map(str::to_owned);
                 if let Some(difference) = stands.or(difference).or_else(misread) {
-                    let what = format!("its store reads as something else: {difference}");
-                    self.object(now, member, Broken::new(Property::S4, what));
+                    let what =
+                        format!("expected the store to read back as committed, got: {difference}");
+                    self.report_violation(now, member, Broken::new(Property::S4, what));
                 }
             }
             Kind::DataCompared { differs } => {
@@ -213,9 +214,10 @@ impl Oracle {
                 let committed = self.watched(member).durable.applied;
                 if *up_to > committed {
                     let what = format!(
-                        "the log may drop what is up to {up_to}, and the store has only what is up to {committed}"
+                        "expected compaction up to stored index {committed} at most, got \
+                         {up_to}"
                     );
-                    self.object(now, member, Broken::new(Property::S4, what));
+                    self.report_violation(now, member, Broken::new(Property::S4, what));
                 }
             }
             Kind::StreamEnded => self.judge(now, member, clock, &Fact::StreamEnded),
@@ -225,7 +227,7 @@ impl Oracle {
             }
             Kind::Healed { .. } => self.healed = Some(self.clocks.of_lessees(now)),
             Kind::Asked { request, .. } => {
-                self.judge(now, NOBODY, Instant::ZERO, &Fact::Asked { request });
+                self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Asked { request });
             }
             Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
                 self.judge(now, member, clock, &Fact::Sent { call: *call, request });
@@ -261,13 +263,13 @@ impl Oracle {
                     self.judge(now, member, clock, &left);
                 }
                 let (lease, news) = (*lease, *news);
-                self.judge(now, NOBODY, Instant::ZERO, &Fact::Guard { lease, news });
+                self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Guard { lease, news });
             }
             Kind::Fault { fault: Fault::Stop { .. }, .. } => {
                 self.judge(now, member, clock, &Fact::Stopping);
             }
             Kind::Panicked(what) => {
-                self.judge(now, NOBODY, Instant::ZERO, &Fact::Panicked { what });
+                self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Panicked { what });
             }
             Kind::Ended(end) => self.finish(now, (*end).clone()),
             Kind::Proposed(_)
@@ -295,7 +297,7 @@ impl Oracle {
             | Kind::Expected { .. } => {}
         }
         for broken in self.checkers.check(Input::Event(event), &mut self.judged) {
-            self.object(now, member, broken);
+            self.report_violation(now, member, broken);
         }
         if let Kind::Ended(_) = event.kind {
             self.tell_deviation();
@@ -311,7 +313,7 @@ impl Oracle {
         self.checkers.inapplicable()
     }
 
-    /// Nobody knows what happened in which order: only panics are judged, and whether twins say the same.
+    /// The log cannot be observed: checks only panics and twins.
     pub fn knows_no_log(&mut self) {
         self.logless = true;
     }
@@ -326,8 +328,8 @@ impl Oracle {
         self.has_queue = false;
     }
 
-    /// All members were restored from a copy. What was promised since is void, and is not judged.
-    fn begin_anew(&mut self, now: Duration, config: &Configs, entries: &[Entry]) {
+    /// A restore voids the guarantees given since the backup.
+    fn restore(&mut self, now: Duration, config: &Configs, entries: &[Entry]) {
         self.config = config.clone();
         for (invariant, fresh) in self.invariants.iter_mut().zip(super::all()) {
             if !invariant.outlives_the_log() {
@@ -338,19 +340,19 @@ impl Oracle {
         self.log.clear();
         self.agreed = State::default();
         self.members.clear();
-        self.judge(now, NOBODY, Instant::ZERO, &Fact::BeganAnew);
+        self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::BeganAnew);
         for entry in entries {
             self.committed(now, entry);
         }
     }
 
-    /// There is one member, whose store is all that there is of the log.
+    /// The only member's store serves as the log.
     pub fn log_is_local(&mut self) {
         self.local = true;
     }
 
-    /// A commit of a store is durable only when the log has saved something after it. Until then the store may
-    /// fall back, and the log hands out again what is missing.
+    /// A commit becomes durable with the log's next fsync. Until then the store may fall back, and
+    /// the log redelivers.
     pub fn log_makes_durable(&mut self) {
         self.synced_by_log = true;
     }
@@ -367,7 +369,7 @@ impl Oracle {
 
     fn agreed(&mut self, now: Duration, entry: &Entry) {
         let applied = self.agreed.apply(entry);
-        self.judge(now, NOBODY, Instant::ZERO, &Fact::Agreed { entry, applied: &applied });
+        self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Agreed { entry, applied: &applied });
     }
 
     /// The only member has the log up to here in its store.
@@ -379,7 +381,7 @@ impl Oracle {
         }
     }
 
-    /// A lessee has an answer to what it sent at `sent`.
+    /// A client received the response to a request sent at `sent`.
     fn answered(
         &mut self,
         now: Duration,
@@ -391,7 +393,7 @@ impl Oracle {
         if *answer != Err(RequestError::Unknown) && sent >= self.restored_at {
             let (began, sent) = (sent, self.clocks.of_lessees(sent));
             let answered = Fact::Answered { request, began, sent, answer };
-            self.judge(now, NOBODY, Instant::ZERO, &answered);
+            self.judge(now, NO_MEMBER, Instant::ZERO, &answered);
         }
     }
 
@@ -417,12 +419,12 @@ impl Oracle {
             let names = leases.keys().chain(watched.store.leases.keys());
             let keys = items.keys().chain(watched.store.items.keys());
             let difference = watched.store.compare(&watched.durable, names, keys);
-            self.stands_as_the_log_says(now, *member, difference);
+            self.check_final_store(now, *member, difference);
         }
-        self.judge(now, NOBODY, Instant::ZERO, &Fact::Ended { end });
+        self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Ended { end });
     }
 
-    fn stands_as_the_log_says(
+    fn check_final_store(
         &mut self,
         now: Duration,
         member: MemberId,
@@ -430,7 +432,7 @@ impl Oracle {
     ) {
         if let Some(difference) = difference {
             let broken = Broken::new(Property::S4, format!("at the end: {difference}"));
-            self.object(now, member, broken.about(difference.lease()));
+            self.report_violation(now, member, broken.about(difference.lease()));
         }
     }
 
@@ -454,7 +456,7 @@ impl Oracle {
         let lessees = self.clocks.of_lessees(now);
         let (clocks_hold, clocks_steady) = (self.clocks_hold, self.clocks_steady);
         let bound_ppm = self.clocks.bound_ppm;
-        let config = if member == NOBODY { &self.slowest } else { self.config.of(member) };
+        let config = if member == NO_MEMBER { &self.slowest } else { self.config.of(member) };
         let scene = Scene {
             now,
             lessees,
@@ -479,13 +481,13 @@ impl Oracle {
         }
         broken.extend(self.checkers.check(Input::Fact(&scene, fact), &mut self.judged));
         for broken in broken {
-            self.object(now, member, broken);
+            self.report_violation(now, member, broken);
         }
     }
 
-    fn object(&mut self, now: Duration, member: MemberId, broken: Broken) {
+    fn report_violation(&mut self, now: Duration, member: MemberId, broken: Broken) {
         let Broken { property, what, member: of, lease } = broken;
-        let member = of.or((member != NOBODY).then_some(member));
+        let member = of.or((member != NO_MEMBER).then_some(member));
         self.violations.push(Violation { property, what, at: now, member, lease, lessee: None });
     }
 
@@ -494,7 +496,7 @@ impl Oracle {
     }
 }
 
-/// The first lease that a member speaks of.
+/// The first lease in an output.
 fn lease_of(output: &Output) -> Option<LeaseId> {
     match output {
         Output::Answer { answer, .. } => text::lease_of_answer(answer),
@@ -518,7 +520,7 @@ fn entry_after(log: &[Entry], applied: LogIndex) -> Option<&Entry> {
 }
 
 /// Stands for the member of a fact that belongs to none.
-const NOBODY: MemberId = MemberId(0);
+const NO_MEMBER: MemberId = MemberId(0);
 
 #[cfg(test)]
 mod tests {
@@ -545,9 +547,9 @@ mod tests {
         let leases: Vec<_> = of_digests.iter().map(|violation| violation.lease).collect();
         assert_eq!(leases, [Some(id), None]);
         let said: Vec<_> = of_digests.iter().map(|violation| violation.what.as_str()).collect();
-        let wrong = "; member 2 is wrong: lease 7: ttl 5s in the store, no record by the log";
+        let wrong = "; member 2 is wrong: lease 7: expected no record as in the log, found ttl 5s";
         assert!(said[0].ends_with(wrong), "{said:?}");
-        let right = "; the leases and items of member 3 are as the log says";
+        let right = "; member 3's leases and items match the log";
         assert!(said[1].ends_with(right), "{said:?}");
     }
 }

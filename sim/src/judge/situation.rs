@@ -1,10 +1,10 @@
-//! What a member is doing when something happens to it.
+//! A member's state when a fault hits it.
 
 use std::fmt;
 
 use strum::{IntoStaticStr, VariantArray};
 
-/// What a member is doing, and as what.
+/// A member's role and activity.
 #[expect(missing_docs, reason = "the names say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Situation {
@@ -14,7 +14,7 @@ pub enum Situation {
     Running(Role, Doing),
 }
 
-/// As what a member runs.
+/// A running member's role.
 #[expect(missing_docs, reason = "the names say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "lowercase")]
@@ -25,24 +25,24 @@ pub enum Role {
     Follower,
 }
 
-/// What a member that runs is doing; the first that is the case.
+/// A running member's activity: the first that applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "lowercase")]
 pub enum Doing {
-    /// It stands still.
+    /// The process is paused.
     Paused,
     /// It was asked to stop.
     Stopping,
-    /// A commit is on its way.
+    /// A commit is in flight.
     Committing,
-    /// Requests wait for their answers.
+    /// Requests are pending.
     Asked,
     /// Nothing.
     Idle,
 }
 
 impl Situation {
-    /// All there are.
+    /// Every situation.
     pub fn all() -> impl Iterator<Item = Self> {
         let running = Role::VARIANTS
             .iter()

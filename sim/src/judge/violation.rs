@@ -1,4 +1,4 @@
-//! What a property objects to, and how often each was judged.
+//! Violations, and counts of checks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +10,11 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 use super::property::Property;
 
 /// A property that does not hold.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Broken {
     pub property: Property,
-    /// What was seen, as a sentence.
+    /// What was expected and what happened.
     pub what: String,
     /// On which member, if that is not where the event happened.
     pub member: Option<MemberId>,
@@ -23,19 +23,19 @@ pub struct Broken {
 }
 
 impl Broken {
-    /// An objection to what has just happened.
+    /// A violation at the current event.
     #[must_use]
     pub fn new(property: Property, what: String) -> Self {
         Self { property, what, member: None, lease: None }
     }
 
-    /// The same, of a member that the event does not name.
+    /// Attributes it to a member other than the event's.
     #[must_use]
     pub fn of(self, member: MemberId) -> Self {
         Self { member: Some(member), ..self }
     }
 
-    /// The same, about a lease, if there is one that it is about.
+    /// Names the lease concerned.
     #[must_use]
     pub fn about(self, lease: impl Into<Option<LeaseId>>) -> Self {
         Self { lease: lease.into(), ..self }
@@ -48,7 +48,7 @@ pub struct Violation {
     /// For a [`Checker`](super::Checker), a stand-in: `SPEC` for safety, `L12` for liveness.
     /// [`id`](Self::id) and [`title`](Self::title) give the actual property.
     pub property: Property,
-    /// What was seen, as a sentence.
+    /// What was expected and what happened.
     pub what: String,
     /// When, in virtual time.
     pub at: Duration,
@@ -61,7 +61,6 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// Traces and results tell milliseconds.
     fn at_ms(&self) -> u64 {
         u64::try_from(self.at.as_millis()).unwrap_or(u64::MAX)
     }
@@ -71,19 +70,19 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (id, title) = (self.id(), self.title());
         let (secs, millis) = (self.at_ms() / 1_000, self.at_ms() % 1_000);
-        write!(f, "{id} ({title}) at {secs}.{millis:03}")?;
+        write!(f, "{title} ({id}) at {secs}.{millis:03}")?;
         if let Some(member) = self.member {
             write!(f, " on member {member}")?;
         }
         write!(f, ": {}", self.message())?;
         match &self.lessee {
-            Some(lessee) => write!(f, " (its lessee is {lessee})"),
+            Some(lessee) => write!(f, " (client {lessee})"),
             None => Ok(()),
         }
     }
 }
 
-/// For results that machines read: the member is a number, and 0 if there is none.
+/// The member is 0 if there is none.
 impl Serialize for Violation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = serializer.serialize_struct("Violation", 6)?;
@@ -97,7 +96,7 @@ impl Serialize for Violation {
     }
 }
 
-/// How often each property was judged.
+/// How often each property was checked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Judgements {
     fixed: [u64; Property::ALL.len()],
@@ -111,11 +110,11 @@ impl Default for Judgements {
 }
 
 impl Judgements {
-    /// These properties were judged, and hold.
+    /// Counts a passed check of each property.
     ///
     /// # Errors
     ///
-    /// Never; the type is that of `Invariant::observe`, so that it can be returned there.
+    /// Never; the type lets `Invariant::observe` return it.
     pub fn hold(&mut self, properties: &[Property]) -> Result<(), Broken> {
         for property in properties {
             self.add_one(*property);
@@ -123,12 +122,12 @@ impl Judgements {
         Ok(())
     }
 
-    /// This property was judged.
+    /// Counts one check.
     pub fn add_one(&mut self, property: Property) {
         self.fixed[property as usize] += 1;
     }
 
-    /// Each property, with how often it was judged.
+    /// The count for each [`Property`]. See also [`by_id`](Self::by_id).
     pub fn iter(&self) -> impl Iterator<Item = (Property, u64)> {
         Property::ALL.into_iter().zip(self.fixed)
     }
@@ -171,11 +170,11 @@ mod tests {
 
     #[test]
     fn a_violation_reads_as_a_sentence_with_time_member_and_lessee() {
-        let text = "S2 (a promise is kept) at 12.034 on member 2: lease 7 is gone \
-            (its lessee is session/7)";
+        let text = "TTL guarantee (S2) at 12.034 on member 2: lease 7 is gone \
+            (client session/7)";
         assert_eq!(violation().to_string(), text);
         let bare = Violation { member: None, lease: None, lessee: None, ..violation() };
-        assert_eq!(bare.to_string(), "S2 (a promise is kept) at 12.034: lease 7 is gone");
+        assert_eq!(bare.to_string(), "TTL guarantee (S2) at 12.034: lease 7 is gone");
     }
 
     #[test]

@@ -70,12 +70,17 @@ impl fmt::Display for Difference {
         };
         match self {
             Self::Lease { id, stored, log } => {
-                write!(f, "lease {id}: {} in the store, {} by the log", lease(stored), lease(log))
+                write!(
+                    f,
+                    "lease {id}: expected {1} as in the log, found {0}",
+                    lease(stored),
+                    lease(log)
+                )
             }
             Self::Item { item, stored, log } => {
                 write!(
                     f,
-                    "item {item}: {} in the store, {} by the log",
+                    "item {item}: expected {1} as in the log, found {0}",
                     holder(stored),
                     holder(log)
                 )

@@ -326,6 +326,6 @@ fn a_run_that_is_stopped_tells_its_deviation() {
 fn a_violation_is_told_with_the_deviation_that_came_before() {
     let findings: Vec<_> = with_lies("30s").findings().collect();
     let [late, deviation] = &findings[..] else { panic!("{findings:?}") };
-    assert!(late.starts_with("L4a (what is due leaves) at 13."), "{late}");
-    assert!(deviation.starts_with("first deviation: SPEC (as specified) at 5."), "{deviation}");
+    assert!(late.starts_with("prompt expiry (L4a) at 13."), "{late}");
+    assert!(deviation.starts_with("first deviation: specification (SPEC) at 5."), "{deviation}");
 }

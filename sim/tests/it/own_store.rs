@@ -38,7 +38,7 @@ fn canary_a_store_that_reads_as_something_else_is_found_before_any_restart() {
     let report = testbed.replay(&scenario);
     let [violation] = &report.violations[..] else { panic!("{:?}", report.violations) };
     assert_eq!(violation.property, Property::S4);
-    assert!(violation.what.contains("reads as something else"), "{violation}");
+    assert!(violation.what.contains("read back"), "{violation}");
 }
 
 /// A campaign of thousands of seeds would run out of memory.

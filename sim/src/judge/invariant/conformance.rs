@@ -20,18 +20,18 @@ impl Invariant for Conformance {
         &mut self,
         _: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
-            Fact::Twin { differs: None, .. } => judged.hold(&[Property::S12]),
+            Fact::Twin { differs: None, .. } => checks.hold(&[Property::S12]),
             Fact::Twin { differs: Some(what), lease } => {
                 Err(Broken::new(Property::S12, what.clone()).about(*lease))
             }
-            Fact::Stands { .. } => judged.hold(&[Property::S15]),
+            Fact::Stands { .. } => checks.hold(&[Property::S15]),
             Fact::Panicked { what } => Err(Broken::new(Property::S15, (*what).to_owned())),
-            Fact::Recorded { differs: None } => judged.hold(&[Property::S21]),
+            Fact::Recorded { differs: None } => checks.hold(&[Property::S21]),
             Fact::Recorded { differs: Some(what) } => Err(Broken::new(Property::S21, what.clone())),
-            Fact::Shows { shown, least, most } => check_metrics(shown, least, most, judged),
+            Fact::Shows { shown, least, most } => check_metrics(shown, least, most, checks),
             Fact::Deviated(deviation) => {
                 Err(Broken::new(Property::SPEC, deviation.to_string()).about(deviation.lease))
             }
@@ -44,12 +44,12 @@ fn check_metrics(
     shown: &Metrics,
     least: &Metrics,
     most: &Metrics,
-    judged: &mut Judgements,
+    checks: &mut Judgements,
 ) -> Result<(), Broken> {
     let is_wrong =
         |metric: &&Metric| !(least[**metric]..=most[**metric]).contains(&shown[**metric]);
     let Some(&metric) = Metric::VARIANTS.iter().find(is_wrong) else {
-        return judged.hold(&[Property::S23]);
+        return checks.hold(&[Property::S23]);
     };
     let (name, shown): (&str, _) = (metric.into(), shown[metric]);
     let (bound, right) = match (least[metric], most[metric]) {
@@ -57,7 +57,7 @@ fn check_metrics(
         (least, _) if shown < least => ("at least ", least),
         (_, most) => ("at most ", most),
     };
-    let what = format!("the metric {name} is {shown}, and should be {bound}{right}");
+    let what = format!("expected {name} to be {bound}{right}, got {shown}");
     Err(Broken::new(Property::S23, what))
 }
 
@@ -68,7 +68,7 @@ mod tests {
     };
     use lessor_spec::Specification;
 
-    use super::super::harness::{History, Judged};
+    use super::super::harness::{Checked, History};
     use super::*;
 
     /// It is promoted though its log is not applied.
@@ -91,7 +91,7 @@ mod tests {
     fn canary_a_panic_is_found() {
         let mut history = History::<Conformance>::default();
         let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
-        assert_eq!(history.see(stands), Ok(Judged::Holds));
+        assert_eq!(history.see(stands), Ok(Checked::Holds));
         let panicked = history.see(Fact::Panicked { what: "panicked at lessor.rs:1: no" });
         assert_eq!(panicked.map_err(|broken| broken.property), Err(Property::S15));
     }
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn canary_a_twin_that_says_something_else_is_found() {
         let mut history = History::<Conformance>::default();
-        assert_eq!(history.see(Fact::Twin { differs: None, lease: None }), Ok(Judged::Holds));
+        assert_eq!(history.see(Fact::Twin { differs: None, lease: None }), Ok(Checked::Holds));
         let differs = Some("its twin says nothing, where it says: renew lease 7".to_owned());
         let other = history.see(Fact::Twin { differs, lease: LeaseId::new(7) });
         assert_eq!(other.map_err(|broken| broken.property), Err(Property::S12));
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn canary_a_recording_that_cannot_be_replayed_is_found() {
         let mut history = History::<Conformance>::default();
-        assert_eq!(history.see(Fact::Recorded { differs: None }), Ok(Judged::Holds));
+        assert_eq!(history.see(Fact::Recorded { differs: None }), Ok(Checked::Holds));
         let lacks = history.see(Fact::Recorded { differs: Some("it has 8 of 9".to_owned()) });
         assert_eq!(lacks.map_err(|broken| broken.property), Err(Property::S21));
     }
@@ -125,11 +125,11 @@ mod tests {
             history.see(fact).map_err(|broken| (broken.property, broken.what))
         };
         let wrong = |what: &str| {
-            let what = format!("the metric lessor_lease_revoked_total is {what}");
+            let what = format!("expected lessor_lease_revoked_total to be {what}");
             Err((Property::S23, what))
         };
-        assert_eq!(see(2.0), Ok(Judged::Holds));
-        assert_eq!(see(1.0), wrong("1, and should be at least 2"));
-        assert_eq!(see(4.0), wrong("4, and should be at most 3"));
+        assert_eq!(see(2.0), Ok(Checked::Holds));
+        assert_eq!(see(1.0), wrong("at least 2, got 1"));
+        assert_eq!(see(4.0), wrong("at most 3, got 4"));
     }
 }

@@ -13,12 +13,11 @@ use super::{Broken, Fact, Invariant, Judgements, Property, Scene};
 use crate::judge::{Check, Checker};
 use crate::model::State;
 
-/// What came of a fact.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Judged {
-    /// A property was judged by it, and holds.
+pub(crate) enum Checked {
+    /// A property was checked and holds.
     Holds,
-    /// No property was judged by it.
+    /// Nothing was checked.
     NotConcerned,
 }
 
@@ -68,7 +67,7 @@ impl<I: Invariant> History<I> {
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "a literal reads better without a borrow")]
-    pub(crate) fn see(&mut self, fact: Fact<'_>) -> Result<Judged, Broken> {
+    pub(crate) fn see(&mut self, fact: Fact<'_>) -> Result<Checked, Broken> {
         let state = self.states.entry(self.member).or_default();
         let (now, member, config) = (self.now, self.member, &self.config);
         let clock = Instant::ZERO.saturating_add(now);
@@ -90,12 +89,12 @@ impl<I: Invariant> History<I> {
             state,
             config,
         };
-        let mut judged = Judgements::default();
-        let verdict = self.invariant.observe(&scene, &fact, &mut judged);
+        let mut checks = Judgements::default();
+        let verdict = self.invariant.observe(&scene, &fact, &mut checks);
         match verdict {
             Err(broken) if !is_blind(broken.property.id()) => Err(broken),
-            Err(_) | Ok(()) if judged.iter().any(|(_, count)| count > 0) => Ok(Judged::Holds),
-            Err(_) | Ok(()) => Ok(Judged::NotConcerned),
+            Err(_) | Ok(()) if checks.iter().any(|(_, count)| count > 0) => Ok(Checked::Holds),
+            Err(_) | Ok(()) => Ok(Checked::NotConcerned),
         }
     }
 
@@ -103,7 +102,7 @@ impl<I: Invariant> History<I> {
         self.see(fact).expect("nothing is wrong yet");
     }
 
-    /// What is wrong when the member has handled something at this moment.
+    /// The property violated, if the member handles an input at this time.
     pub(crate) fn verdict_at(&mut self, millis: u64) -> Option<Property> {
         self.at(millis);
         let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
@@ -111,12 +110,12 @@ impl<I: Invariant> History<I> {
     }
 
     /// Commits an entry and applies it on the member.
-    pub(crate) fn try_log(&mut self, index: u64, command: Command) -> Result<Judged, Broken> {
+    pub(crate) fn try_log(&mut self, index: u64, command: Command) -> Result<Checked, Broken> {
         let entry = entry(index, command);
         let applied = self.state().apply(&entry);
         let agreed = self.see(Fact::Agreed { entry: &entry, applied: &applied })?;
-        let judged = self.see(Fact::Applied { entry: &entry, applied: &applied })?;
-        Ok(if agreed == Judged::Holds { agreed } else { judged })
+        let checks = self.see(Fact::Applied { entry: &entry, applied: &applied })?;
+        Ok(if agreed == Checked::Holds { agreed } else { checks })
     }
 
     pub(crate) fn log(&mut self, index: u64, command: Command) {
@@ -172,7 +171,7 @@ pub(crate) fn transaction(after: u64, applied: u64) -> Transaction {
     Transaction { after, applied, digest: Digest::default(), reset: false, changes: Vec::new() }
 }
 
-/// The property whose objections are ignored, to see that its canaries notice.
+/// Whether this property's violations are ignored, to prove that its canaries notice.
 #[expect(clippy::disallowed_methods, reason = "a test asks for it, and decides what no run does")]
 fn is_blind(id: &str) -> bool {
     std::env::var(BLIND).is_ok_and(|blind| blind == id)

@@ -4,7 +4,7 @@
 //! canary: a history with an injected bug that it must report.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "an invariant names the facts that it speaks of, and a new one need not touch it"
+    reason = "a checker ignores the facts that do not concern it"
 )]
 
 use std::time::Duration;
@@ -27,21 +27,22 @@ mod replication;
 mod storage;
 mod waiting;
 
-/// One or more properties, as they are judged fact by fact.
+/// A checker of one or more [`Property`] variants. For a new property, implement
+/// [`Checker`](super::Checker).
 pub trait Invariant: Send {
-    /// Judges a fact and notes what it needs for later ones.
+    /// Checks a fact.
     ///
     /// # Errors
     ///
-    /// What is wrong, and by which property.
+    /// The violation.
     fn observe(
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken>;
 
-    /// Whether what it knows still counts after all members were restored from a copy.
+    /// Whether it keeps its state when the cluster is restored from a backup.
     fn outlives_the_log(&self) -> bool {
         false
     }
@@ -52,7 +53,7 @@ pub(crate) fn registry() -> Registry {
     Registry::default()
 }
 
-/// A fresh judge for each of [`Property`]: each of these speaks for one or a few.
+/// The checkers of [`Property`], in the order in which they run.
 #[must_use]
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
@@ -96,12 +97,10 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// The ttl that a successful answer promises to a lessee, and for which lease.
+/// The lease and TTL that a successful response guarantees.
 ///
-/// After a pause a member may apply a grant, its revoke and a grant of the same id in one delivery, and
-/// answer all three at the end. An answer with another ttl than the lease has is about an earlier lease,
-/// and promises nothing of this one. An answer with the same ttl promises no more than the grant of
-/// this lease does.
+/// One delivery can grant, revoke and regrant an ID. A response with a different TTL is then about
+/// the earlier lease; one with the same TTL guarantees no more than the new grant.
 fn promised(state: &State, request: &Request, response: &Response) -> Option<(LeaseId, Ttl)> {
     let (id, ttl) = match (request, response) {
         // It may have been there already, and keeps its deadline.
@@ -129,7 +128,7 @@ mod tests {
     use super::*;
     use crate::judge::PropertyDef;
 
-    /// Whether all canaries sing in a process in which the objections of a property are ignored.
+    /// Whether all canaries pass in a process in which violations of a property are ignored.
     fn canaries_are_green(blind: &str) -> bool {
         let program = std::env::current_exe().expect("a test runs from a file");
         let mut command = Command::new(program);

@@ -1,4 +1,4 @@
-//! Beside each member runs its specification, in lockstep.
+//! Runs each member's specification in lockstep with it.
 
 use std::time::Duration;
 
@@ -24,9 +24,9 @@ pub(super) fn beside(config: &Config, state: &StateAt) -> Option<Box<Specificati
 }
 
 impl Oracle {
-    /// Asks the specification of a member, which is over when the member deviates: what comes after may
-    /// follow from that.
-    pub(super) fn ask_specification(
+    /// Checks against the specification until the first deviation, since later ones may follow from
+    /// it.
+    pub(super) fn check_specification(
         &mut self,
         now: Duration,
         member: MemberId,
@@ -40,12 +40,12 @@ impl Oracle {
         }
     }
 
-    /// A member's host has done all that there was to do.
+    /// Checks a member whose host has drained all work.
     pub fn idle(&mut self, now: Duration, member: MemberId, clock: Instant) {
-        self.ask_specification(now, member, clock, |specification| specification.settled());
+        self.check_specification(now, member, clock, |specification| specification.settled());
     }
 
-    /// The first time that a member did otherwise than its specification says, in the form of a violation.
+    /// The first deviation from the specification.
     #[must_use]
     pub fn deviation(&self) -> Option<Violation> {
         let Deviated { at, member, deviation, .. } = self.deviated.as_ref()?;
@@ -54,7 +54,7 @@ impl Oracle {
         Some(Violation { property, what, at: *at, member, lease, lessee: None })
     }
 
-    /// The run is over, or was stopped. A deviation counts if nothing else explains it.
+    /// Ends the run: reports the deviation, unless another property failed.
     pub fn tell_deviation(&mut self) {
         if self.violations.is_empty()
             && let Some(Deviated { at, member, clock, deviation }) = self.deviated.clone()
@@ -64,6 +64,5 @@ impl Oracle {
     }
 }
 
-/// A member with more leases is not judged by its specification until it starts again, for that goes through
-/// all of them at each input.
+/// Above this, the specification is off until a restart, because it scans all leases at each input.
 pub(super) const SPECIFIED_LEASES: usize = 256;

@@ -1,4 +1,4 @@
-//! What goes in and out of a member, and what it shows between inputs.
+//! Derives facts from a member's inputs, outputs and state.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Oracle {
         let watched = self.members.entry(member).or_default();
         let mut state = std::mem::take(&mut watched.durable);
         if state.applied > stored.applied {
-            // The last commit did not survive; whether it had to is for S4a to say.
+            // The last commit was lost; S4a decides whether that is allowed.
             state = State::default();
         }
         while state.applied < stored.applied
@@ -49,7 +49,7 @@ impl Oracle {
             items: stored.snapshot.items.iter().cloned().collect(),
         };
         let (config, begins) = (self.config.of(member), StateAt::from(stored.clone()));
-        // With another key, so that nothing it says follows from the order of a hash table.
+        // A different hash key exposes outputs that depend on table order.
         let other = config.clone().with_hash_key(!config.hash_key.unwrap_or_default());
         let other = other.with_id_salt(config.id_salt.unwrap_or(stored.id_salt));
         let twin = self.twins.then(|| Member::new(&other, &begins).ok()).flatten();
@@ -71,7 +71,7 @@ impl Oracle {
         let (applied, digest) = (stored.applied, stored.digest);
         let before = self.violations.len();
         self.judge(now, member, clock, &Fact::Stands { applied, digest });
-        self.name_the_difference(before, member, &stored.snapshot);
+        self.describe_difference(before, member, &stored.snapshot);
     }
 
     /// A member is about to handle an input.
@@ -86,7 +86,7 @@ impl Oracle {
         self.watched(member).pass(clock);
         self.watched(member).timer = *input == MemberInput::Timeout;
         if let Some(twin) = &mut self.watched(member).twin {
-            // If it refuses the input, so does the member, whose driver stops.
+            // The member rejects the same input, and its driver stops.
             let _ = twin.handle_input(clock, input.clone());
         }
         let watched = self.watched(member);
@@ -97,7 +97,7 @@ impl Oracle {
         if let Some(specification) = &mut watched.specification {
             specification.input(clock, input);
         }
-        watched.unset.clear();
+        watched.resets.clear();
         watched.renewed_and_gone.clear();
         match input {
             MemberInput::Role(Role::Leader { barrier, term }) => {
@@ -110,14 +110,14 @@ impl Oracle {
                 self.judge(now, member, clock, &Fact::Came { ticket: *ticket, request });
                 let watched = self.watched(member);
                 if *request == Request::Promote && watched.primary {
-                    // Its clock has gone on since that was asked.
+                    // The clock has advanced since the request was sent.
                     let clock = watched.latest;
                     self.judge(now, member, clock, &Fact::Promoted { again: true, barrier });
                 }
             }
             MemberInput::Installed(installed) => {
                 let watched = self.members.entry(member).or_default();
-                // It ignores one that is not ahead of it.
+                // The member ignores a stale snapshot.
                 if installed.applied > watched.state.applied {
                     watched.undurable.installed = installed.applied;
                 }
@@ -148,7 +148,7 @@ impl Oracle {
             MemberInput::HoldExpired(hold) => {
                 self.judge(now, member, clock, &Fact::Held { hold: *hold });
             }
-            // How much of it the member applies shows afterwards.
+            // `after` sees how much was applied.
             MemberInput::Committed(_) | MemberInput::GoOn => {}
             MemberInput::Stop => self.stops(now, member, clock, false),
             MemberInput::Role(Role::Follower { .. })
@@ -157,8 +157,8 @@ impl Oracle {
         }
     }
 
-    /// A member stops, as it was asked to. It has decided the answers to all requests, which may wait for its disk, but
-    /// for renews that wait for the revoke of their lease. When its engine `has_ended`, it has told all of them.
+    /// At a graceful stop, all responses must be decided, except for renews that await a revoke.
+    /// Once the engine `has_ended`, all must be sent.
     pub(super) fn stops(
         &mut self,
         now: Duration,
@@ -176,8 +176,8 @@ impl Oracle {
         self.judge(now, member, clock, &Fact::Stopped { unanswered });
     }
 
-    /// A member has handled an input, and its host has not taken the outputs yet. The input may be older than
-    /// what its clock shows: a request comes with the moment at which it was asked.
+    /// Runs after an input, before the host takes the outputs. `clock` may precede `shows`, because
+    /// a request carries its send time.
     pub(super) fn after(
         &mut self,
         now: Duration,
@@ -190,7 +190,7 @@ impl Oracle {
         if member.lessor().len() > SPECIFIED_LEASES {
             self.watched(id).specification = None;
         }
-        self.ask_specification(now, id, clock, |specification| specification.handled(member));
+        self.check_specification(now, id, clock, |specification| specification.handled(member));
         let watched = self.watched(id);
         watched.unchecked += CHECKED_LEASES;
         if watched.unchecked >= member.lessor().len() {
@@ -255,7 +255,7 @@ impl Oracle {
         if was && !member.is_primary() {
             self.judge(now, id, clock, &Fact::Demoted);
         }
-        // In the middle of a command it stands at no index.
+        // In the middle of a command, the state matches no index.
         let in_between = member.lessor().is_applying();
         self.watched(id).counted.in_part = in_between;
         let (applied, digest) = (member.applied(), member.lessor().digest());
@@ -267,12 +267,12 @@ impl Oracle {
             self.judge(now, id, clock, &Fact::Stands { applied, digest });
         }
         if self.violations.len() > before {
-            self.name_the_difference(before, id, &member.lessor().snapshot());
+            self.describe_difference(before, id, &member.lessor().snapshot());
         }
         self.check_timer(now, id, clock, member, quiet);
         let few = member.lessor().len() <= SEEN_LEASES;
         if !in_between && (few || (!was && member.is_primary())) {
-            self.look_inside(now, id, clock, member);
+            self.inspect(now, id, clock, member);
         }
     }
 
@@ -306,7 +306,7 @@ impl Oracle {
         self.judge(now, id, clock, &Fact::Timer { idle });
     }
 
-    /// A member has applied everything up to `applied`; so does the oracle in its own fold.
+    /// Advances the member's model to `applied`.
     fn catch_up(&mut self, now: Duration, member: MemberId, clock: Instant, applied: LogIndex) {
         loop {
             let stands = self.watched(member).state.applied;
@@ -316,7 +316,7 @@ impl Oracle {
             watched.undurable.note(&watched.state, entry);
             let applied = watched.state.apply(entry);
             let watched = self.watched(member);
-            watched.note_unset(entry, &applied);
+            watched.note_resets(entry, &applied);
             watched.counted.applied(entry, &applied);
             self.judge(now, member, clock, &Fact::Applied { entry, applied: &applied });
         }
@@ -329,21 +329,21 @@ impl Oracle {
         }
     }
 
-    /// Asks a member for all that it knows.
-    fn look_inside(&mut self, now: Duration, id: MemberId, clock: Instant, member: &Member) {
+    /// Reads all of a member's leases, deadlines and items.
+    fn inspect(&mut self, now: Duration, id: MemberId, clock: Instant, member: &Member) {
         let lessor = member.lessor();
         let snapshot = lessor.snapshot();
         let deadline = |id| lessor.remaining(clock, id).map(|left| clock.saturating_add(left));
         let deadlines = snapshot.leases.iter().map(|record| (record.id, deadline(record.id)));
         let (deadlines, items) = (&deadlines.collect(), &snapshot.items.iter().cloned().collect());
         let records = &*snapshot.leases;
-        // Any member may have leases to put in order, which is due at once.
+        // Index work is due immediately, on any member.
         let timer = lessor.poll_timeout().is_some_and(|at| at > Instant::ZERO);
         let primary = member.is_primary();
         self.judge(now, id, clock, &Fact::After { records, deadlines, timer, primary, items });
     }
 
-    /// A member's host is about to do an output.
+    /// Runs before the host executes an output.
     pub(super) fn output(
         &mut self,
         now: Duration,
@@ -351,7 +351,7 @@ impl Oracle {
         clock: Instant,
         output: &Output,
     ) {
-        self.ask_specification(now, member, clock, |specification| specification.output(output));
+        self.check_specification(now, member, clock, |specification| specification.output(output));
         let watched = self.watched(member);
         watched.counted.output(clock, output);
         watched.taken += usize::from(!matches!(output, Output::Commit(_)));
@@ -387,7 +387,7 @@ impl Oracle {
                     let applied = watched.durable.apply(entry);
                     leases.extend(applied.leases);
                     items.extend(applied.items);
-                    // A whole state has no revokes of its own; entries after it may share its transaction.
+                    // A snapshot has no revokes, but later entries may share its transaction.
                     let installed = transaction.reset && entry.index <= watched.undurable.installed;
                     revoked.extend(applied.revoked.filter(|_| !installed));
                 }
@@ -405,7 +405,7 @@ impl Oracle {
                 let watched = self.watched(member);
                 let decided = watched.decided.remove(ticket);
                 if decided.is_some() && answer.is_err() {
-                    // The member has given up its decision since.
+                    // The member has replaced the success with an error.
                     self.judge(now, member, clock, &Fact::Decided { ticket: *ticket, answer });
                 }
                 let speaks_of = decided.filter(|_| answer.is_ok());
@@ -418,12 +418,12 @@ impl Oracle {
                     durable: watched.persisted,
                 };
                 if let Some((_, _, request)) = asked {
-                    watched.answered.truncate(KNOWN_ANSWERS - 1);
+                    watched.answered.truncate(RECENT_RESPONSES - 1);
                     watched.answered.push_front((*ticket, request));
                 }
                 let before = self.violations.len();
                 self.judge(now, member, clock, &told);
-                self.name_the_request(before, member, *ticket);
+                self.describe_request(before, member, *ticket);
             }
             Output::Propose(_)
             | Output::Confirm(_)
@@ -444,18 +444,18 @@ fn decided(member: &Member) -> impl Iterator<Item = &Output> {
 fn differs(twin: Option<&Output>, output: &Output) -> String {
     let says = text::output(output);
     match twin {
-        None => format!("its twin says nothing, where it says: {says}"),
+        None => format!("expected no output, like its twin, got: {says}"),
         Some(twin) if text::output(twin).to_string() == says.to_string() => {
-            format!("its twin says it with other details: {says}")
+            format!("expected its twin's output, but details differ: {says}")
         }
-        Some(twin) => format!("its twin says: {}; where it says: {says}", text::output(twin)),
+        Some(twin) => format!("expected its twin's output ({}), got: {says}", text::output(twin)),
     }
 }
 
-/// How many answers of a member are remembered.
-const KNOWN_ANSWERS: usize = 256;
-/// With this many leases or fewer the lessor's own check runs after each input, with twice as many after each second one,
-/// and so on.
+/// How many responses are remembered per member.
+const RECENT_RESPONSES: usize = 256;
+/// `Lessor::check` runs after each input up to this many leases, and proportionally less often
+/// above.
 const CHECKED_LEASES: usize = 8;
-/// Up to this many it is asked for each of them.
+/// Up to this many leases, all are inspected after each input.
 const SEEN_LEASES: usize = 16;

@@ -1,4 +1,4 @@
-//! What the metrics of a member must show, counted from what goes in and out of it.
+//! Derives a member's expected metrics from its inputs and outputs.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ pub(super) struct Counted {
     counters: Metrics,
     /// When the latest commit began.
     commits_since: Instant,
-    /// Whether a subscriber has no room.
+    /// Whether a subscriber is full.
     holds: bool,
-    /// The leases that its store has told to have items which could not be deleted.
+    /// Leases whose items the store failed to delete.
     pub(super) undeleted: usize,
-    /// Whether it is in the middle of a command, of which some may be counted.
+    /// Whether a command is partly applied, and so partly counted.
     pub(super) in_part: bool,
 }
 
@@ -76,12 +76,12 @@ impl Counted {
 }
 
 impl Oracle {
-    /// The store of a member tells of how many leases it could not delete the items.
+    /// Records the number of leases whose items the store failed to delete.
     pub fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
         self.watched(member).counted.undeleted = leases;
     }
 
-    /// The metrics of a member show this, now that it waits or that its engine has ended.
+    /// Checks the metrics of an engine that is idle or has ended.
     pub fn shows(
         &mut self,
         now: Duration,
@@ -114,7 +114,7 @@ impl Oracle {
             } else {
                 between(Metric::Waiting, 0, f64::INFINITY);
             }
-            // Some may have come that the member has not seen.
+            // The driver may hold requests that the member has not seen.
             between(Metric::Pending, watched.asked.len(), f64::INFINITY);
             between(Metric::Held, 0, if counted.holds { f64::INFINITY } else { 0.0 });
         }

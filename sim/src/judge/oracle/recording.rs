@@ -1,4 +1,4 @@
-//! A flight recording of a member, as a host may keep one of its engine, and whether it tells all that happened.
+//! Runs a flight recorder on a member, and checks the recording by replaying it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,171 +9,180 @@ use lessor::driver::{FlightRecorder, Observer, RecordingFiles};
 use lessor::recording::{Begin, Checksum, Reader, Record};
 use lessor::{Config, Instant, Member, MemberInput, Output};
 
-/// What a member is told and says, from a moment on.
 #[derive(Debug)]
 pub(super) struct MemberRecording {
     recorder: FlightRecorder,
     files: Files,
-    told: Told,
-    /// Whether the disk is so slow that the recorder has to leave something out if there is much of it.
+    expected: Summary,
+    /// Whether the disk is slow enough to force gaps under load.
     is_slow: bool,
-    /// Whether nothing was written though there was something to write.
+    /// Whether the recorder withheld pending data.
     is_silent: bool,
-    /// The moment of an input that it must have, because all before it was written.
-    went_on: Option<Instant>,
+    /// The time of an input that must be recorded, because the backlog was empty.
+    resumed_at: Option<Instant>,
 }
 
-/// How much a member was told, and has said.
+/// A summary of a member's inputs and outputs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Told {
+struct Summary {
     inputs: u32,
     outputs: u32,
-    /// A checksum of when each input came.
-    moments: u64,
-    /// The latest of these moments.
+    /// A checksum of the input times.
+    times: u64,
     latest: Option<Instant>,
 }
 
-impl Told {
+impl Summary {
     fn input(&mut self, clock: Instant) {
         self.inputs += 1;
-        self.moments = self.moments.wrapping_mul(31).wrapping_add(clock.as_nanos());
+        self.times = self.times.wrapping_mul(31).wrapping_add(clock.as_nanos());
         self.latest = self.latest.max(Some(clock));
     }
 }
 
 impl MemberRecording {
-    /// Begins with how the member is now, with all that it has not said yet.
+    /// Starts from the member's current state, including pending outputs.
     pub(super) fn begin(clock: Instant, config: &Config, member: &Member) -> Self {
         let files = Files::default();
         let recorder = FlightRecorder::without_thread(files.clone());
-        let mut recorder = recorder.expect("an empty shelf can be read").with_limit(LIMIT);
+        let mut recorder = recorder.expect("listing files in memory cannot fail").with_limit(LIMIT);
         recorder.opened(clock, config, member);
         let is_slow = clock.as_nanos().is_multiple_of(3);
-        Self { recorder, files, told: Told::default(), is_slow, is_silent: false, went_on: None }
+        Self {
+            recorder,
+            files,
+            expected: Summary::default(),
+            is_slow,
+            is_silent: false,
+            resumed_at: None,
+        }
     }
 
     pub(super) fn input(&mut self, clock: Instant, input: &MemberInput) {
-        self.told.input(clock);
-        // The first input after that only shows it how the member is.
-        if self.told.inputs > SLOW_TURN && self.told.inputs % SLOW_TURN == 2 {
-            self.went_on = Some(clock);
+        self.expected.input(clock);
+        // The first input after a gap only triggers a snapshot.
+        if self.expected.inputs > SLOW_TURN && self.expected.inputs % SLOW_TURN == 2 {
+            self.resumed_at = Some(clock);
         }
         self.recorder.before(clock, input);
     }
 
-    /// How the member is after an input, before it has said anything to it.
+    /// Runs after an input, before its outputs are taken.
     pub(super) fn after(&mut self, clock: Instant, member: &Member) {
         self.recorder.after(clock, member);
-        if self.told.inputs.is_multiple_of(TURN) {
+        if self.expected.inputs.is_multiple_of(TURN) {
             self.recorder.waits(Waker::noop());
         }
-        if self.told.inputs.is_multiple_of(if self.is_slow { SLOW_TURN } else { TURN }) {
+        if self.expected.inputs.is_multiple_of(if self.is_slow { SLOW_TURN } else { TURN }) {
             self.files.lock().waited = 0;
             self.recorder.write();
-            let shelf = self.files.lock();
-            self.is_silent |= shelf.waited == 0 && !shelf.had_to_wait;
+            let directory = self.files.lock();
+            self.is_silent |= directory.waited == 0 && !directory.had_to_wait;
         }
     }
 
     pub(super) fn output(&mut self, output: &Output) {
-        self.told.outputs += 1;
+        self.expected.outputs += 1;
         self.recorder.output(output);
     }
 
     /// Whether it is time for the next one.
     pub(super) fn is_long(&self) -> bool {
-        self.told.inputs >= LONG
+        self.expected.inputs >= LONG
     }
 
-    /// Feeds the members with which its files begin with what they were told, and says what is wrong, if
-    /// anything is.
+    /// Replays each file, and returns the first problem.
     pub(super) fn replay(self) -> Option<String> {
         drop(self.recorder);
-        let shelf = self.files.lock();
-        let (files, length) = (&shelf.files, shelf.length());
+        let directory = self.files.lock();
+        let (files, length) = (&directory.files, directory.length());
         if self.is_silent {
-            return Some("its recorder keeps to itself what the disk has room for".to_owned());
+            return Some("expected the recorder to write, but it withheld data".to_owned());
         }
-        if shelf.is_cleared {
-            return Some("a file of its recording is gone, though there was room".to_owned());
+        if directory.is_cleared {
+            return Some("expected files within the limit to stay, but one is gone".to_owned());
         }
         if files.len() > 2 && length > LIMIT {
-            return Some(format!("its recording has {length} bytes, more than its limit"));
+            return Some(format!("expected at most {LIMIT} recorded bytes, got {length}"));
         }
-        let (mut found, mut is_whole) = (Told::default(), false);
+        let (mut found, mut is_whole) = (Summary::default(), false);
         for (position, file) in files.values().enumerate() {
             match replay_file(file, &mut found) {
-                Ok((_, room)) if file.len() > room => {
-                    return Some("a file of its recording is too long".to_owned());
+                Ok((_, capacity)) if file.len() > capacity => {
+                    return Some("expected rotation, but a recording file is too long".to_owned());
                 }
                 Ok((Begin::NextFile, _)) => {}
                 Ok((Begin::Opened, _)) if position == 0 => is_whole = true,
-                Ok((Begin::Gap, _)) if shelf.had_to_wait => is_whole = false,
+                Ok((Begin::Gap, _)) if directory.had_to_wait => is_whole = false,
                 Ok((begin, _)) => {
-                    return Some(format!("a file of its recording begins as {begin:?}"));
+                    return Some(format!("expected a continuous recording, got {begin:?}"));
                 }
-                Err(what) => return Some(format!("{what} after {} inputs", found.inputs)),
+                Err(what) => {
+                    return Some(format!(
+                        "expected an exact replay, but {what} after {} inputs",
+                        found.inputs
+                    ));
+                }
             }
         }
-        if found.latest < self.went_on {
-            return Some("its recorder does not go on after all was written".to_owned());
+        if found.latest < self.resumed_at {
+            return Some("expected the recorder to resume, but it did not".to_owned());
         }
         let mut last = files.values().next_back().into_iter();
-        if last.any(|file| is_read_whole(&damaged(file, self.told.moments))) {
-            return Some("a bit has flipped in its recording, and nobody can tell".to_owned());
+        if last.any(|file| is_read_whole(&corrupted(file, self.expected.times))) {
+            return Some("expected a flipped bit to be detected, but the file was read".to_owned());
         }
-        (files.is_empty() || is_whole && !shelf.had_to_wait && found != self.told)
-            .then(|| format!("its recording has {found:?}, but it was {:?}", self.told))
+        (files.is_empty() || is_whole && !directory.had_to_wait && found != self.expected)
+            .then(|| format!("expected {:?} in the recording, got {found:?}", self.expected))
     }
 }
 
-/// Whether this is a whole file of a recording, which says the same when it is replayed.
+/// Whether the file is complete and replays exactly.
 pub(crate) fn is_whole_recording(file: &[u8]) -> bool {
-    let mut found = Told::default();
+    let mut found = Summary::default();
     replay_file(file, &mut found).is_ok() && found.inputs > 0
 }
 
-/// Replays a file and counts what it has. Says why it begins, and how many bytes it may have.
-fn replay_file(file: &[u8], found: &mut Told) -> Result<(Begin, usize), &'static str> {
-    let mut reader = Reader::new(file).map_err(|_| "a file of its recording is none")?;
+/// Replays a file into `found`, and returns why it starts and its size limit.
+fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'static str> {
+    let mut reader = Reader::new(file).map_err(|_| "a header is invalid")?;
     let Some(Record::Start(start)) = reader.next() else {
-        return Err("its recording does not say how the member is");
+        return Err("the initial state is missing");
     };
-    // A file has room for a multiple of the state, and for what comes last.
+    // A file may hold a multiple of the state, plus its last records.
     let (mut left, mut longest) = (reader.unread(), 0);
-    let room = (usize::try_from(LIMIT).expect("it is small") / 8).max(4 * (file.len() - left));
+    let capacity = (usize::try_from(LIMIT).expect("it is small") / 8).max(4 * (file.len() - left));
     let mut member = start.member;
     while let Some(record) = reader.next() {
         longest = longest.max(left - reader.unread());
         left = reader.unread();
         match record {
-            Record::Start(_) => return Err("a file of its recording begins twice"),
+            Record::Start(_) => return Err("a file has two start records"),
             Record::Input { now, input } => {
                 found.input(now);
-                // If it refuses the input, so did the member, whose driver has stopped.
+                // The original member rejected the same input.
                 let _ = member.handle_input(now, input);
             }
             Record::Outputs { count, checksum } => {
                 found.outputs += count;
-                let mut said = Checksum::default();
+                let mut replayed = Checksum::default();
                 for output in (0..count).map_while(|_| member.poll_output()) {
-                    said.add(&output);
+                    replayed.add(&output);
                 }
-                if said.finish() != checksum {
-                    return Err("a replay of its recording says something else");
+                if replayed.finish() != checksum {
+                    return Err("outputs differ");
                 }
             }
         }
     }
     match reader.unread() {
-        0 => Ok((start.begin, room + 2 * longest + HEADS)),
-        _ => Err("its recording cannot be read"),
+        0 => Ok((start.begin, capacity + 2 * longest + HEADS)),
+        _ => Err("a file is corrupt"),
     }
 }
 
-/// The same file with another bit.
-fn damaged(file: &[u8], draw: u64) -> Vec<u8> {
+/// Flips one bit.
+fn corrupted(file: &[u8], draw: u64) -> Vec<u8> {
     let mut file = file.to_vec();
     let bit = usize::try_from(draw % (8 * file.len() as u64)).expect("it is within the file");
     file[bit / 8] ^= 1 << (bit % 8);
@@ -188,42 +197,42 @@ fn is_read_whole(file: &[u8]) -> bool {
     })
 }
 
-/// How many inputs one has. The next begins with another state of the member.
+/// Inputs per recording.
 const LONG: u32 = 500;
-/// How many bytes, so few that a busy member needs several files, and sometimes more than are kept.
+/// In bytes; small enough to force rotation and deletion.
 const LIMIT: u64 = 16 << 10;
-/// So much may wait for the disk before something is left out.
+/// The backlog above which the recorder may drop records.
 const MAY_WAIT: u64 = LIMIT / 4;
-/// What the heads of blocks may take of a file.
+/// Bytes per file for block headers.
 const HEADS: usize = 8 * (LONG / TURN) as usize;
-/// So many inputs come between two blocks, as on a busy engine.
+/// Inputs per block, as on a busy engine.
 const TURN: u32 = 16;
 /// The same, if the disk is slow.
 const SLOW_TURN: u32 = 240;
 
 /// Files in memory.
 #[derive(Clone, Debug, Default)]
-struct Files(Arc<Mutex<Shelf>>);
+struct Files(Arc<Mutex<Directory>>);
 
 #[derive(Debug, Default)]
-struct Shelf {
+struct Directory {
     files: BTreeMap<u64, Vec<u8>>,
-    /// Whether one was removed that had room.
+    /// Whether a file was removed while under the limit.
     is_cleared: bool,
-    /// How many bytes came at once.
+    /// Bytes in the current write.
     waited: u64,
-    /// Whether that was ever so much that the recorder may leave something out.
+    /// Whether the backlog ever allowed a gap.
     had_to_wait: bool,
 }
 
-impl Shelf {
+impl Directory {
     fn length(&self) -> u64 {
         self.files.values().map(|file| file.len() as u64).sum()
     }
 }
 
 impl Files {
-    fn lock(&self) -> MutexGuard<'_, Shelf> {
+    fn lock(&self) -> MutexGuard<'_, Directory> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -242,18 +251,18 @@ impl RecordingFiles for Files {
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut shelf = self.lock();
-        shelf.waited += bytes.len() as u64;
-        shelf.had_to_wait |= shelf.waited > MAY_WAIT;
-        let mut last = shelf.files.last_entry().ok_or(io::ErrorKind::NotFound)?;
+        let mut directory = self.lock();
+        directory.waited += bytes.len() as u64;
+        directory.had_to_wait |= directory.waited > MAY_WAIT;
+        let mut last = directory.files.last_entry().ok_or(io::ErrorKind::NotFound)?;
         last.get_mut().extend_from_slice(bytes);
         Ok(())
     }
 
     fn remove(&mut self, number: u64) -> io::Result<()> {
-        let mut shelf = self.lock();
-        shelf.is_cleared |= shelf.length() <= LIMIT;
-        shelf.files.remove(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
+        let mut directory = self.lock();
+        directory.is_cleared |= directory.length() <= LIMIT;
+        directory.files.remove(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
@@ -288,7 +297,7 @@ mod tests {
     #[test]
     fn canary_an_output_that_is_not_recorded_is_found() {
         let (mut recording, _) = led();
-        recording.told.outputs += 1;
+        recording.expected.outputs += 1;
         let what = recording.replay().expect("one is missing");
         assert!(what.contains("outputs: 0"), "{what}");
     }
@@ -296,27 +305,27 @@ mod tests {
     #[test]
     fn canary_a_moment_that_is_recorded_wrongly_is_found() {
         let (mut recording, _) = led();
-        recording.told.moments += 1;
-        assert!(recording.replay().is_some_and(|what| what.contains("moments: 1")));
+        recording.expected.times += 1;
+        assert!(recording.replay().is_some_and(|what| what.contains("times: 1")));
     }
 
     #[test]
-    fn canary_damage_that_nobody_can_see_is_found() {
+    fn canary_undetected_corruption_is_found() {
         let (recording, _) = led();
         let files = recording.files.clone();
         drop(recording);
-        let shelf = files.lock();
-        let (_, file) = shelf.files.last_key_value().expect("it has begun one");
+        let directory = files.lock();
+        let (_, file) = directory.files.last_key_value().expect("it has begun one");
         assert!(is_read_whole(file));
-        assert!((0..8 * file.len() as u64).all(|bit| !is_read_whole(&damaged(file, bit))));
+        assert!((0..8 * file.len() as u64).all(|bit| !is_read_whole(&corrupted(file, bit))));
     }
 
     #[test]
     fn canary_a_recorder_that_stays_silent_is_found() {
         let (mut recording, _) = led();
-        recording.went_on = Some(Instant::from_secs(5));
+        recording.resumed_at = Some(Instant::from_secs(5));
         let what = recording.replay();
-        assert_eq!(what.as_deref(), Some("its recorder does not go on after all was written"));
+        assert_eq!(what.as_deref(), Some("expected the recorder to resume, but it did not"));
     }
 
     #[test]
@@ -330,7 +339,7 @@ mod tests {
         assert!(recording.is_long());
         let what = recording.replay();
         let what = what.expect("nothing was asked between two inputs, so no file has ended");
-        assert!(what.starts_with("a file of its recording is too long"), "{what}");
+        assert!(what.starts_with("expected rotation, but a recording file is too long"), "{what}");
     }
 
     #[test]
@@ -338,7 +347,7 @@ mod tests {
         let (recording, _) = led();
         let mut files = recording.files.clone();
         files.create(1).and_then(|()| files.remove(1)).expect("nobody else has it");
-        assert!(recording.replay().is_some_and(|what| what.contains("there was room")));
+        assert!(recording.replay().is_some_and(|what| what.contains("within the limit")));
     }
 
     #[test]
@@ -348,7 +357,7 @@ mod tests {
         let what = recording.replay();
         assert_eq!(
             what.as_deref(),
-            Some("a replay of its recording says something else after 1 inputs")
+            Some("expected an exact replay, but outputs differ after 1 inputs")
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What the oracle knows of a member.
+//! The oracle's model of a member.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,59 +12,56 @@ use super::recording::MemberRecording;
 use super::spin::SpinDetector;
 use crate::model::{Applied, State, Store};
 
-/// What the oracle knows of a member.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
-    /// A second member that is told the same.
+    /// A second member that gets the same inputs.
     pub(super) twin: Option<Member>,
-    /// What was recorded of it.
     pub(super) recording: Option<MemberRecording>,
-    /// What it must do, while it has few leases.
+    /// Present while the member has few leases.
     pub(super) specification: Option<Box<Specification>>,
     /// What its metrics must show.
     pub(super) counted: Counted,
-    /// How many leases the inputs since its last check are worth.
+    /// The budget, in leases, accrued since the last `Lessor::check`.
     pub(super) unchecked: usize,
     /// Whether its current input is its timer.
     pub(super) timer: bool,
     pub(super) spin: SpinDetector,
-    /// The latest that its process has seen on its clock.
+    /// The highest clock reading of this process.
     pub(super) latest: Instant,
     /// What it has applied in memory.
     pub(super) state: State,
-    /// What the log says at the index where its store stands, and what was written there.
+    /// The log's state at the stored index.
     pub(super) durable: State,
     pub(super) store: Store,
     pub(super) primary: bool,
     pub(super) asked: BTreeMap<Ticket, (Duration, Instant, Request)>,
-    /// The latest of those that were answered, in case one is answered again.
+    /// Recently completed requests, to describe a duplicate response.
     pub(super) answered: VecDeque<(Ticket, Request)>,
-    /// Of each success that it has not told yet, the last index of the log that it speaks of.
+    /// The index on which each unsent success depends.
     pub(super) decided: BTreeMap<Ticket, LogIndex>,
-    /// What it has applied and its store has not said to be durable.
+    /// Changes applied but not yet durable.
     pub(super) undurable: Undurable,
-    /// Up to where its store has said that everything is durable.
+    /// The durable index.
     pub(super) persisted: LogIndex,
-    /// The barrier of its latest reign.
+    /// The barrier of its latest term as leader.
     pub(super) barrier: LogIndex,
-    /// In the current delivery of entries: leases whose checkpoint was taken back, and those of them that
-    /// were revoked afterwards.
-    pub(super) unset: BTreeSet<LeaseId>,
+    /// Leases whose checkpoint was reset in the current delivery.
+    pub(super) resets: BTreeSet<LeaseId>,
     pub(super) renewed_and_gone: BTreeSet<LeaseId>,
     /// How many outputs were queued and how many were taken; commits are not counted.
     pub(super) queued: usize,
     pub(super) taken: usize,
-    /// How many of those that are queued are about each request: they go if nobody waits for it.
+    /// Queued outputs per request, which a cancellation removes.
     pub(super) queued_of: BTreeMap<Ticket, usize>,
 }
 
-/// Where leases were changed last.
+/// The index of each lease's last change.
 #[derive(Debug, Default)]
 pub(super) struct Undurable {
     pub(super) leases: BTreeMap<LeaseId, LogIndex>,
     /// Where any lease lost an item.
     pub(super) losses: LogIndex,
-    /// Where a whole state was installed.
+    /// The index of the last snapshot.
     pub(super) installed: LogIndex,
 }
 
@@ -106,7 +103,7 @@ impl Undurable {
         self.leases.retain(|_, at| *at > applied);
     }
 
-    /// The last index that a success speaks of, of a member that stands at `applied`.
+    /// The last index on which a success depends.
     pub(super) fn of(&self, request: &Request, response: &Response, applied: LogIndex) -> LogIndex {
         let lease = |id: &LeaseId| self.leases.get(id).copied().unwrap_or_default();
         let last = match (request, response) {
@@ -139,7 +136,7 @@ impl Undurable {
 }
 
 impl Watched {
-    /// The request of one of the tickets that were answered last.
+    /// The request of a recently completed ticket.
     pub(super) fn answered_with(&self, ticket: Ticket) -> Option<&Request> {
         self.answered.iter().find(|(of, _)| *of == ticket).map(|(_, request)| request)
     }
@@ -148,15 +145,15 @@ impl Watched {
         self.latest = self.latest.max(clock);
     }
 
-    pub(super) fn note_unset(&mut self, entry: &Entry, applied: &Applied) {
+    pub(super) fn note_resets(&mut self, entry: &Entry, applied: &Applied) {
         if let Some(proposal) = &entry.proposal
             && let Command::Checkpoint { checkpoints } = &proposal.command
         {
-            let unset = checkpoints.iter().filter(|checkpoint| checkpoint.remaining.is_none());
-            self.unset.extend(unset.map(|checkpoint| checkpoint.id));
+            let resets = checkpoints.iter().filter(|checkpoint| checkpoint.remaining.is_none());
+            self.resets.extend(resets.map(|checkpoint| checkpoint.id));
         }
         if let Some((id, _)) = &applied.revoked
-            && self.unset.contains(id)
+            && self.resets.contains(id)
         {
             self.renewed_and_gone.insert(*id);
         }

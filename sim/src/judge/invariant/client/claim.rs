@@ -1,11 +1,8 @@
-//! S17, a claim takes nothing: when a claim is answered with success, no other lease held any of
-//! its items at the index that the answer names. A claim that is refused has changed nothing, and
-//! names a lease that held one of the items. S17a, tokens rise: the index of a claim is larger than
-//! that of every claim of the same item that was answered before this one was sent, and no other
-//! claim has the same index.
+//! S17, exclusive claim: a claim succeeds only if no other lease holds any of its items at the
+//! returned index. A rejected claim changes nothing and names a holder.
 //!
-//! Needs nothing. Broken by locks without a token, whose late holder overwrites the work of the
-//! next one.
+//! S17a, fencing token: a claim's index is unique, and exceeds that of every claim of the same item
+//! that was acknowledged before this one was sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,16 +12,15 @@ use lessor::{Command, Error, Item, LeaseId, LogIndex, Request, RequestError, Res
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 use crate::model::text;
 
-/// What each claim of the log found, and what lessees know of the claims of each item.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     holders: BTreeMap<Item, LeaseId>,
     /// Every lease that has ever held an item.
     held: BTreeMap<Item, Vec<LeaseId>>,
     claims: BTreeMap<LogIndex, Claim>,
-    /// When lessees were told of claims of an item, and the largest token by then.
-    told: BTreeMap<Item, Vec<(Duration, LogIndex)>>,
-    /// The tokens that lessees have.
+    /// For each item: when a claim was acknowledged, and the largest token so far.
+    acknowledged: BTreeMap<Item, Vec<(Duration, LogIndex)>>,
+    /// The tokens returned to clients.
     tokens: BTreeMap<LogIndex, LeaseId>,
 }
 
@@ -41,7 +37,7 @@ impl Invariant for Claims {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Agreed { entry, applied } => {
@@ -66,14 +62,14 @@ impl Invariant for Claims {
             Fact::Answered { request: Request::Claim { id, items }, began, answer, .. } => {
                 match answer {
                     Ok(Response::Applied { index }) => {
-                        self.judge_success(*id, items, *index)?;
-                        self.judge_token(*id, items, *index, *began)?;
-                        self.tell(items, *index, scene.now);
-                        judged.hold(&[Property::S17, Property::S17a])
+                        self.check_success(*id, items, *index)?;
+                        self.check_token(*id, items, *index, *began)?;
+                        self.acknowledge(items, *index, scene.now);
+                        checks.hold(&[Property::S17, Property::S17a])
                     }
                     Err(RequestError::Refused(Error::ItemHeld(by))) => {
-                        self.judge_refusal(*id, items, *by)?;
-                        judged.hold(&[Property::S17])
+                        self.check_refusal(*id, items, *by)?;
+                        checks.hold(&[Property::S17])
                     }
                     Ok(_) | Err(_) => Ok(()),
                 }
@@ -84,29 +80,37 @@ impl Invariant for Claims {
 }
 
 impl Claims {
-    fn judge_success(&self, id: LeaseId, items: &[Item], index: LogIndex) -> Result<(), Broken> {
+    fn check_success(&self, id: LeaseId, items: &[Item], index: LogIndex) -> Result<(), Broken> {
         let claim = self.claims.get(&index).filter(|claim| claim.id == id && claim.items == items);
         let what = match claim.map(|claim| claim.obstacle) {
             Some(None) => return Ok(()),
             Some(Some(holder)) => {
-                format!("lease {id} claimed at {index} what lease {holder} held")
+                format!(
+                    "expected lease {id}'s claim at {index} to fail, but it took an item of \
+                     lease {holder}"
+                )
             }
-            None => format!("lease {id} was told of its claim at {index}, where there is none"),
+            None => {
+                format!("expected lease {id}'s acknowledged claim at index {index}, found none")
+            }
         };
         Err(Broken::new(Property::S17, what).about(id))
     }
 
-    fn judge_refusal(&self, id: LeaseId, items: &[Item], by: LeaseId) -> Result<(), Broken> {
+    fn check_refusal(&self, id: LeaseId, items: &[Item], by: LeaseId) -> Result<(), Broken> {
         let held = |item| self.held.get(item).is_some_and(|held| held.contains(&by));
         if by != id && items.iter().any(held) {
             return Ok(());
         }
         let keys = text::keys(items);
-        let what = format!("lease {id} cannot claim {keys} for lease {by}, which held none of it");
+        let what = format!(
+            "expected lease {id}'s rejected claim to name another holder of {keys}, got lease \
+             {by}"
+        );
         Err(Broken::new(Property::S17, what).about(id))
     }
 
-    fn judge_token(
+    fn check_token(
         &mut self,
         id: LeaseId,
         items: &[Item],
@@ -114,16 +118,18 @@ impl Claims {
         began: Duration,
     ) -> Result<(), Broken> {
         if let Some(other) = self.tokens.insert(index, id) {
-            let what = format!("lease {id} has the token {index}, and so has lease {other}");
+            let what = format!(
+                "expected a unique token for lease {id}, got {index}, as did lease {other}"
+            );
             return Err(Broken::new(Property::S17a, what).about(id));
         }
         for item in items {
-            let told = self.told.get(item).map_or(&[][..], Vec::as_slice);
-            let before = told.partition_point(|(at, _)| *at < began);
-            let largest = before.checked_sub(1).map(|last| told[last].1);
+            let acknowledged = self.acknowledged.get(item).map_or(&[][..], Vec::as_slice);
+            let before = acknowledged.partition_point(|(at, _)| *at < began);
+            let largest = before.checked_sub(1).map(|last| acknowledged[last].1);
             if let Some(largest) = largest.filter(|largest| *largest >= index) {
                 let what = format!(
-                    "lease {id} has the token {index} for {item}, but {largest} was told before"
+                    "expected a token above {largest} for lease {id} on {item}, got {index}"
                 );
                 return Err(Broken::new(Property::S17a, what).about(id));
             }
@@ -131,11 +137,11 @@ impl Claims {
         Ok(())
     }
 
-    fn tell(&mut self, items: &[Item], index: LogIndex, now: Duration) {
+    fn acknowledge(&mut self, items: &[Item], index: LogIndex, now: Duration) {
         for item in items {
-            let told = self.told.entry(item.clone()).or_default();
-            let largest = told.last().map_or(index, |(_, largest)| index.max(*largest));
-            told.push((now, largest));
+            let acknowledged = self.acknowledged.entry(item.clone()).or_default();
+            let largest = acknowledged.last().map_or(index, |(_, largest)| index.max(*largest));
+            acknowledged.push((now, largest));
         }
     }
 }
@@ -143,19 +149,19 @@ impl Claims {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, lease, revoked};
+    use crate::judge::invariant::harness::{Checked, History, granted, lease, revoked};
 
     fn claimed(id: i64) -> Command {
         Command::Claim { id: lease(id), items: vec!["k".into()] }
     }
 
-    /// Claims the one item at a moment, and is answered a millisecond later.
+    /// Claims the item; the response takes a millisecond.
     fn ask(
         history: &mut History<Claims>,
         id: i64,
         at: u64,
         answer: &Result<Response, RequestError>,
-    ) -> Result<Judged, Property> {
+    ) -> Result<Checked, Property> {
         history.at(at + 1);
         let request = Request::Claim { id: lease(id), items: vec!["k".into()] };
         let began = Duration::from_millis(at);
@@ -184,8 +190,8 @@ mod tests {
     #[test]
     fn canary_a_claim_of_what_another_holds_is_found() {
         let mut history = claims();
-        assert_eq!(ask(&mut history, 7, 0, &at(3)), Ok(Judged::Holds));
-        assert_eq!(ask(&mut history, 8, 0, &held_by(7)), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 7, 0, &at(3)), Ok(Checked::Holds));
+        assert_eq!(ask(&mut history, 8, 0, &held_by(7)), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 8, 0, &at(4)), Err(Property::S17));
     }
 
@@ -207,14 +213,14 @@ mod tests {
         history.log(5, revoked(7));
         history.log(6, claimed(8));
         history.log(7, claimed(8));
-        assert_eq!(ask(&mut history, 8, 2_000, &at(6)), Ok(Judged::Holds));
-        // It was sent before the larger one was told.
-        assert_eq!(ask(&mut history, 7, 1_000, &at(3)), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 8, 2_000, &at(6)), Ok(Checked::Holds));
+        // Sent before the larger token was returned.
+        assert_eq!(ask(&mut history, 7, 1_000, &at(3)), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 8, 3_000, &at(6)), Err(Property::S17a));
-        assert_eq!(ask(&mut history, 8, 4_000, &at(7)), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 8, 4_000, &at(7)), Ok(Checked::Holds));
         let mut history = claims();
         history.log(5, claimed(7));
-        assert_eq!(ask(&mut history, 7, 1_000, &at(5)), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 7, 1_000, &at(5)), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 7, 2_000, &at(3)), Err(Property::S17a));
     }
 }

@@ -1,7 +1,5 @@
-//! S24, the words are true: a command and a request name the leases that they are about, of a long list the first six,
-//! and the ttl that they give. Each reads back as what it was.
-//!
-//! Needs nothing. Broken by a text that leaves out its lease, and by a ttl in another unit.
+//! S24, display text: commands and requests display their TTL and their first six leases, in a form
+//! that parses back.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +16,7 @@ impl Invariant for DisplayText {
         &mut self,
         _: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let (text, leases, ttl) = match fact {
             Fact::Agreed { entry, .. } => {
@@ -29,7 +27,7 @@ impl Invariant for DisplayText {
                 (command.to_string(), leases_of_command(command), ttl)
             }
             Fact::Came { request, .. } => match request {
-                // It names the request that the id follows from.
+                // It displays the request ID from which the lease ID derives.
                 Request::GrantOnce { ttl, .. } => {
                     (request.to_string(), BTreeSet::new(), Some(*ttl))
                 }
@@ -40,28 +38,27 @@ impl Invariant for DisplayText {
             },
             _ => return Ok(()),
         };
-        judge(&text, &leases, ttl)?;
-        judged.hold(&[Property::S24])
+        check(&text, &leases, ttl)?;
+        checks.hold(&[Property::S24])
     }
 }
 
-fn judge(text: &str, leases: &BTreeSet<LeaseId>, ttl: Option<Ttl>) -> Result<(), Broken> {
-    if tells(text, leases, ttl) {
+fn check(text: &str, leases: &BTreeSet<LeaseId>, ttl: Option<Ttl>) -> Result<(), Broken> {
+    if displays(text, leases, ttl) {
         return Ok(());
     }
-    let what = format!("\"{text}\" is said, of leases {leases:?} and ttl {ttl:?}");
+    let what = format!("expected leases {leases:?} and TTL {ttl:?} in the text, got \"{text}\"");
     Err(Broken::new(Property::S24, what).about(leases.first().copied()))
 }
 
-/// Whether a text names so many of the leases as it has to, and the ttl.
-fn tells(text: &str, leases: &BTreeSet<LeaseId>, ttl: Option<Ttl>) -> bool {
+fn displays(text: &str, leases: &BTreeSet<LeaseId>, ttl: Option<Ttl>) -> bool {
     let words = || text.split([' ', ',']).filter(|word| !word.is_empty());
     let named: BTreeSet<LeaseId> = words().filter_map(|word| word.parse().ok()).collect();
     named.intersection(leases).count() >= leases.len().min(SHOWN)
         && ttl.is_none_or(|ttl| words().any(|word| word.parse() == Ok(ttl)))
 }
 
-/// How many of a list are named.
+/// Longer lists are truncated.
 const SHOWN: usize = 6;
 
 #[cfg(test)]
@@ -69,9 +66,9 @@ mod tests {
     use lessor::Ticket;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, lease, renew};
+    use crate::judge::invariant::harness::{Checked, History, lease, renew};
 
-    /// Judges that everything is said of lease 8.
+    /// Checks every text against lease 8.
     #[derive(Default)]
     struct Wrong;
 
@@ -82,7 +79,7 @@ mod tests {
             _: &Fact<'_>,
             _: &mut Judgements,
         ) -> Result<(), Broken> {
-            judge("renew lease 8", &BTreeSet::from([lease(7)]), None)
+            check("renew lease 8", &BTreeSet::from([lease(7)]), None)
         }
     }
 
@@ -91,7 +88,7 @@ mod tests {
         let request = &renew(7);
         let came = || Fact::Came { ticket: Ticket(1), request };
         let right = History::<DisplayText>::default().see(came());
-        assert_eq!(right.map_err(|broken| broken.property), Ok(Judged::Holds));
+        assert_eq!(right.map_err(|broken| broken.property), Ok(Checked::Holds));
         let wrong = History::<Wrong>::default().see(came());
         assert_eq!(wrong.map_err(|broken| broken.property), Err(Property::S24));
     }
@@ -99,9 +96,9 @@ mod tests {
     #[test]
     fn a_ttl_reads_back_as_what_it_was() {
         let (leases, ttl) = (BTreeSet::from([lease(7)]), Ttl::from_millis(2_500));
-        assert!(tells("grant lease 7, ttl 2.5s", &leases, Some(ttl)));
+        assert!(displays("grant lease 7, ttl 2.5s", &leases, Some(ttl)));
         for text in ["grant lease 7, ttl 2500s", "grant lease 7", ""] {
-            assert!(!tells(text, &leases, Some(ttl)), "{text}");
+            assert!(!displays(text, &leases, Some(ttl)), "{text}");
         }
     }
 }

@@ -1,13 +1,9 @@
-//! S14, linearizable: a single lessor that does one thing after the other could have given the same
-//! answers, in an order in which no request comes before one that had ended before it began.
+//! S14, linearizability: a sequential lessor could give the same responses, in an order that
+//! respects real time.
 //!
-//! The order is that of the log, so there is no search. Each answer takes effect at one index: not
-//! before that of any answer that was there when its request was sent, and not after the last
-//! committed index when it comes. A change takes effect where the log has it, a read where its
-//! answer is right. The earliest such index restricts later answers least; if there is none, no
-//! order is possible.
-//!
-//! Needs nothing: S1 and S2 say when leases may expire. Broken by etcd #14758, #15247 and #20418.
+//! The log fixes the order, so there is no search. A response takes effect between the index of any
+//! response that preceded its request and the current commit index: a write at its entry, a read at
+//! the earliest index where it is correct, which constrains later responses least.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,18 +17,18 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 use crate::model::text;
 use crate::model::{Applied, Lease};
 
-/// The versions of each lease and item by index, the changes of the log, and the indexes of answers.
+/// The history of each lease and item, by log index.
 #[derive(Debug, Default)]
 pub(crate) struct Linearizability {
     leases: BTreeMap<LeaseId, Vec<(LogIndex, Option<Lease>)>>,
     holders: BTreeMap<Item, Vec<(LogIndex, Option<LeaseId>)>>,
     /// How many leases there were.
     counts: Vec<(LogIndex, usize)>,
-    /// The changes that had an effect, by the lease that they were made to.
+    /// Effective writes, by lease.
     done: BTreeMap<LeaseId, Vec<(LogIndex, Command)>>,
-    /// The commands of the host that were carried out, with its replies.
+    /// Executed host commands, with their replies.
     of_host: BTreeMap<LogIndex, (HostCommand, Vec<u8>)>,
-    /// When answers came, and the latest index at which one had taken effect by then.
+    /// Response times, each with the highest linearization point so far.
     answered: Vec<(Duration, LogIndex)>,
 }
 
@@ -41,7 +37,7 @@ impl Invariant for Linearizability {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Agreed { entry, applied } => {
@@ -56,8 +52,8 @@ impl Invariant for Linearizability {
                 let Some(index) = found else {
                     let (first, last) = between;
                     let what = format!(
-                        "no order allows that {request}, sent at {}, was answered {}: at no index \
-                         from {first} to {last} is that right",
+                        "expected a response to {request} (sent at {}) that is valid at an \
+                         index from {first} to {last}, got: {}",
                         text::moment(*began),
                         text::answer(answer),
                     );
@@ -67,7 +63,7 @@ impl Invariant for Linearizability {
                 };
                 let before = self.answered.last().map_or(LogIndex(0), |(_, index)| *index);
                 self.answered.push((scene.now, index.max(before)));
-                return judged.hold(&[Property::S14]);
+                return checks.hold(&[Property::S14]);
             }
             _ => {}
         }
@@ -116,7 +112,7 @@ impl Linearizability {
         self.done.entry(done).or_default().push((at, command.clone()));
     }
 
-    /// The first index at which an answer is right, if there is one; `None` if it does not speak of leases.
+    /// The first index at which the response is correct; the outer `None` if it is not checked.
     fn index_of(
         &self,
         request: &Request,
@@ -156,7 +152,7 @@ impl Linearizability {
                 let right = self
                     .of_host
                     .get(index)
-                    .is_some_and(|(of, said)| (of, said) == (command, reply));
+                    .is_some_and(|(of, emitted)| (of, emitted) == (command, reply));
                 (right && first <= last).then_some(*index)
             }
             (Request::Claim { id, items }, Err(RequestError::Refused(Error::ItemHeld(holder)))) => {
@@ -218,7 +214,7 @@ impl Linearizability {
         })
     }
 
-    /// The first index at which the log does this.
+    /// The first index at which the command takes effect.
     fn index_of_change(
         &self,
         command: &Command,
@@ -231,7 +227,7 @@ impl Linearizability {
         done.find(|(_, done)| done == command).map(|(at, _)| *at)
     }
 
-    /// The first index at which a lease is as it must be.
+    /// The first index at which the lease satisfies the predicate.
     fn index_where(
         &self,
         id: LeaseId,
@@ -269,7 +265,7 @@ impl Linearizability {
     }
 }
 
-/// What a log says of a lease, and the same of what was answered.
+/// A lease in a form common to the log and to responses.
 type Known<'a> = (LeaseRecord, Vec<&'a Item>);
 
 fn found(id: LeaseId, lease: Option<&Lease>) -> Option<Known<'_>> {
@@ -282,12 +278,12 @@ fn known(status: &LeaseStatus) -> Known<'_> {
     (status.record, status.items.iter().collect())
 }
 
-/// The one index that an answer names, as a range; empty if that index is not in the other range.
+/// Intersects the range with one index.
 fn only(index: LogIndex, (first, last): (LogIndex, LogIndex)) -> (LogIndex, LogIndex) {
     (first.max(index), last.min(index))
 }
 
-/// The version that counts at an index.
+/// The version current at an index.
 fn version<T>(versions: &[(LogIndex, T)], at: LogIndex) -> Option<&T> {
     let until = versions.partition_point(|(since, _)| *since <= at);
     Some(&versions[until.checked_sub(1)?].1)
@@ -309,16 +305,16 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::harness::{
-        History, Judged, granted, lease, renew, renewed, revoked,
+        Checked, History, granted, lease, renew, renewed, revoked,
     };
 
-    /// Asks at a moment, is answered a millisecond later.
+    /// Sends a request; the response takes a millisecond.
     fn ask(
         history: &mut History<Linearizability>,
         at: u64,
         request: &Request,
         answer: &Result<Response, RequestError>,
-    ) -> Result<Judged, Property> {
+    ) -> Result<Checked, Property> {
         history.at(at + 1);
         let began = Duration::from_millis(at);
         let answered = Fact::Answered { request, began, sent: began, answer };
@@ -337,12 +333,12 @@ mod tests {
         let present = Ok(Response::Lookup(Some(status)));
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
-        // Nobody knows of the grant yet.
-        assert_eq!(ask(&mut history, 1_000, &lookup, &absent), Ok(Judged::Holds));
-        assert_eq!(ask(&mut history, 2_000, &lookup, &present), Ok(Judged::Holds));
+        // The grant is not acknowledged yet.
+        assert_eq!(ask(&mut history, 1_000, &lookup, &absent), Ok(Checked::Holds));
+        assert_eq!(ask(&mut history, 2_000, &lookup, &present), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 3_000, &lookup, &absent), Err(Property::S14));
-        // One that was sent before the answer that knew of it.
-        assert_eq!(ask(&mut history, 2_000, &lookup, &absent), Ok(Judged::Holds));
+        // Sent before the response that showed it.
+        assert_eq!(ask(&mut history, 2_000, &lookup, &absent), Ok(Checked::Holds));
     }
 
     #[test]
@@ -358,7 +354,7 @@ mod tests {
         let answered =
             |index, reply: &str| Ok(Response::Host { index: LogIndex(index), reply: reply.into() });
         let request = Request::Host(command("b"));
-        assert_eq!(ask(&mut history, 0, &request, &answered(2, "ab")), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 0, &request, &answered(2, "ab")), Ok(Checked::Holds));
         for wrong in [answered(2, "a"), answered(2, ""), answered(1, "a"), answered(3, "ab")] {
             assert_eq!(ask(&mut history, 0, &request, &wrong), Err(Property::S14), "{wrong:?}");
         }
@@ -371,32 +367,32 @@ mod tests {
         let grant = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(10) };
         let (ttl, place) = (Ttl::from_secs(10), LogIndex(1));
         let ok = Ok(Response::Granted { id: lease(7), ttl, index: place });
-        assert_eq!(ask(&mut history, 0, &grant, &ok), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 0, &grant, &ok), Ok(Checked::Holds));
         let revoke = Request::Revoke { id: lease(7) };
         let done = Ok(Response::Applied { index: LogIndex(2) });
         assert_eq!(ask(&mut history, 0, &revoke, &done), Err(Property::S14));
         history.log(2, revoked(7));
-        assert_eq!(ask(&mut history, 1_000, &revoke, &done), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
         // The grant was before the revoke.
         assert_eq!(ask(&mut history, 2_000, &grant, &ok), Err(Property::S14));
     }
 
     #[test]
-    fn canary_a_renew_after_an_answered_revoke_is_found() {
+    fn canary_a_renew_after_a_responseed_revoke_is_found() {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, revoked(7));
         let revoke = Request::Revoke { id: lease(7) };
         let done = Ok(Response::Applied { index: LogIndex(2) });
-        assert_eq!(ask(&mut history, 1_000, &revoke, &done), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
         let renewed = Ok(renewed(10_000));
-        assert_eq!(ask(&mut history, 500, &renew(7), &renewed), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 500, &renew(7), &renewed), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 2_000, &renew(7), &renewed), Err(Property::S14));
-        assert_eq!(ask(&mut history, 2_000, &renew(7), &NOT_FOUND), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 2_000, &renew(7), &NOT_FOUND), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_an_index_that_an_answer_names_wrongly_is_found() {
+    fn canary_an_index_that_a_response_names_wrongly_is_found() {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, granted(8, 10_000));
@@ -406,9 +402,9 @@ mod tests {
         let at = |index| Ok(Response::Applied { index: LogIndex(index) });
         let held = |by| Err(RequestError::Refused(Error::ItemHeld(lease(by))));
         assert_eq!(ask(&mut history, 0, &claim(7), &at(2)), Err(Property::S14));
-        assert_eq!(ask(&mut history, 0, &claim(7), &at(3)), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 0, &claim(7), &at(3)), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 0, &claim(8), &at(4)), Err(Property::S14));
-        assert_eq!(ask(&mut history, 0, &claim(8), &held(7)), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 0, &claim(8), &held(7)), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 0, &claim(8), &held(9)), Err(Property::S14));
         assert_eq!(ask(&mut history, 0, &claim(7), &held(7)), Err(Property::S14));
     }
@@ -423,11 +419,11 @@ mod tests {
         let record = LeaseRecord { id: lease(7), ttl: Ttl::from_secs(10), remaining: None };
         let one = vec![lessor::Lease { record, expiry: None, items: 1 }];
         let held = Ok(Response::LeaseOf(Some(lease(7))));
-        assert_eq!(ask(&mut history, 1_000, &of, &held), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 1_000, &of, &held), Ok(Checked::Holds));
         let free = Ok(Response::LeaseOf(None));
         assert_eq!(ask(&mut history, 2_000, &of, &free), Err(Property::S14));
         let (listed, none) = (Ok(Response::Leases(one)), Ok(Response::Leases(Vec::new())));
-        assert_eq!(ask(&mut history, 2_000, &list, &listed), Ok(Judged::Holds));
+        assert_eq!(ask(&mut history, 2_000, &list, &listed), Ok(Checked::Holds));
         assert_eq!(ask(&mut history, 2_000, &list, &none), Err(Property::S14));
     }
 }

@@ -1,4 +1,4 @@
-//! Which leases may go before their time, because a lessee asked for it; S2, S18a and L2 allow that.
+//! Tracks revokes by clients, which exempt a lease from S2, S18a and L2.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +6,15 @@ use lessor::{Command, LeaseId, Request};
 
 use crate::judge::invariant::Fact;
 
-/// The revokes that lessees have asked for.
 #[derive(Debug, Default)]
 pub(super) struct Revokes {
-    /// Since each lease was granted.
+    /// Revokes requested since each lease's grant.
     asked: BTreeSet<LeaseId>,
-    /// Of all those, how many may still take effect, even on a lease that was granted anew: they may have waited for a
-    /// place.
+    /// Revokes in flight. A queued one may end a later lease with the same ID.
     open: BTreeMap<LeaseId, u32>,
 }
 
 impl Revokes {
-    /// Takes note of a fact.
     pub(super) fn note(&mut self, fact: &Fact<'_>) {
         match fact {
             Fact::Asked { request: Request::Revoke { id } } => {
@@ -45,7 +42,7 @@ impl Revokes {
         }
     }
 
-    /// Whether somebody asked for the end of this lease.
+    /// Whether a client requested this lease's revoke.
     pub(super) fn has(&self, id: LeaseId) -> bool {
         self.asked.contains(&id)
     }

@@ -1,15 +1,12 @@
-//! S2, a promise is kept: when a lessee got a ttl as the answer to a grant or renew, the lease
-//! exists while the lessee's clock shows less than `s + ttl * (1 - r) / (1 + r)`, where `s` is the
-//! time on that clock when the lessee *asked*, unless a lessee asked for its revoke.
+//! S2, TTL guarantee: after a successful grant or renew *sent* at `s` on the client's clock, the
+//! lease exists until `s + ttl * (1 - r) / (1 + r)`, unless a client revokes it.
 //!
-//! S1c, no checkpoint outlives a renew: if a lessee was promised the lease until `u`, the log has a
-//! checkpoint that leaves `x` only if `u <= now + x * (1 - r) / (1 + r)`, so that a failover takes
-//! nothing from the lessee. L2, a renewed lease stays: a promise that was made after all faults are
-//! over is kept, however clocks went before.
+//! S1c, checkpoint safety: if a lease is guaranteed until `u`, a checkpoint leaves it `x` only if
+//! `u <= now + x * (1 - r) / (1 + r)`, so that a failover cannot shorten it.
 //!
-//! All need Drift(r): no clock's rate is further than `r` from true time, and no member's clock has
-//! stepped ahead. L2 needs it only from the end of the faults on. S2 was broken by etcd #2660,
-//! #12528, #15247 and #7029, S1c by #14078 and #14087.
+//! L2, lease survival: S2 holds for requests sent after the faults, whatever clocks did before.
+//!
+//! All need clock drift of at most `r` and no forward step; L2 only after the faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,11 +16,11 @@ use lessor::{Command, LeaseId, Ttl};
 use super::revokes::Revokes;
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene, promised};
 
-/// Until when each lease was promised, and for which of them somebody asked the end.
+/// The guaranteed end of each lease.
 #[derive(Debug, Default)]
 pub(crate) struct TtlGuarantee {
     until: BTreeMap<LeaseId, Duration>,
-    /// The same of what was promised after all faults were over.
+    /// The same for requests sent after the faults.
     healed_until: BTreeMap<LeaseId, Duration>,
     revokes: Revokes,
 }
@@ -33,7 +30,7 @@ impl Invariant for TtlGuarantee {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         self.revokes.note(fact);
         match fact {
@@ -41,7 +38,8 @@ impl Invariant for TtlGuarantee {
                 let Some((id, ttl)) = promised(scene.state, request, response) else {
                     return Ok(());
                 };
-                let until = sent.saturating_add(certain(ttl.as_duration(), scene.bound_ppm));
+                let until =
+                    sent.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
                 let promise = self.until.entry(id).or_default();
                 *promise = until.max(*promise);
                 if scene.healed.is_some_and(|healed| healed <= *sent) {
@@ -49,17 +47,17 @@ impl Invariant for TtlGuarantee {
                     *promise = until.max(*promise);
                 }
                 return match scene.state.leases.get(&id) {
-                    None => self.judge(scene, id, judged),
-                    Some(lease) => self.judge_checkpoint(scene, id, lease.remaining, judged),
+                    None => self.check(scene, id, checks),
+                    Some(lease) => self.check_checkpoint(scene, id, lease.remaining, checks),
                 };
             }
             Fact::Agreed { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
-                    return self.judge(scene, *id, judged);
+                    return self.check(scene, *id, checks);
                 }
                 match &entry.proposal.as_ref().map(|proposal| &proposal.command) {
                     Some(Command::Grant { id, .. }) if applied.leases.contains(id) => {
-                        // Another lease under the same id: it has its own promises.
+                        // A reused ID inherits no guarantee.
                         self.until.remove(id);
                         self.healed_until.remove(id);
                     }
@@ -67,7 +65,7 @@ impl Invariant for TtlGuarantee {
                         for checkpoint in checkpoints {
                             let (id, left) = (checkpoint.id, checkpoint.remaining);
                             if applied.leases.contains(&id) {
-                                self.judge_checkpoint(scene, id, left, judged)?;
+                                self.check_checkpoint(scene, id, left, checks)?;
                             }
                         }
                     }
@@ -81,8 +79,8 @@ impl Invariant for TtlGuarantee {
 }
 
 impl TtlGuarantee {
-    /// Judges that a lease does not exist any more.
-    fn judge(&self, scene: &Scene<'_>, id: LeaseId, judged: &mut Judgements) -> Result<(), Broken> {
+    /// Checks that the lease was allowed to end.
+    fn check(&self, scene: &Scene<'_>, id: LeaseId, checks: &mut Judgements) -> Result<(), Broken> {
         let promises = [
             (Property::S2, self.until.get(&id).filter(|_| scene.clocks_hold)),
             (Property::L2, self.healed_until.get(&id)),
@@ -91,44 +89,44 @@ impl TtlGuarantee {
             let Some(until) = until else { continue };
             if *until > scene.lessees && !self.revokes.has(id) {
                 let short = until.saturating_sub(scene.lessees);
-                let what =
-                    format!("lease {id} is gone {short:?} before what its lessee was promised");
+                let what = format!("expected lease {id} to last another {short:?}, but it is gone");
                 return Err(Broken::new(property, what).about(id));
             }
-            judged.add_one(property);
+            checks.add_one(property);
         }
         Ok(())
     }
 
-    /// Judges a checkpoint that leaves `left`, all that the lease would have if its primary failed now.
-    fn judge_checkpoint(
+    /// Checks `left`, which is all that the lease would keep after a failover.
+    fn check_checkpoint(
         &self,
         scene: &Scene<'_>,
         id: LeaseId,
         left: Option<Ttl>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let (Some(until), Some(left)) = (self.until.get(&id), left) else { return Ok(()) };
         if !scene.clocks_hold {
             return Ok(());
         }
-        let end = scene.lessees + certain(left.as_duration(), scene.bound_ppm) + ROUNDING;
+        let end = scene.lessees + guaranteed_part(left.as_duration(), scene.bound_ppm) + ROUNDING;
         if *until > end {
             let short = until.saturating_sub(end);
             let what = format!(
-                "lease {id} has {left} left by its checkpoint, {short:?} less than its lessee was promised"
+                "expected lease {id}'s checkpoint to cover its guarantee, got {left}, \
+                 {short:?} short"
             );
             return Err(Broken::new(Property::S1c, what).about(id));
         }
-        judged.hold(&[Property::S1c])
+        checks.hold(&[Property::S1c])
     }
 }
 
 /// A checkpoint is in whole milliseconds.
 const ROUNDING: Duration = Duration::from_millis(1);
 
-/// The part of a ttl that a lessee can count on, whatever two clocks within the bound do.
-pub(crate) fn certain(ttl: Duration, bound_ppm: u32) -> Duration {
+/// The part of a TTL that survives the worst allowed drift of two clocks.
+pub(crate) fn guaranteed_part(ttl: Duration, bound_ppm: u32) -> Duration {
     let (less, more) = (1_000_000 - u128::from(bound_ppm), 1_000_000 + u128::from(bound_ppm));
     let nanos = ttl.as_nanos().saturating_mul(less) / more;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -140,7 +138,7 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::harness::{
-        History, Judged, checkpointed, granted, lease, renew, renewed, revoked,
+        Checked, History, checkpointed, granted, lease, renew, renewed, revoked,
     };
 
     fn answered<'a>(
@@ -172,7 +170,7 @@ mod tests {
     fn a_lease_may_end_when_its_promise_has() {
         let mut history = promised_until_15_s();
         history.at(15_000);
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Judged::Holds));
+        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
     }
 
     #[test]
@@ -183,7 +181,7 @@ mod tests {
             history.log(1, granted(7, 10_000));
             let (request, answer) = (renew(7), Ok(renewed(11_000)));
             let sent = Duration::ZERO;
-            // Told of another lease's ttl: no promise.
+            // The response is about another lease.
             history.holds(answered(&request, sent, &answer));
             let answer = Ok(renewed(10_000));
             history.holds(answered(&request, sent, &answer));
@@ -197,7 +195,7 @@ mod tests {
     fn a_clock_that_broke_its_bound_takes_the_promise_with_it() {
         let mut history = promised_until_15_s();
         history.clocks_hold = false;
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Judged::NotConcerned));
+        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::NotConcerned));
     }
 
     #[test]
@@ -221,7 +219,7 @@ mod tests {
         // Promised until 15 s.
         let mut history = promised_until_15_s();
         history.at(7_000);
-        assert_eq!(history.try_log(2, checkpointed(7, 8_000)), Ok(Judged::Holds));
+        assert_eq!(history.try_log(2, checkpointed(7, 8_000)), Ok(Checked::Holds));
         let short = history.try_log(3, checkpointed(7, 7_998));
         assert_eq!(short.map_err(|broken| broken.property), Err(Property::S1c));
     }
@@ -233,8 +231,8 @@ mod tests {
         history.log(2, checkpointed(7, 5_000));
         let (request, answer) = (renew(7), Ok(renewed(10_000)));
         let sent = Duration::ZERO;
-        let told = answered(&request, sent, &answer);
-        assert_eq!(history.see(told).map_err(|broken| broken.property), Err(Property::S1c));
+        let acknowledged = answered(&request, sent, &answer);
+        assert_eq!(history.see(acknowledged).map_err(|broken| broken.property), Err(Property::S1c));
     }
 
     #[test]
@@ -242,7 +240,7 @@ mod tests {
         let mut history = promised_until_15_s();
         let request = Request::Revoke { id: lease(7) };
         history.holds(Fact::Asked { request: &request });
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Judged::Holds));
+        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
     }
 
     #[test]
@@ -268,7 +266,7 @@ mod tests {
         history.log(2, revoked(7));
         let (request, answer) = (renew(7), Ok(renewed(10_000)));
         let sent = Duration::from_secs(11);
-        let told = answered(&request, sent, &answer);
-        assert_eq!(history.see(told).map_err(|b| b.property), Err(Property::S2));
+        let acknowledged = answered(&request, sent, &answer);
+        assert_eq!(history.see(acknowledged).map_err(|b| b.property), Err(Property::S2));
     }
 }

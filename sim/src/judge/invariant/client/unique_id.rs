@@ -1,7 +1,5 @@
-//! S2b, a picked id is new: the id of a lease that was granted without one was never that of another lease, not
-//! even of one that is gone because all members were restored from an older copy. Its lessee may still hold it.
-//!
-//! Needs nothing. Broken by ids that follow from the log alone, which comes again after a restore.
+//! S2b, unique ID: a generated ID was never used before, even by a lease lost in a restore, whose
+//! client may still hold it.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +7,11 @@ use lessor::{Command, LeaseId, LogIndex, Request, Response};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// Where each id was granted first: in which log, and at which index.
+/// The restore count and index of each ID's first grant.
 #[derive(Debug, Default)]
 pub(crate) struct UniqueId {
     granted: BTreeMap<LeaseId, (u32, LogIndex)>,
-    /// How often the log has begun anew.
+    /// The number of restores.
     log: u32,
 }
 
@@ -22,7 +20,7 @@ impl Invariant for UniqueId {
         &mut self,
         _: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::BeganAnew => self.log += 1,
@@ -40,10 +38,10 @@ impl Invariant for UniqueId {
                 ..
             } => {
                 if self.granted.get(id).is_some_and(|first| *first != (self.log, *index)) {
-                    let what = format!("lease {id} got an id that another lease has had");
+                    let what = format!("expected a new ID, but lease {id} existed before");
                     return Err(Broken::new(Property::S2b, what).about(Some(*id)));
                 }
-                return judged.hold(&[Property::S2b]);
+                return checks.hold(&[Property::S2b]);
             }
             _ => {}
         }
@@ -62,9 +60,9 @@ mod tests {
     use lessor::Ttl;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, lease, revoked};
+    use crate::judge::invariant::harness::{Checked, History, granted, lease, revoked};
 
-    fn picked(history: &mut History<UniqueId>, id: i64, index: u64) -> Result<Judged, Property> {
+    fn picked(history: &mut History<UniqueId>, id: i64, index: u64) -> Result<Checked, Property> {
         let ttl = Ttl::from_secs(10);
         let answer = &Ok(Response::Granted { id: lease(id), ttl, index: LogIndex(index) });
         let request = &Request::Grant { id: None, ttl };
@@ -77,7 +75,7 @@ mod tests {
     fn canary_an_id_that_comes_again_is_found() {
         let mut history = History::<UniqueId>::default();
         history.log(1, granted(7, 10_000));
-        assert_eq!(picked(&mut history, 7, 1), Ok(Judged::Holds));
+        assert_eq!(picked(&mut history, 7, 1), Ok(Checked::Holds));
         history.log(2, revoked(7));
         history.log(3, granted(7, 10_000));
         assert_eq!(picked(&mut history, 7, 3), Err(Property::S2b));
@@ -94,6 +92,6 @@ mod tests {
         history.log(2, granted(8, 10_000));
         assert_eq!(picked(&mut history, 8, 2), Err(Property::S2b));
         history.log(3, granted(9, 10_000));
-        assert_eq!(picked(&mut history, 9, 3), Ok(Judged::Holds));
+        assert_eq!(picked(&mut history, 9, 3), Ok(Checked::Holds));
     }
 }

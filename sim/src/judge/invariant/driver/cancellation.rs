@@ -1,8 +1,6 @@
-//! S9f, given up is let go: a request that its lessee gives up leaves the member at once. Otherwise it keeps
-//! its memory, and whoever stops the member waits for it.
-//!
-//! Needs a lessee that waits alone for this: who else asks for the same may be the one that is still served.
-//! While a process stands still it lets nothing go. Broken by a driver that did not tell its member.
+//! S9f, cancellation: a running member releases a cancelled request immediately. Otherwise it would
+//! leak memory and delay shutdown. Not checked while an identical request is pending, since the two
+//! cannot be told apart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,13 +17,13 @@ pub(crate) struct Cancellation {
 /// The requests that were sent to a member.
 #[derive(Debug, Default)]
 struct Requests {
-    /// Those that somebody waits for, by their lease.
+    /// Requests that clients await, by lease.
     wanted: BTreeMap<Option<LeaseId>, Vec<Request>>,
-    inside: BTreeMap<Ticket, Request>,
-    /// Those inside that were given up, and when.
-    given_up: BTreeMap<Ticket, Duration>,
-    /// When the member let one go last. A host may let several go, one after the other.
-    let_go: Option<Duration>,
+    admitted: BTreeMap<Ticket, Request>,
+    /// When each admitted request was cancelled.
+    cancelled: BTreeMap<Ticket, Duration>,
+    /// The time of the last release; more may follow in the same instant.
+    last_release: Option<Duration>,
 }
 
 impl Invariant for Cancellation {
@@ -33,7 +31,7 @@ impl Invariant for Cancellation {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let requests = self.members.entry(scene.member).or_default();
         match fact {
@@ -46,34 +44,35 @@ impl Invariant for Cancellation {
             Fact::GivenUp { request, .. } => {
                 let waiting = requests.leaves(request);
                 if waiting == 0 {
-                    let same = requests.inside.iter().filter(|(_, inside)| inside == request);
-                    requests.given_up.extend(same.map(|(ticket, _)| (*ticket, scene.now)));
+                    let same = requests.admitted.iter().filter(|(_, admitted)| admitted == request);
+                    requests.cancelled.extend(same.map(|(ticket, _)| (*ticket, scene.now)));
                 }
             }
             Fact::Came { ticket, request } => {
-                requests.inside.insert(*ticket, (*request).clone());
+                requests.admitted.insert(*ticket, (*request).clone());
             }
             Fact::Forgot { ticket } | Fact::Told { ticket, .. } => {
-                requests.let_go = Some(scene.now);
-                requests.inside.remove(ticket);
-                if requests.given_up.remove(ticket).is_some() {
-                    return judged.hold(&[Property::S9f]);
+                requests.last_release = Some(scene.now);
+                requests.admitted.remove(ticket);
+                if requests.cancelled.remove(ticket).is_some() {
+                    return checks.hold(&[Property::S9f]);
                 }
             }
             Fact::Resumed | Fact::Scheduled => {
-                for since in requests.given_up.values_mut() {
+                for since in requests.cancelled.values_mut() {
                     *since = scene.now;
                 }
             }
             Fact::Opened { .. } | Fact::Replaced => *requests = Requests::default(),
-            Fact::Stands { .. } if requests.let_go != Some(scene.now) => {
-                if let Some((ticket, since)) = requests.given_up.first_key_value()
-                    && scene.now.saturating_sub(*since) > A_MOMENT
+            Fact::Stands { .. } if requests.last_release != Some(scene.now) => {
+                if let Some((ticket, since)) = requests.cancelled.first_key_value()
+                    && scene.now.saturating_sub(*since) > TOLERANCE
                 {
-                    let request = &requests.inside[ticket];
+                    let request = &requests.admitted[ticket];
                     let for_long = scene.now.saturating_sub(*since);
                     let what = format!(
-                        "request {}, {request}, was given up {for_long:?} ago, and the member still has it",
+                        "expected cancelled request {} ({request}) to be released, but it \
+                         is pending after {for_long:?}",
                         ticket.0
                     );
                     return Err(Broken::new(Property::S9f, what).about(request.lease()));
@@ -86,7 +85,7 @@ impl Invariant for Cancellation {
 }
 
 impl Requests {
-    /// One lessee waits no longer for this. Says how many still do.
+    /// Removes one waiting client, and returns how many remain.
     fn leaves(&mut self, request: &Request) -> usize {
         let Some(wanted) = self.wanted.get_mut(&request.lease()) else { return 0 };
         if let Some(position) = wanted.iter().position(|other| other == request) {
@@ -100,8 +99,8 @@ impl Requests {
     }
 }
 
-/// What a few turns of the driver may take.
-const A_MOMENT: Duration = Duration::from_millis(100);
+/// Covers a few turns of the driver.
+const TOLERANCE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -110,7 +109,7 @@ mod tests {
 
     const TICKET: Ticket = Ticket(1);
 
-    /// So many lessees send the same renew, which comes in, and one of them gives it up at 1 s.
+    /// Clients send identical renews, and one cancels at 1 s.
     fn given_up_by_one_of(lessees: u32) -> History<Cancellation> {
         let mut history = History::<Cancellation>::default();
         for _ in 0..lessees {
@@ -123,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_request_that_was_given_up_and_stays_is_found() {
+    fn canary_a_request_that_was_cancelled_and_stays_is_found() {
         let mut history = given_up_by_one_of(1);
         assert_eq!(history.verdict_at(1_100), None);
         assert_eq!(history.verdict_at(1_101), Some(Property::S9f));
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn several_may_be_let_go_one_after_the_other() {
+    fn several_may_be_released_one_after_the_other() {
         let mut history = given_up_by_one_of(1);
         history.at(9_000);
         history.holds(Fact::Forgot { ticket: Ticket(0) });
@@ -141,12 +140,12 @@ mod tests {
     }
 
     #[test]
-    fn one_that_somebody_else_waits_for_may_stay() {
+    fn one_that_another_client_waits_for_may_stay() {
         assert_eq!(given_up_by_one_of(2).verdict_at(60_000), None);
     }
 
     #[test]
-    fn a_process_that_stood_still_has_a_moment_more() {
+    fn a_process_that_was_paused_gets_extra_time() {
         let mut history = given_up_by_one_of(1);
         history.at(30_000);
         history.holds(Fact::Resumed);

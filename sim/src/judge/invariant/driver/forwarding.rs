@@ -1,7 +1,5 @@
-//! S22, every member serves: a member that takes requests to the one that leads refuses none because it does not lead
-//! itself. If an answer names another one that leads, it comes from a member to which the request was taken.
-//!
-//! Needs members that forward. Broken by a weak handle that forgets to forward.
+//! S22, forwarding: a forwarding member returns `NotPrimary` with a known leader only if it has
+//! forwarded the request.
 
 use lessor::{Request, RequestError};
 
@@ -15,9 +13,9 @@ impl Invariant for Forwarding {
         &mut self,
         _: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
-        // Promotions and demotions are of the member that is asked.
+        // Promotions and demotions are never forwarded.
         let Fact::Forwards { request, taken, answer } = fact else { return Ok(()) };
         if matches!(request, Request::Promote | Request::Demote) {
             return Ok(());
@@ -25,10 +23,10 @@ impl Invariant for Forwarding {
         match answer {
             Err(RequestError::NotPrimary { leader: Some(leader) }) if !taken => {
                 let what =
-                    format!("{request}: refused, as member {leader} leads, which was not asked");
+                    format!("expected {request} to go to leader {leader}, but it was rejected");
                 Err(Broken::new(Property::S22, what).about(request.lease()))
             }
-            _ if *taken => judged.hold(&[Property::S22]),
+            _ if *taken => checks.hold(&[Property::S22]),
             _ => Ok(()),
         }
     }
@@ -39,7 +37,7 @@ mod tests {
     use lessor::MemberId;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, renew, renewed};
+    use crate::judge::invariant::harness::{Checked, History, renew, renewed};
 
     #[test]
     fn canary_a_member_that_names_the_leader_and_does_not_ask_it_is_found() {
@@ -50,10 +48,10 @@ mod tests {
             let fact = Fact::Forwards { request, taken, answer };
             history.see(fact).map_err(|broken| broken.property)
         };
-        assert_eq!(see(true, served), Ok(Judged::Holds));
-        assert_eq!(see(true, refused), Ok(Judged::Holds));
+        assert_eq!(see(true, served), Ok(Checked::Holds));
+        assert_eq!(see(true, refused), Ok(Checked::Holds));
         assert_eq!(see(false, refused), Err(Property::S22));
         let nobody = &Err(RequestError::NotPrimary { leader: None });
-        assert_eq!(see(false, nobody), Ok(Judged::NotConcerned));
+        assert_eq!(see(false, nobody), Ok(Checked::NotConcerned));
     }
 }

@@ -1,14 +1,14 @@
-//! S9, exactly one answer: no request is answered twice, and an engine that is stopped answers all that
-//! it has taken. L6: under a primary that stays, every request is answered.
+//! S9, single response: no request gets two responses, and a graceful stop responds to all.
+//!
+//! L6, eventual response: under a stable primary, every request gets a response.
 
 use crate::judge::invariant::liveness::revocation::slack;
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene, Unanswered};
 use crate::model::text;
 
-/// Needs no memory of requests: the oracle tells which are unanswered.
 #[derive(Debug, Default)]
 pub(crate) struct SingleResponse {
-    most_leases: usize,
+    peak_leases: usize,
 }
 
 impl Invariant for SingleResponse {
@@ -16,28 +16,33 @@ impl Invariant for SingleResponse {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
-            Fact::Told { ticket, asked: false, .. } => {
-                Err(Broken::new(Property::S9, format!("request {} was answered twice", ticket.0)))
-            }
+            Fact::Told { ticket, asked: false, .. } => Err(Broken::new(
+                Property::S9,
+                format!("expected one response to request {}, got two", ticket.0),
+            )),
             Fact::Stopped { unanswered: Some((ticket, request)) } => {
-                let what =
-                    format!("it has stopped without an answer to request {}, {request}", ticket.0);
+                let what = format!(
+                    "expected a response to request {} ({request}) before the stop, got \
+                         none",
+                    ticket.0
+                );
                 Err(Broken::new(Property::S9, what).about(request.lease()))
             }
             Fact::Told { asked: true, .. } | Fact::Stopped { unanswered: None } => {
-                judged.hold(&[Property::S9])
+                checks.hold(&[Property::S9])
             }
             Fact::Ended { end } => {
                 // A renew may wait for a revoke.
-                let patience =
-                    scene.config.request_timeout + slack(scene.config, self.most_leases, end);
+                let timeout =
+                    scene.config.request_timeout + slack(scene.config, self.peak_leases, end);
                 for Unanswered { member, ticket, came, request } in &end.unanswered {
-                    if scene.now >= came.max(&end.stable_since).saturating_add(patience) {
+                    if scene.now >= came.max(&end.stable_since).saturating_add(timeout) {
                         let what = format!(
-                            "member {member} never answered request {}, {request}, which came at {}",
+                            "expected a response to request {} ({request}), received at {}, \
+                             got none",
                             ticket.0,
                             text::moment(*came),
                         );
@@ -45,10 +50,10 @@ impl Invariant for SingleResponse {
                         return Err(Broken::new(Property::L6, what).of(*member).about(lease));
                     }
                 }
-                judged.hold(&[Property::L6])
+                checks.hold(&[Property::L6])
             }
             Fact::Agreed { .. } => {
-                self.most_leases = self.most_leases.max(scene.state.leases.len());
+                self.peak_leases = self.peak_leases.max(scene.state.leases.len());
                 Ok(())
             }
             _ => Ok(()),
@@ -64,15 +69,15 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::End;
-    use crate::judge::invariant::harness::{History, Judged, renew};
+    use crate::judge::invariant::harness::{Checked, History, renew};
 
     #[test]
     fn canary_a_second_answer_is_found() {
         let mut history = History::<SingleResponse>::default();
         let (ticket, durable) = (Ticket(1), LogIndex(0));
-        let told = |asked| Fact::Told { ticket, asked, speaks_of: durable, durable };
-        assert_eq!(history.see(told(true)), Ok(Judged::Holds));
-        assert_eq!(history.see(told(false)).map_err(|b| b.property), Err(Property::S9));
+        let acknowledged = |asked| Fact::Told { ticket, asked, speaks_of: durable, durable };
+        assert_eq!(history.see(acknowledged(true)), Ok(Checked::Holds));
+        assert_eq!(history.see(acknowledged(false)).map_err(|b| b.property), Err(Property::S9));
     }
 
     #[test]
@@ -90,14 +95,14 @@ mod tests {
         let (member, ticket, came) = (MemberId(1), Ticket(12), Duration::from_secs(5));
         let unanswered = vec![Unanswered { member, ticket, came, request: renew(7) }];
         let end = End { unanswered, ..End::default() };
-        // Seven seconds of patience, a retry of three, one for the rate.
+        // A timeout of seven seconds, a retry of three, one for the rate.
         history.at(15_999);
-        assert_eq!(history.see(Fact::Ended { end: &end }), Ok(Judged::Holds));
+        assert_eq!(history.see(Fact::Ended { end: &end }), Ok(Checked::Holds));
         history.at(16_000);
         let found = history.see(Fact::Ended { end: &end }).expect_err("it is owed");
         assert_eq!((found.property, found.member), (Property::L6, Some(MemberId(1))));
         assert_eq!(found.lease, LeaseId::new(7));
-        let what = "member 1 never answered request 12, renew lease 7, which came at 5.000";
+        let what = "expected a response to request 12 (renew lease 7), received at 5.000, got none";
         assert_eq!(found.what, what);
     }
 }

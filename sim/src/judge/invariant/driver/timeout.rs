@@ -1,13 +1,8 @@
-//! S9d, an answer comes in time: every request is answered, with success or as unknown, within the
-//! request timeout on the member's clock, whatever the disk does. Only a renew that waits for the
-//! revoke of its lease may take longer, and it is answered as soon as its member has applied the
-//! revoke. A request that nobody waits for needs no answer. A member that is to give up its leadership
-//! needs nobody for that, and is never in doubt whether it has.
+//! S9d, request timeout: every request that is not cancelled gets a response within the timeout on
+//! the member's clock, whatever the disk does. The exception is a renew that waits for a revoke,
+//! which gets its response once that is applied. A demotion is local, so never ends `Unknown`.
 //!
-//! The time needs clocks that keep their bound: a clock that steps or changes its rate wakes
-//! nobody. A process that stands still answers nothing; requests from before have a moment more
-//! when it goes on. Broken by a disk that stalls: answers waited for commits that they did not
-//! speak of.
+//! Needs steady clocks. A pause extends the deadline until the process resumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,26 +11,25 @@ use lessor::{Instant, LeaseId, MemberId, Request, RequestError, Ticket};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// When each request of each member is to be answered at the latest.
 #[derive(Debug, Default)]
 pub(crate) struct Timeout {
     open: BTreeMap<MemberId, BTreeMap<Ticket, Open>>,
-    /// When each process last went on after it stood still: requests from meanwhile come in only then.
+    /// When each process last resumed. Requests sent during a pause arrive only then.
     resumed: BTreeMap<MemberId, Instant>,
     renews: BTreeMap<MemberId, Renews>,
-    /// The demotions that were asked of each member since it last stood still.
+    /// Demotions requested since the last pause.
     demotions: BTreeMap<MemberId, BTreeSet<Ticket>>,
 }
 
-/// A request without an answer.
+/// A pending request.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     lease: Option<LeaseId>,
-    /// Until when it may wait.
+    /// Its deadline.
     end: Instant,
 }
 
-/// The renews in a member that are not decided.
+/// A member's undecided renews.
 #[derive(Debug, Default)]
 struct Renews {
     of: BTreeMap<Ticket, LeaseId>,
@@ -81,7 +75,7 @@ impl Invariant for Timeout {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let renews = self.renews.entry(scene.member).or_default();
         renews.note(fact);
@@ -89,13 +83,14 @@ impl Invariant for Timeout {
             && let Some((ticket, id)) = renews.due.pop_first()
         {
             let what = format!(
-                "request {}, renew lease {id}, waits on, though the lease was revoked",
+                "expected a response to request {} (renew lease {id}) after the revoke, got \
+                 none",
                 ticket.0
             );
             return Err(Broken::new(Property::S9d, what).about(id));
         }
         let demotions = self.demotions.entry(scene.member).or_default();
-        // One that was asked while the process stood still comes later, and its time may be up by then.
+        // A request sent during a pause may have timed out on arrival.
         let resumed = self.resumed.get(&scene.member).copied().unwrap_or_default();
         match fact {
             Fact::Came { ticket, request: Request::Demote } if scene.clock >= resumed => {
@@ -105,8 +100,10 @@ impl Invariant for Timeout {
             Fact::Decided { ticket, answer: Err(RequestError::Unknown) }
                 if scene.clocks_steady && demotions.remove(ticket) =>
             {
-                let what =
-                    format!("request {}, to give up its leadership, came to nothing", ticket.0);
+                let what = format!(
+                    "expected request {} (demote) to complete, got an unknown outcome",
+                    ticket.0
+                );
                 return Err(Broken::new(Property::S9d, what));
             }
             _ => {}
@@ -130,14 +127,14 @@ impl Invariant for Timeout {
             Fact::Told { ticket, .. } => {
                 let Some(request) = open.remove(ticket) else { return Ok(()) };
                 if scene.clocks_steady {
-                    judge(scene, *ticket, request)?;
-                    return judged.hold(&[Property::S9d]);
+                    check(scene, *ticket, request)?;
+                    return checks.hold(&[Property::S9d]);
                 }
             }
             // The first has waited longest.
             Fact::Stands { .. } if scene.clocks_steady => {
                 if let Some((ticket, request)) = open.first_key_value() {
-                    return judge(scene, *ticket, *request);
+                    return check(scene, *ticket, *request);
                 }
             }
             _ => {}
@@ -146,19 +143,22 @@ impl Invariant for Timeout {
     }
 }
 
-fn judge(scene: &Scene<'_>, ticket: Ticket, request: Open) -> Result<(), Broken> {
+fn check(scene: &Scene<'_>, ticket: Ticket, request: Open) -> Result<(), Broken> {
     let Open { lease, end } = request;
-    if scene.clock <= end.saturating_add(A_MOMENT) {
+    if scene.clock <= end.saturating_add(TOLERANCE) {
         return Ok(());
     }
     let late = scene.clock.saturating_since(end);
-    let of = lease.map_or(String::new(), |id| format!(", of lease {id},"));
-    let what = format!("request {}{of} has waited {late:?} longer than it may", ticket.0);
+    let of = lease.map_or(String::new(), |id| format!(" (lease {id})"));
+    let what = format!(
+        "expected a response to request {}{of} by its timeout, but it is {late:?} late",
+        ticket.0
+    );
     Err(Broken::new(Property::S9d, what).about(lease))
 }
 
-/// What a timer and a few turns of the driver may take.
-const A_MOMENT: Duration = Duration::from_millis(100);
+/// Covers a timer and a few turns of the driver.
+const TOLERANCE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -169,12 +169,12 @@ mod tests {
 
     const TICKET: Ticket = Ticket(1);
 
-    fn told<'a>() -> Fact<'a> {
+    fn acknowledged<'a>() -> Fact<'a> {
         let nowhere = LogIndex(0);
         Fact::Told { ticket: TICKET, asked: true, speaks_of: nowhere, durable: nowhere }
     }
 
-    /// A request that came at 1 s. It has seven.
+    /// A request received at 1 s, with a timeout of 7 s.
     fn asked() -> History<Timeout> {
         let mut history = History::<Timeout>::default();
         history.at(1_000);
@@ -187,16 +187,16 @@ mod tests {
     }
 
     #[test]
-    fn canary_an_answer_that_comes_late_is_found() {
+    fn canary_a_response_that_comes_late_is_found() {
         for (at, late) in [(8_100, None), (8_101, Some(Property::S9d))] {
             let mut history = asked();
             history.at(at);
-            assert_eq!(verdict(&mut history, told()), late, "{at}");
+            assert_eq!(verdict(&mut history, acknowledged()), late, "{at}");
         }
     }
 
     #[test]
-    fn canary_a_request_that_a_member_goes_on_without_answering_is_found() {
+    fn canary_a_request_that_a_member_continues_without_answering_is_found() {
         let stands = || Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
         let mut history = asked();
         history.at(8_100);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_demotion_that_comes_to_nothing_is_found() {
+    fn canary_a_demotion_that_times_out_is_found() {
         let unknown = &Err(RequestError::Unknown);
         for (before, found) in [(None, Some(Property::S9d)), (Some(Fact::Scheduled), None)] {
             let mut history = History::<Timeout>::default();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demotion_that_was_asked_while_the_process_stood_still_may_be_too_late() {
+    fn a_demotion_that_was_asked_while_the_process_was_paused_may_be_too_late() {
         let mut history = History::<Timeout>::default();
         history.at(9_000);
         history.holds(Fact::Resumed);
@@ -250,26 +250,26 @@ mod tests {
     }
 
     #[test]
-    fn one_that_waits_for_a_revoke_or_that_nobody_waits_for_may_take_longer() {
+    fn one_that_waits_for_a_revoke_or_that_is_cancelled_may_take_longer() {
         for fact in [Fact::Waits { ticket: TICKET }, Fact::Forgot { ticket: TICKET }] {
             let mut history = asked();
             history.holds(fact);
             history.at(60_000);
-            assert_eq!(verdict(&mut history, told()), None);
+            assert_eq!(verdict(&mut history, acknowledged()), None);
         }
     }
 
     #[test]
-    fn a_process_that_stood_still_has_a_moment_more() {
+    fn a_process_that_was_paused_gets_extra_time() {
         let mut history = asked();
         history.at(30_000);
         history.holds(Fact::Resumed);
         history.at(30_100);
-        assert_eq!(verdict(&mut history, told()), None);
-        // A request from meanwhile comes in with the moment at which it was asked.
+        assert_eq!(verdict(&mut history, acknowledged()), None);
+        // A request sent during the pause carries its send time.
         history.at(20_000);
         history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
         history.at(30_100);
-        assert_eq!(verdict(&mut history, told()), None);
+        assert_eq!(verdict(&mut history, acknowledged()), None);
     }
 }

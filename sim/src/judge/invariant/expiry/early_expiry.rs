@@ -1,10 +1,9 @@
-//! S1, never early: on the clock of the member that decides, no lease is in an expired batch before
-//! the time that its grant, its last renew or the promotion gave it is over.
+//! S1, no early expiry: on the primary's clock, no lease expires before the deadline set by its
+//! grant, its last renew or the promotion.
 
 use super::earliest::Earliest;
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// When each lease may expire.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyExpiry {
     earliest: Earliest,
@@ -15,11 +14,11 @@ impl Invariant for EarlyExpiry {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         self.earliest.note(scene, fact);
         let Fact::Expired { batch } = fact else { return Ok(()) };
-        if !self.earliest.reigns(scene.member) {
+        if !self.earliest.is_primary(scene.member) {
             return Ok(());
         }
         for id in &batch.leases {
@@ -27,11 +26,11 @@ impl Invariant for EarlyExpiry {
                 && bound > scene.latest
             {
                 let early = bound.saturating_since(scene.latest);
-                let what = format!("lease {id} expired {early:?} early");
+                let what = format!("expected lease {id} to last another {early:?}, but it expired");
                 return Err(Broken::new(Property::S1, what).about(*id));
             }
         }
-        judged.hold(&[Property::S1])
+        checks.hold(&[Property::S1])
     }
 }
 
@@ -40,7 +39,7 @@ mod tests {
     use lessor::{ExpiredBatch, LogIndex, Request, Response, Ttl};
 
     use crate::judge::invariant::harness::{
-        History, Judged, batch, granted, lease, millis, promoted, renew, renewed, revoked,
+        Checked, History, batch, granted, lease, millis, promoted, renew, renewed, revoked,
     };
     use std::time::Duration;
 
@@ -54,7 +53,7 @@ mod tests {
         history
     }
 
-    fn expired(history: &mut History<EarlyExpiry>, at: u64) -> Result<Judged, Broken> {
+    fn expired(history: &mut History<EarlyExpiry>, at: u64) -> Result<Checked, Broken> {
         history.at(at);
         let batch: ExpiredBatch = batch(&[7]);
         history.see(Fact::Expired { batch: &batch })
@@ -62,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_lease_that_expires_on_time_after_a_promotion_is_fine() {
-        assert_eq!(expired(&mut primary(), 12_000), Ok(Judged::Holds));
+        assert_eq!(expired(&mut primary(), 12_000), Ok(Checked::Holds));
     }
 
     #[test]
@@ -84,7 +83,7 @@ mod tests {
             response: &response,
         });
         assert_eq!(expired(&mut history, 14_999).map_err(|b| b.property), Err(Property::S1));
-        assert_eq!(expired(&mut history, 15_000), Ok(Judged::Holds));
+        assert_eq!(expired(&mut history, 15_000), Ok(Checked::Holds));
     }
 
     #[test]
@@ -94,19 +93,19 @@ mod tests {
         history.latest = millis(11_999);
         assert!(expired(&mut history, 500).is_err());
         history.latest = millis(12_000);
-        assert_eq!(expired(&mut history, 500), Ok(Judged::Holds));
+        assert_eq!(expired(&mut history, 500), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_grant_in_a_reign_that_expires_early_is_found() {
+    fn canary_a_grant_in_a_term_that_expires_early_is_found() {
         let mut history = History::<EarlyExpiry>::default();
         history.holds(promoted());
         history.log(1, granted(7, 10_000));
         assert_eq!(expired(&mut history, 9_999).map_err(|b| b.property), Err(Property::S1));
-        assert_eq!(expired(&mut history, 10_000), Ok(Judged::Holds));
+        assert_eq!(expired(&mut history, 10_000), Ok(Checked::Holds));
     }
 
-    /// Found by seed 1123: a pause of 38 s, then the grant, the revoke and the next grant at once.
+    /// After a pause, a grant, its revoke and the next grant arrive in one delivery.
     #[test]
     fn what_is_told_of_an_earlier_lease_of_the_same_id_promises_nothing_of_this_one() {
         let mut history = History::<EarlyExpiry>::default();
@@ -125,7 +124,7 @@ mod tests {
             response: &response,
         });
         assert_eq!(expired(&mut history, 999).map_err(|b| b.property), Err(Property::S1));
-        assert_eq!(expired(&mut history, 1_000), Ok(Judged::Holds));
+        assert_eq!(expired(&mut history, 1_000), Ok(Checked::Holds));
     }
 
     #[test]

@@ -12,19 +12,19 @@ use std::time::Duration;
 
 use lessor::{Instant, LeaseId, MemberId};
 
-use crate::judge::invariant::waiting::{HeldBack, Renewing};
+use crate::judge::invariant::waiting::{Backpressure, Renewing};
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
 /// The reign of each member.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryOrder {
-    reigns: BTreeMap<MemberId, Reign>,
+    leaderships: BTreeMap<MemberId, Leadership>,
     renewing: Renewing,
-    held: HeldBack,
+    held: Backpressure,
 }
 
 #[derive(Debug, Default)]
-struct Reign {
+struct Leadership {
     /// When each lease is due that has not left yet, as it was last seen before that moment.
     due: BTreeMap<LeaseId, Instant>,
     /// Whether that was after the last input.
@@ -40,90 +40,93 @@ impl Invariant for ExpiryOrder {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         self.held.note(scene, fact);
         if let Some(id) = self.renewing.note(scene, fact)
-            && let Some(reign) = self.reigns.get_mut(&scene.member)
+            && let Some(leadership) = self.leaderships.get_mut(&scene.member)
         {
             // Its earlier deadline does not count, until the member is looked at again.
-            reign.due.remove(&id);
+            leadership.due.remove(&id);
         }
         match fact {
             Fact::Promoted { .. } | Fact::Demoted | Fact::Opened { .. } => {
-                self.reigns.remove(&scene.member);
+                self.leaderships.remove(&scene.member);
                 return Ok(());
             }
             _ if scene.latest > scene.clock => {
-                self.reigns.remove(&scene.member);
+                self.leaderships.remove(&scene.member);
                 return Ok(());
             }
             _ => {}
         }
         match fact {
             Fact::Applied { applied, .. } => {
-                if let (Some((id, _)), Some(reign)) =
-                    (&applied.revoked, self.reigns.get_mut(&scene.member))
+                if let (Some((id, _)), Some(leadership)) =
+                    (&applied.revoked, self.leaderships.get_mut(&scene.member))
                 {
-                    reign.due.remove(id);
-                    reign.left.remove(id);
+                    leadership.due.remove(id);
+                    leadership.left.remove(id);
                 }
             }
             Fact::Stands { .. } => {
-                if let Some(reign) = self.reigns.get_mut(&scene.member)
-                    && !std::mem::take(&mut reign.seen)
+                if let Some(leadership) = self.leaderships.get_mut(&scene.member)
+                    && !std::mem::take(&mut leadership.seen)
                 {
-                    reign.due.clear();
+                    leadership.due.clear();
                 }
             }
             Fact::After { deadlines, primary: true, .. } => {
-                let reign = self.reigns.entry(scene.member).or_default();
-                reign.seen = true;
+                let leadership = self.leaderships.entry(scene.member).or_default();
+                leadership.seen = true;
                 for (id, deadline) in *deadlines {
                     // An overdue lease seems to be due now.
                     if let Some(deadline) = deadline
                         && *deadline > scene.clock
                     {
-                        reign.due.insert(*id, *deadline);
-                        reign.left.remove(id);
+                        leadership.due.insert(*id, *deadline);
+                        leadership.left.remove(id);
                     }
                 }
             }
             Fact::Expired { batch } => {
-                let reign = self.reigns.entry(scene.member).or_default();
-                let due = batch.leases.iter().filter_map(|id| reign.due.get(id));
-                let last = due.max().copied().filter(|_| reign.seen);
+                let leadership = self.leaderships.entry(scene.member).or_default();
+                let due = batch.leases.iter().filter_map(|id| leadership.due.get(id));
+                let last = due.max().copied().filter(|_| leadership.seen);
                 for id in &batch.leases {
-                    reign.due.remove(id);
-                    reign.left.insert(*id, scene.clock);
+                    leadership.due.remove(id);
+                    leadership.left.insert(*id, scene.clock);
                 }
                 let Some(last) = last else { return Ok(()) };
                 let overtaken = |id: &LeaseId, due: &Instant| {
                     *due < last && !self.renewing.has(scene.member, *id)
                 };
-                if let Some((id, due)) = reign.due.iter().find(|(id, due)| overtaken(id, due)) {
+                if let Some((id, due)) = leadership.due.iter().find(|(id, due)| overtaken(id, due))
+                {
                     let by = last.saturating_since(*due);
                     let what = format!("lease {id} was due {by:?} before one that has left first");
                     return Err(Broken::new(Property::L8, what).about(*id));
                 }
-                return judged.hold(&[Property::L8]);
+                return checks.hold(&[Property::L8]);
             }
             Fact::Timer { .. } => {
-                let Some(reign) = self.reigns.get_mut(&scene.member) else { return Ok(()) };
+                let Some(leadership) = self.leaderships.get_mut(&scene.member) else {
+                    return Ok(());
+                };
                 let held = self.held.may_wait(scene, scene.clock);
                 let few = scene.config.revoke_rate.get().div_ceil(2) as usize;
                 if held || scene.state.leases.len() > few {
-                    reign.crowded = scene.clock;
+                    leadership.crowded = scene.clock;
                     return Ok(());
                 }
-                let patience = scene.config.retry_interval + TICK;
-                for (id, left) in &reign.left {
-                    let waits = scene.clock.saturating_since(reign.crowded.max(*left));
-                    if waits > patience {
+                let timeout = scene.config.retry_interval + TICK;
+                for (id, left) in &leadership.left {
+                    let waits = scene.clock.saturating_since(leadership.crowded.max(*left));
+                    if waits > timeout {
                         let what = format!("lease {id} has left {waits:?} ago, and not again");
                         return Err(Broken::new(Property::L4, what).about(*id));
                     }
-                    judged.add_one(Property::L4);
+                    checks.add_one(Property::L4);
                 }
             }
             _ => {}
@@ -141,7 +144,7 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::harness::{
-        History, Judged, batch, granted, lease, millis, renew, revoked,
+        Checked, History, batch, granted, lease, millis, renew, revoked,
     };
 
     /// Two leases, due at 10 s and 11 s.
@@ -156,13 +159,13 @@ mod tests {
         history
     }
 
-    fn leaves(history: &mut History<ExpiryOrder>, at: u64, id: i64) -> Result<Judged, Property> {
+    fn leaves(history: &mut History<ExpiryOrder>, at: u64, id: i64) -> Result<Checked, Property> {
         history.at(at);
         let batch = batch(&[id]);
         history.see(Fact::Expired { batch: &batch }).map_err(|broken| broken.property)
     }
 
-    fn timer(history: &mut History<ExpiryOrder>, at: u64) -> Result<Judged, Property> {
+    fn timer(history: &mut History<ExpiryOrder>, at: u64) -> Result<Checked, Property> {
         history.at(at);
         history.see(Fact::Timer { idle: false }).map_err(|broken| broken.property)
     }
@@ -171,13 +174,13 @@ mod tests {
     fn canary_a_lease_that_leaves_before_its_turn_is_found() {
         assert_eq!(leaves(&mut primary(), 12_000, 8), Err(Property::L8));
         let mut history = primary();
-        assert_eq!(leaves(&mut history, 12_000, 7), Ok(Judged::Holds));
-        assert_eq!(leaves(&mut history, 12_000, 8), Ok(Judged::Holds));
+        assert_eq!(leaves(&mut history, 12_000, 7), Ok(Checked::Holds));
+        assert_eq!(leaves(&mut history, 12_000, 8), Ok(Checked::Holds));
     }
 
     #[test]
     fn canary_only_a_lease_that_is_being_renewed_may_be_overtaken() {
-        for (renewed, verdict) in [(7, Ok(Judged::Holds)), (8, Err(Property::L8))] {
+        for (renewed, verdict) in [(7, Ok(Checked::Holds)), (8, Err(Property::L8))] {
             let mut history = primary();
             history.holds(Fact::Came { ticket: Ticket(1), request: &renew(renewed) });
             assert_eq!(leaves(&mut history, 12_000, 8), verdict);
@@ -191,19 +194,19 @@ mod tests {
             let (applied, digest) = (LogIndex(2), Digest::default());
             history.holds(Fact::Stands { applied, digest });
         }
-        assert_eq!(leaves(&mut history, 12_000, 8), Ok(Judged::NotConcerned));
+        assert_eq!(leaves(&mut history, 12_000, 8), Ok(Checked::NotConcerned));
     }
 
     #[test]
     fn canary_a_lease_that_leaves_once_and_never_again_is_found() {
         let mut history = primary();
-        assert_eq!(leaves(&mut history, 10_000, 7), Ok(Judged::Holds));
+        assert_eq!(leaves(&mut history, 10_000, 7), Ok(Checked::Holds));
         // A retry of three seconds.
-        assert_eq!(timer(&mut history, 14_000), Ok(Judged::Holds));
+        assert_eq!(timer(&mut history, 14_000), Ok(Checked::Holds));
         assert_eq!(timer(&mut history, 14_001), Err(Property::L4));
-        assert_eq!(leaves(&mut history, 14_001, 7), Ok(Judged::NotConcerned));
-        assert_eq!(timer(&mut history, 14_001), Ok(Judged::Holds));
+        assert_eq!(leaves(&mut history, 14_001, 7), Ok(Checked::NotConcerned));
+        assert_eq!(timer(&mut history, 14_001), Ok(Checked::Holds));
         history.log(3, revoked(7));
-        assert_eq!(timer(&mut history, 60_000), Ok(Judged::NotConcerned));
+        assert_eq!(timer(&mut history, 60_000), Ok(Checked::NotConcerned));
     }
 }

@@ -1,11 +1,10 @@
-//! S1b, no deadline goes down: within a reign neither a renew nor a checkpoint nor a second
-//! promotion makes a lease due earlier. S13: a deadline is never further away than the ttl, the
-//! extension and the most that smoothing may add, and nobody is told of more. S16: no lease is due
-//! earlier because a clock steps back.
+//! S1b, monotonic deadline: no renew, checkpoint or repeated promotion moves a deadline earlier.
 //!
-//! Needs nothing. Judged while a member holds few leases, S1b and S13 while its clock has not
-//! stepped back; answers are always judged. Broken by CockroachDB #121480 and #123442, etcd #6537,
-//! #9006, #9395 and #17642.
+//! S13, deadline bound: no remaining time, held or reported, exceeds TTL, extension and smoothing.
+//!
+//! S16, backward clock step: such a step shortens no lease.
+//!
+//! Deadlines are checked while a member has few leases; responses always.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,11 +14,11 @@ use lessor::{Instant, LeaseId, MemberId, Response};
 use crate::judge::invariant::liveness::revocation::smoothing;
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// The deadlines of each reign, as they were after the last input.
+/// Each primary's deadlines after its last input.
 #[derive(Debug, Default)]
 pub(crate) struct Monotonicity {
-    reigns: BTreeMap<MemberId, BTreeMap<LeaseId, Instant>>,
-    /// The most leases of each reign: up to that many may have been spread.
+    leaderships: BTreeMap<MemberId, BTreeMap<LeaseId, Instant>>,
+    /// The peak lease count since promotion, which bounds smoothing.
     most: BTreeMap<MemberId, usize>,
 }
 
@@ -28,13 +27,13 @@ impl Invariant for Monotonicity {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let most = self.most.entry(scene.member).or_default();
         *most = scene.state.leases.len().max(*most);
         match fact {
             Fact::Promoted { again: false, .. } | Fact::Demoted | Fact::Opened { .. } => {
-                self.reigns.remove(&scene.member);
+                self.leaderships.remove(&scene.member);
                 *most = scene.state.leases.len();
             }
             Fact::Served { response: Response::Lookup(Some(status)), .. } => {
@@ -42,24 +41,26 @@ impl Invariant for Monotonicity {
                 let ttl = status.record.ttl;
                 if status.remaining > ttl.as_duration() + scene.config.extend + spread + TICK {
                     let (id, remaining) = (status.record.id, status.remaining);
-                    let what =
-                        format!("a lessee is told that lease {id} of {ttl} has {remaining:?}");
+                    let what = format!(
+                        "expected lease {id} to report at most {ttl} plus extension, got \
+                             {remaining:?}"
+                    );
                     return Err(Broken::new(Property::S13, what).about(id));
                 }
-                return judged.hold(&[Property::S13]);
+                return checks.hold(&[Property::S13]);
             }
             Fact::Applied { applied, .. } => {
-                if let (Some((id, _)), Some(reign)) =
-                    (&applied.revoked, self.reigns.get_mut(&scene.member))
+                if let (Some((id, _)), Some(leadership)) =
+                    (&applied.revoked, self.leaderships.get_mut(&scene.member))
                 {
-                    reign.remove(id);
+                    leadership.remove(id);
                 }
             }
             Fact::After { deadlines, primary: true, .. } => {
-                let before = self.reigns.remove(&scene.member).unwrap_or_default();
+                let before = self.leaderships.remove(&scene.member).unwrap_or_default();
                 if scene.latest > scene.clock {
-                    let verdict = stepped_back(scene, &before, deadlines, judged);
-                    self.reigns.insert(scene.member, before);
+                    let verdict = stepped_back(scene, &before, deadlines, checks);
+                    self.leaderships.insert(scene.member, before);
                     return verdict;
                 }
                 let most = scene.config.extend + smoothing(scene.config, *most);
@@ -72,8 +73,11 @@ impl Invariant for Monotonicity {
                     let bound = scene.clock.saturating_add(lease.ttl.as_duration() + most + TICK);
                     if *deadline > bound {
                         let far = deadline.saturating_since(scene.clock);
-                        let what =
-                            format!("lease {id} has {far:?} left, of a ttl of {}", lease.ttl);
+                        let what = format!(
+                            "expected lease {id} to have at most {} plus extension, got \
+                                 {far:?}",
+                            lease.ttl
+                        );
                         return Err(Broken::new(Property::S13, what).about(*id));
                     }
                     // A lease that is due has nothing left, however late it is.
@@ -82,13 +86,14 @@ impl Invariant for Monotonicity {
                         && was.saturating_since(*deadline) > Duration::ZERO
                     {
                         let by = was.saturating_since(*deadline);
-                        let what = format!("the deadline of lease {id} went down by {by:?}");
+                        let what =
+                            format!("expected lease {id} to keep its deadline, but it lost {by:?}");
                         return Err(Broken::new(Property::S1b, what).about(*id));
                     }
                     after.insert(*id, *deadline);
                 }
-                self.reigns.insert(scene.member, after);
-                return judged.hold(&[Property::S13, Property::S1b]);
+                self.leaderships.insert(scene.member, after);
+                return checks.hold(&[Property::S13, Property::S1b]);
             }
             _ => {}
         }
@@ -96,27 +101,27 @@ impl Invariant for Monotonicity {
     }
 }
 
-/// Judges deadlines on a clock that has stepped back. The core measures what remains from a moment that
-/// may be as late as the latest that its process has seen.
+/// After a backward step, the core may measure from any time up to the latest one seen.
 fn stepped_back(
     scene: &Scene<'_>,
     before: &BTreeMap<LeaseId, Instant>,
     deadlines: &BTreeMap<LeaseId, Option<Instant>>,
-    judged: &mut Judgements,
+    checks: &mut Judgements,
 ) -> Result<(), Broken> {
     for (id, was) in before.iter().filter(|(_, was)| **was > scene.latest) {
         let Some(deadline) = deadlines.get(id).copied().flatten() else { continue };
         let left = deadline.saturating_since(scene.clock);
         if scene.latest.saturating_add(left) < *was {
             let by = was.saturating_since(scene.latest.saturating_add(left));
-            let what = format!("a clock that stepped back has ended lease {id} {by:?} earlier");
+            let what =
+                format!("expected lease {id} to keep its deadline, but a clock step took {by:?}");
             return Err(Broken::new(Property::S16, what).about(*id));
         }
     }
-    judged.hold(&[Property::S16])
+    checks.hold(&[Property::S16])
 }
 
-/// What a count of seconds may be rounded by.
+/// Allows for rounding to seconds.
 const TICK: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -124,9 +129,9 @@ mod tests {
     use lessor::{LeaseRecord, LeaseStatus, Request, Ttl};
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, lease, millis};
+    use crate::judge::invariant::harness::{Checked, History, granted, lease, millis};
 
-    fn after(history: &mut History<Monotonicity>, at: u64, due: u64) -> Result<Judged, Property> {
+    fn after(history: &mut History<Monotonicity>, at: u64, due: u64) -> Result<Checked, Property> {
         history.at(at);
         let deadlines = BTreeMap::from([(lease(7), Some(millis(due)))]);
         let items = BTreeMap::new();
@@ -144,25 +149,25 @@ mod tests {
     #[test]
     fn canary_a_deadline_that_goes_down_is_found() {
         let mut history = primary();
-        assert_eq!(after(&mut history, 0, 10_000), Ok(Judged::Holds));
-        assert_eq!(after(&mut history, 1_000, 11_000), Ok(Judged::Holds));
+        assert_eq!(after(&mut history, 0, 10_000), Ok(Checked::Holds));
+        assert_eq!(after(&mut history, 1_000, 11_000), Ok(Checked::Holds));
         assert_eq!(after(&mut history, 2_000, 10_999), Err(Property::S1b));
     }
 
     #[test]
     fn canary_a_step_back_that_takes_from_a_lease_is_found() {
         let mut history = primary();
-        assert_eq!(after(&mut history, 5_000, 10_000), Ok(Judged::Holds));
-        // The clock shows 3 s; its process has seen 5 s, from which the core goes on.
+        assert_eq!(after(&mut history, 5_000, 10_000), Ok(Checked::Holds));
+        // The clock shows 3 s, but the core continues from 5 s.
         history.latest = millis(5_000);
-        assert_eq!(after(&mut history, 3_000, 8_000), Ok(Judged::Holds));
+        assert_eq!(after(&mut history, 3_000, 8_000), Ok(Checked::Holds));
         assert_eq!(after(&mut history, 3_000, 7_999), Err(Property::S16));
     }
 
     #[test]
     fn canary_a_lessee_that_is_told_of_too_much_is_found() {
         let mut history = primary();
-        let mut told = |secs| {
+        let mut acknowledged = |secs| {
             let record = LeaseRecord { id: lease(7), ttl: Ttl::from_secs(10), remaining: None };
             let remaining = Duration::from_secs(secs);
             let response =
@@ -171,13 +176,13 @@ mod tests {
             let served = Fact::Served { request, asked, came: Duration::ZERO, response };
             history.see(served).map_err(|broken| broken.property)
         };
-        assert_eq!(told(12), Ok(Judged::Holds));
-        assert_eq!(told(13), Err(Property::S13));
+        assert_eq!(acknowledged(12), Ok(Checked::Holds));
+        assert_eq!(acknowledged(13), Err(Property::S13));
     }
 
     #[test]
     fn canary_a_deadline_that_is_too_far_away_is_found() {
-        assert_eq!(after(&mut primary(), 0, 12_000), Ok(Judged::Holds));
+        assert_eq!(after(&mut primary(), 0, 12_000), Ok(Checked::Holds));
         assert_eq!(after(&mut primary(), 0, 12_001), Err(Property::S13));
     }
 }

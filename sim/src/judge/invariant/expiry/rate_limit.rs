@@ -1,8 +1,5 @@
-//! S10, as many a second as the rate: within one reign, in any second `[t, t + 1 s)` of a member's
-//! clock, at most as many leases leave it in expired batches as the revoke rate allows.
-//!
-//! Needs a clock that has not stepped back. Broken by etcd #9360, #9496, #9699 and #11495, where
-//! the bound held for each batch.
+//! S10, expiry rate limit: a primary expires at most `revoke_rate` leases in any second `[t, t + 1
+//! s)` of its clock. Not checked after a backward step.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,7 +8,7 @@ use lessor::{Instant, MemberId};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// The batches of the last second of each reign.
+/// Each primary's batches of the last second.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimit {
     last: BTreeMap<MemberId, VecDeque<(Instant, usize)>>,
@@ -22,7 +19,7 @@ impl Invariant for RateLimit {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Promoted { again: false, .. } | Fact::Opened { .. } => {
@@ -44,10 +41,10 @@ impl Invariant for RateLimit {
                 let count: usize = last.iter().map(|(_, count)| count).sum();
                 let most = scene.config.revoke_rate.get() as usize;
                 if count > most {
-                    let what = format!("{count} leases expired in a second, but {most} may");
+                    let what = format!("expected at most {most} expiries in a second, got {count}");
                     return Err(Broken::new(Property::S10, what));
                 }
-                return judged.hold(&[Property::S10]);
+                return checks.hold(&[Property::S10]);
             }
             _ => {}
         }
@@ -60,9 +57,9 @@ mod tests {
     use lessor::ExpiredBatch;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, lease};
+    use crate::judge::invariant::harness::{Checked, History, lease};
 
-    fn expire(history: &mut History<RateLimit>, at: u64, count: i64) -> Result<Judged, Broken> {
+    fn expire(history: &mut History<RateLimit>, at: u64, count: i64) -> Result<Checked, Broken> {
         history.at(at);
         let batch = ExpiredBatch { leases: (1..=count).map(lease).collect() };
         history.see(Fact::Expired { batch: &batch })
@@ -71,15 +68,15 @@ mod tests {
     #[test]
     fn canary_a_rate_that_is_kept_by_batch_and_not_by_second_is_found() {
         let mut history = History::<RateLimit>::default();
-        assert_eq!(expire(&mut history, 1_000, 500), Ok(Judged::Holds));
-        assert_eq!(expire(&mut history, 1_500, 500), Ok(Judged::Holds));
+        assert_eq!(expire(&mut history, 1_000, 500), Ok(Checked::Holds));
+        assert_eq!(expire(&mut history, 1_500, 500), Ok(Checked::Holds));
         assert_eq!(expire(&mut history, 1_999, 1).map_err(|b| b.property), Err(Property::S10));
     }
 
     #[test]
-    fn a_second_later_there_is_room_again() {
+    fn a_second_later_there_is_capacity_again() {
         let mut history = History::<RateLimit>::default();
-        assert_eq!(expire(&mut history, 1_000, 1_000), Ok(Judged::Holds));
-        assert_eq!(expire(&mut history, 2_000, 1_000), Ok(Judged::Holds));
+        assert_eq!(expire(&mut history, 1_000, 1_000), Ok(Checked::Holds));
+        assert_eq!(expire(&mut history, 2_000, 1_000), Ok(Checked::Holds));
     }
 }

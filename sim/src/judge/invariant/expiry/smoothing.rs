@@ -1,11 +1,8 @@
-//! S1a, smoothing only delays: let `D` of a lease be the promotion plus the extension plus the time
-//! that the lease has left. Its deadline after the promotion is the earliest one that keeps the
-//! order of `D` and puts no more leases into any second than the target, three quarters of the
-//! revoke rate. In the order of `D` that is the latest of its own `D` and, for every `k`, of the
-//! `D` that stands `k` targets before it plus `k` seconds. With fewer leases than the rate it is
-//! `D`.
+//! S1a, smoothing: let `D` be the promotion time plus the extension plus a lease's remaining time.
+//! Its deadline is the earliest one from `D` on that keeps the order of `D` and puts at most three
+//! quarters of the revoke rate into any second. With fewer leases than the rate, it is `D`.
 //!
-//! Needs a clock that has not stepped back. Known bug 16 is of this kind.
+//! Not checked after a backward clock step.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +22,7 @@ impl Invariant for Smoothing {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let deadlines = match fact {
             Fact::Promoted { again: false, .. } => {
@@ -56,18 +53,18 @@ impl Invariant for Smoothing {
             let soonest = full.max(Some(*due)).unwrap_or_default();
             let what = if deadline < due {
                 let early = *due - *deadline;
-                format!("lease {id} is due {early:?} too early after a promotion")
+                format!("expected promotion not to shorten lease {id}, but it lost {early:?}")
             } else if *deadline < soonest {
-                format!("more than {target} leases are due within a second up to lease {id}")
+                format!("expected at most {target} deadlines a second, but lease {id} is one more")
             } else if *deadline > soonest {
                 let (late, least) = (*deadline - *due, soonest - *due);
-                format!("the promotion has delayed lease {id} by {late:?} where {least:?} would do")
+                format!("expected promotion to delay lease {id} by {least:?}, got {late:?}")
             } else {
                 continue;
             };
             return Err(Broken::new(Property::S1a, what).about(*id));
         }
-        judged.hold(&[Property::S1a])
+        checks.hold(&[Property::S1a])
     }
 }
 
@@ -80,14 +77,14 @@ mod tests {
     use lessor::{Config, Instant};
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, lease, promoted};
+    use crate::judge::invariant::harness::{Checked, History, granted, lease, promoted};
 
     /// A deadline this many milliseconds after the extension of a promotion at the start.
     fn extended(millis: u64) -> Option<Instant> {
         Some(Instant::from_millis(millis).saturating_add(Config::default().extend))
     }
 
-    fn promoted_with(dues: &[u64]) -> Result<Judged, Property> {
+    fn promoted_with(dues: &[u64]) -> Result<Checked, Property> {
         let mut history = History::<Smoothing>::default();
         history.log(1, granted(1, 10_000));
         history.log(2, granted(2, 11_000));
@@ -100,7 +97,7 @@ mod tests {
 
     #[test]
     fn canary_a_promotion_that_shortens_stretches_or_swaps_is_found() {
-        assert_eq!(promoted_with(&[10_000, 11_000]), Ok(Judged::Holds));
+        assert_eq!(promoted_with(&[10_000, 11_000]), Ok(Checked::Holds));
         assert_eq!(promoted_with(&[9_999, 11_000]), Err(Property::S1a));
         assert_eq!(promoted_with(&[10_000, 11_001]), Err(Property::S1a));
     }
@@ -110,8 +107,8 @@ mod tests {
     #[test]
     fn canary_a_promotion_of_many_leases_that_overtake_or_come_too_soon_or_too_late_is_found() {
         type Damage = fn(&mut Vec<u64>);
-        let damages: [(Damage, Result<Judged, Property>); 5] = [
-            (|_| {}, Ok(Judged::Holds)),
+        let damages: [(Damage, Result<Checked, Property>); 5] = [
+            (|_| {}, Ok(Checked::Holds)),
             (|dues| dues.swap(3, 4), Err(Property::S1a)),
             (|dues| dues.swap(803, 804), Err(Property::S1a)),
             (|dues| dues[750] -= 1, Err(Property::S1a)),

@@ -1,11 +1,9 @@
-//! S8, one deadline a lease: after each input a primary has exactly one deadline for each lease
-//! that it holds, and items and leases agree about each other. No committed proposal has two
-//! checkpoints of one lease. S6a, nothing of a reign outlives it: a member that is not primary has
-//! no deadline.
+//! S8, unique deadline: a primary has exactly one deadline per lease, items and leases agree, and
+//! no proposal checkpoints a lease twice.
 //!
-//! Needs nothing; judged while a member holds few leases, but for proposals. Broken by etcd #14019,
-//! #14078 and #11495, and by the checkpoints that etcd's lessor schedules at each promotion, bug 27
-//! of the bank.
+//! S6a, no follower deadlines: only a primary has deadlines.
+//!
+//! Deadlines are checked while a member has few leases; proposals always.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +11,6 @@ use lessor::{Command, Entry};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// Needs no memory: a member's own answers are compared with the log.
 #[derive(Debug, Default)]
 pub(crate) struct UniqueDeadline;
 
@@ -22,7 +19,7 @@ impl Invariant for UniqueDeadline {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let (deadlines, timer, primary, items) = match fact {
             Fact::Agreed { entry, .. } => return no_two_checkpoints(entry),
@@ -32,31 +29,34 @@ impl Invariant for UniqueDeadline {
             _ => return Ok(()),
         };
         if let Some(id) = scene.state.leases.keys().find(|id| !deadlines.contains_key(id)) {
-            let what = format!("the member does not hold lease {id}");
+            let what = format!("expected lease {id} as in the log, but it is missing");
             return Err(Broken::new(Property::S8, what).about(*id));
         }
         if deadlines.len() != scene.state.leases.len() {
-            let what = "the member holds more leases than the log".to_owned();
+            let what = "expected only the log's leases, found more".to_owned();
             return Err(Broken::new(Property::S8, what));
         }
         if **items != scene.state.holders {
-            return Err(Broken::new(Property::S8, "items and leases do not agree".to_owned()));
+            return Err(Broken::new(
+                Property::S8,
+                "expected the log's item holders, found others".to_owned(),
+            ));
         }
         for (id, deadline) in *deadlines {
             if *primary && deadline.is_none() {
-                let what = format!("lease {id} of a primary has no deadline");
+                let what = format!("expected a deadline for lease {id} on the primary, found none");
                 return Err(Broken::new(Property::S8, what).about(*id));
             }
             if !*primary && deadline.is_some() {
-                let what = format!("lease {id} has a deadline, but the member is not primary");
+                let what = format!("expected no deadline on a non-primary, but lease {id} has one");
                 return Err(Broken::new(Property::S6a, what).about(*id));
             }
         }
         if !*primary && *timer {
-            let what = "the lessor waits for something, but the member is not primary".to_owned();
+            let what = "expected no lease timer on a non-primary, found one".to_owned();
             return Err(Broken::new(Property::S6a, what));
         }
-        judged.hold(&[Property::S8, Property::S6a])
+        checks.hold(&[Property::S8, Property::S6a])
     }
 }
 
@@ -65,10 +65,10 @@ fn no_two_checkpoints(entry: &Entry) -> Result<(), Broken> {
     let Some(Command::Checkpoint { checkpoints }) = command else { return Ok(()) };
     let mut leases = BTreeSet::new();
     if let Some(twice) = checkpoints.iter().find(|checkpoint| !leases.insert(checkpoint.id)) {
-        let what = format!("a proposal has two checkpoints of lease {}", twice.id);
+        let what = format!("expected one checkpoint of lease {} per proposal, got two", twice.id);
         return Err(Broken::new(Property::S8, what).about(twice.id));
     }
-    // Not counted: else S8 would seem judged in a run that never looked at a member.
+    // Not counted, or S8 would seem covered in a run that never inspected a member.
     Ok(())
 }
 
@@ -79,7 +79,7 @@ mod tests {
     use lessor::{Checkpoint, Instant, Item, LeaseId};
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, entry, granted, lease};
+    use crate::judge::invariant::harness::{Checked, History, entry, granted, lease};
     use crate::model::Applied;
 
     fn after(
@@ -87,7 +87,7 @@ mod tests {
         primary: bool,
         timer: bool,
         items: &BTreeMap<Item, LeaseId>,
-    ) -> Result<Judged, Property> {
+    ) -> Result<Checked, Property> {
         let mut history = History::<UniqueDeadline>::default();
         history.log(1, granted(7, 10_000));
         let fact = Fact::After { records: &[], deadlines, timer, primary, items };
@@ -95,12 +95,12 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_lease_without_a_deadline_and_a_deadline_without_a_reign_are_found() {
+    fn canary_a_lease_without_a_deadline_and_a_deadline_without_a_term_are_found() {
         let none = BTreeMap::new();
         let (with, without) = (Some(Instant::from_secs(9)), None);
         let of = |deadline| BTreeMap::from([(lease(7), deadline)]);
-        assert_eq!(after(&of(with), true, true, &none), Ok(Judged::Holds));
-        assert_eq!(after(&of(without), false, false, &none), Ok(Judged::Holds));
+        assert_eq!(after(&of(with), true, true, &none), Ok(Checked::Holds));
+        assert_eq!(after(&of(without), false, false, &none), Ok(Checked::Holds));
         assert_eq!(after(&of(without), true, true, &none), Err(Property::S8));
         assert_eq!(after(&of(with), false, false, &none), Err(Property::S6a));
         assert_eq!(after(&of(without), false, true, &none), Err(Property::S6a));
@@ -117,7 +117,7 @@ mod tests {
             let mut history = History::<UniqueDeadline>::default();
             history.see(Fact::Agreed { entry: &entry(1, command), applied: &Applied::default() })
         };
-        assert_eq!(propose(&[7, 8]), Ok(Judged::NotConcerned));
+        assert_eq!(propose(&[7, 8]), Ok(Checked::NotConcerned));
         assert_eq!(propose(&[7, 8, 7]).map_err(|broken| broken.property), Err(Property::S8));
     }
 }

@@ -1,12 +1,9 @@
-//! L5, an end for any number of reigns: a lease that nobody renews is revoked before it was led for
-//! longer than `ttl + n * (extend + interval + slack)`, for `n` reigns and checkpoints at that
-//! interval. A new leader adds the extension and the time since the last checkpoint, and never the
-//! whole ttl once more.
+//! L5, bounded lifetime: an unrenewed lease is revoked within `ttl + n * (extend +
+//! checkpoint_interval + slack)` under `n` leaders. A failover never adds the whole TTL again.
 //!
-//! Time counts between two entries of one term that are at most a second apart: then its leader was
-//! there and could commit. It does not count while a leader may keep expired batches because an
-//! subscriber has no room for one. Needs that no clock steps, and that the log loses no proposal on
-//! purpose. Broken by etcd #9888, #13294, #13491, #17132 and #20273.
+//! Time counts only between entries of one term that are at most a second apart, which shows that
+//! the leader could commit, and not during subscriber backpressure. Needs steady clocks and no
+//! injected proposal loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,28 +11,28 @@ use std::time::Duration;
 use lessor::{Command, LeaseId, MemberId, Request, Response, Term, Ttl};
 
 use super::revocation::{slack, smoothing};
-use crate::judge::invariant::client::ttl_guarantee::certain;
+use crate::judge::invariant::client::ttl_guarantee::guaranteed_part;
 use crate::judge::invariant::{Broken, End, Fact, Invariant, Judgements, Property, Scene};
 
-/// The time in which the group was led, and what it was when each lease last got its ttl.
+/// The total time under a leader, and its value at each lease's last grant or renew.
 #[derive(Debug, Default)]
 pub(crate) struct BoundedLifetime {
     last: Option<(Term, Duration)>,
     total: Led,
     since: BTreeMap<LeaseId, (Ttl, Led)>,
-    /// Until when each member may keep expired batches for a subscriber.
+    /// Until when backpressure may last on each member.
     held: BTreeMap<MemberId, Duration>,
-    most_leases: usize,
+    peak_leases: usize,
     /// The first lease that outlived its bound; it counts unless proposals were lost.
     outlived: Option<(LeaseId, String)>,
-    judged: u64,
+    checks: u64,
 }
 
-/// For how long, and by how many leaders or extensions.
+/// Time under a leader, and the number of promotions.
 #[derive(Clone, Copy, Debug, Default)]
 struct Led {
     time: Duration,
-    reigns: u32,
+    leaderships: u32,
 }
 
 impl Invariant for BoundedLifetime {
@@ -43,10 +40,10 @@ impl Invariant for BoundedLifetime {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
-            Fact::Promoted { .. } => self.total.reigns += 1,
+            Fact::Promoted { .. } => self.total.leaderships += 1,
             Fact::Held { hold: true } => {
                 let until = scene.now.saturating_add(scene.config.subscriber_patience);
                 self.held.entry(scene.member).or_insert(until);
@@ -69,7 +66,7 @@ impl Invariant for BoundedLifetime {
                     self.total.time += gap;
                 }
                 if let Some((id, _)) = &applied.revoked {
-                    self.judge(scene, *id);
+                    self.check(scene, *id);
                     self.since.remove(id);
                 }
                 if let Some(proposal) = &entry.proposal
@@ -77,10 +74,10 @@ impl Invariant for BoundedLifetime {
                     && applied.leases.contains(&id)
                 {
                     self.since.insert(id, (ttl, self.total));
-                    self.most_leases = self.most_leases.max(scene.state.leases.len());
+                    self.peak_leases = self.peak_leases.max(scene.state.leases.len());
                 }
             }
-            Fact::Ended { end } => return self.end(scene, end, judged),
+            Fact::Ended { end } => return self.end(scene, end, checks),
             _ => {}
         }
         Ok(())
@@ -88,52 +85,52 @@ impl Invariant for BoundedLifetime {
 }
 
 impl BoundedLifetime {
-    fn judge(&mut self, scene: &Scene<'_>, id: LeaseId) {
+    fn check(&mut self, scene: &Scene<'_>, id: LeaseId) {
         let Some((ttl, since)) = self.since.get(&id) else { return };
-        let reigns = self.total.reigns - since.reigns + 1;
+        let leaderships = self.total.leaderships - since.leaderships + 1;
         let config = scene.config;
-        let slack = smoothing(config, self.most_leases)
-            + slack(config, self.most_leases, &End::default())
+        let slack = smoothing(config, self.peak_leases)
+            + slack(config, self.peak_leases, &End::default())
             + LATENCY;
-        let a_reign = config.checkpoint_interval.saturating_add(config.extend + slack);
-        let most = ttl.as_duration().saturating_add(a_reign.saturating_mul(reigns));
-        let led = certain(self.total.time.saturating_sub(since.time), scene.bound_ppm);
-        self.judged += u64::from(reigns > 1);
+        let per_leader = config.checkpoint_interval.saturating_add(config.extend + slack);
+        let most = ttl.as_duration().saturating_add(per_leader.saturating_mul(leaderships));
+        let led = guaranteed_part(self.total.time.saturating_sub(since.time), scene.bound_ppm);
+        self.checks += u64::from(leaderships > 1);
         if scene.clocks_steady && led > most && self.outlived.is_none() {
             let what = format!(
-                "lease {id} of {ttl} was led for {led:?} by {reigns} leaders since it was renewed, and \
-                 may be for {most:?}"
+                "expected lease {id} (TTL {ttl}) to end within {most:?} under {leaderships} \
+                 leaders, but it lasted {led:?}"
             );
             self.outlived = Some((id, what));
         }
     }
 
-    fn end(&mut self, scene: &Scene<'_>, end: &End, judged: &mut Judgements) -> Result<(), Broken> {
+    fn end(&mut self, scene: &Scene<'_>, end: &End, checks: &mut Judgements) -> Result<(), Broken> {
         for id in scene.state.leases.keys() {
-            self.judge(scene, *id);
+            self.check(scene, *id);
         }
         if end.losses > 0 || !scene.clocks_steady {
             return Ok(());
         }
         match self.outlived.take() {
             Some((id, what)) => Err(Broken::new(Property::L5, what).about(id)),
-            None if self.judged > 0 => judged.hold(&[Property::L5]),
+            None if self.checks > 0 => checks.hold(&[Property::L5]),
             None => Ok(()),
         }
     }
 }
 
-/// What a commit and a slow disk may take.
+/// Covers a commit on a slow disk.
 const LATENCY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, entry, granted, promoted};
+    use crate::judge::invariant::harness::{Checked, History, entry, granted, promoted};
     use crate::model::Applied;
 
     /// A lease of ten minutes whose leader changes every five.
-    fn led_for(minutes: u64, losses: u32) -> Result<Judged, Property> {
+    fn led_for(minutes: u64, losses: u32) -> Result<Checked, Property> {
         let mut history = History::<BoundedLifetime>::default();
         history.config.checkpoint_interval = Duration::from_secs(20);
         history.holds(promoted());
@@ -152,10 +149,10 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_subscriber_is_waited_for_no_longer_than_its_patience() {
-        for (patience, verdict) in [(12, Ok(Judged::NotConcerned)), (2, Err(Property::L5))] {
+    fn canary_a_subscriber_is_waited_for_no_longer_than_its_timeout() {
+        for (timeout, verdict) in [(12, Ok(Checked::NotConcerned)), (2, Err(Property::L5))] {
             let mut history = History::<BoundedLifetime>::default();
-            history.config.subscriber_patience = Duration::from_secs(patience * 60);
+            history.config.subscriber_patience = Duration::from_secs(timeout * 60);
             history.config.checkpoint_interval = Duration::from_secs(20);
             history.holds(promoted());
             history.log(1, granted(7, 60_000));
@@ -166,14 +163,14 @@ mod tests {
                 history.holds(Fact::Agreed { entry: &entry, applied: &Applied::default() });
             }
             let ended = history.see(Fact::Ended { end: &End::default() });
-            assert_eq!(ended.map_err(|broken| broken.property), verdict, "{patience} minutes");
+            assert_eq!(ended.map_err(|broken| broken.property), verdict, "{timeout} minutes");
         }
     }
 
     #[test]
     fn canary_a_lease_that_gets_its_ttl_from_each_leader_is_found() {
-        assert_eq!(led_for(11, 0), Ok(Judged::Holds));
+        assert_eq!(led_for(11, 0), Ok(Checked::Holds));
         assert_eq!(led_for(20, 0), Err(Property::L5));
-        assert_eq!(led_for(20, 1), Ok(Judged::NotConcerned));
+        assert_eq!(led_for(20, 1), Ok(Checked::NotConcerned));
     }
 }

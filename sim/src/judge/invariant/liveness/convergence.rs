@@ -1,8 +1,10 @@
-//! L3, convergence: when all has been well for long enough, every connected member has applied
-//! every committed entry. L7: a connected majority has a primary. L10: each member that was asked
-//! to stop has ended, and each that was started has opened its store.
+//! Checked once a majority has been healthy for long enough.
 //!
-//! Needs Stable. Broken by bugs like ZOOKEEPER-4837 and -2355, and by a gate that is too strict.
+//! L3, convergence: every connected member has applied every committed entry.
+//!
+//! L7, leader election: the majority has a primary.
+//!
+//! L10, start-up and shutdown: every requested start and stop has finished.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,10 +13,10 @@ use lessor::{LogIndex, MemberId};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// Where each member stands, and when each entry was committed.
+/// Each member's applied index, and each entry's commit time.
 #[derive(Debug, Default)]
 pub(crate) struct Convergence {
-    stands: BTreeMap<MemberId, LogIndex>,
+    applied_index: BTreeMap<MemberId, LogIndex>,
     agreed: VecDeque<(Duration, LogIndex)>,
 }
 
@@ -23,39 +25,43 @@ impl Invariant for Convergence {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Agreed { entry, .. } => self.agreed.push_back((scene.now, entry.index)),
             Fact::Stands { applied, .. } => {
-                self.stands.insert(scene.member, *applied);
+                self.applied_index.insert(scene.member, *applied);
             }
             Fact::Ended { end } => {
-                let patience = LONG + end.latency;
-                if !end.owed || scene.now < end.stable_since + patience {
+                let timeout = LONG + end.latency;
+                if !end.owed || scene.now < end.stable_since + timeout {
                     return Ok(());
                 }
                 if let Some(member) = end.unsettled.first() {
-                    let what = format!("member {member} neither runs nor has ended");
+                    let what = format!(
+                        "expected member {member} to finish starting or stopping, but it hangs"
+                    );
                     return Err(Broken::new(Property::L10, what).of(*member));
                 }
                 if end.primary.is_none() {
                     return Err(Broken::new(
                         Property::L7,
-                        "a majority is well, but nobody is primary".into(),
+                        "expected a primary in a healthy majority, found none".into(),
                     ));
                 }
-                let old = scene.now.saturating_sub(patience);
+                let old = scene.now.saturating_sub(timeout);
                 let old = self.agreed.iter().rev().find(|(at, _)| *at <= old);
                 let due = old.map_or(LogIndex(0), |(_, index)| *index);
                 for member in &end.connected {
-                    let stands = self.stands.get(member).copied().unwrap_or_default();
-                    if stands < due {
-                        let what = format!("member {member} stands at {stands}, not at {due}");
+                    let applied_index = self.applied_index.get(member).copied().unwrap_or_default();
+                    if applied_index < due {
+                        let what = format!(
+                            "expected applied index {due} on member {member}, got {applied_index}"
+                        );
                         return Err(Broken::new(Property::L3, what).of(*member));
                     }
                 }
-                return judged.hold(&[Property::L3, Property::L7, Property::L10]);
+                return checks.hold(&[Property::L3, Property::L7, Property::L10]);
             }
             _ => {}
         }
@@ -63,7 +69,7 @@ impl Invariant for Convergence {
     }
 }
 
-/// How long all must have been well: what retransmission, an election or two and a slow start may take.
+/// Covers retransmission, two elections and a slow start.
 const LONG: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
@@ -72,7 +78,7 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::End;
-    use crate::judge::invariant::harness::{History, Judged, granted};
+    use crate::judge::invariant::harness::{Checked, History, granted};
 
     fn end() -> End {
         End {
@@ -83,12 +89,12 @@ mod tests {
         }
     }
 
-    fn ended(end: &End, second_stands: u64) -> Result<Judged, Property> {
+    fn ended(end: &End, second_stands: u64) -> Result<Checked, Property> {
         let mut history = History::<Convergence>::default();
         history.log(1, granted(7, 10_000));
-        for (member, stands) in [(1, 1), (2, second_stands)] {
+        for (member, applied_index) in [(1, 1), (2, second_stands)] {
             history.on(member);
-            let applied = LogIndex(stands);
+            let applied = LogIndex(applied_index);
             history.holds(Fact::Stands { applied, digest: Digest::default() });
         }
         history.at(31_000);
@@ -97,7 +103,7 @@ mod tests {
 
     #[test]
     fn canary_a_member_that_is_left_behind_is_found() {
-        assert_eq!(ended(&end(), 1), Ok(Judged::Holds));
+        assert_eq!(ended(&end(), 1), Ok(Checked::Holds));
         assert_eq!(ended(&end(), 0), Err(Property::L3));
     }
 
@@ -105,7 +111,7 @@ mod tests {
     fn canary_a_group_without_a_primary_is_found_if_it_owes_one() {
         assert_eq!(ended(&End { primary: None, ..end() }, 1), Err(Property::L7));
         let end = End { primary: None, owed: false, ..end() };
-        assert_eq!(ended(&end, 1), Ok(Judged::NotConcerned));
+        assert_eq!(ended(&end, 1), Ok(Checked::NotConcerned));
     }
 
     #[test]

@@ -1,8 +1,5 @@
-//! L12, what is asked in calm is done: a primary that stays, and reaches a majority, leaves nobody in doubt about a
-//! request. It may refuse it.
-//!
-//! Needs a log that answers within the request timeout. Broken by a log that loses what is proposed: each request was
-//! answered in time, as of unknown fate.
+//! L12, request progress: no request ends `Unknown` on a stable primary with a quorum. Needs a log
+//! that commits within the request timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,16 +8,16 @@ use lessor::{MemberId, RequestError, Ticket};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// The last request of each member that was left in doubt.
+/// Each member's last request with an unknown outcome.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    doubtful: BTreeMap<MemberId, Doubtful>,
+    timed_out: BTreeMap<MemberId, TimedOut>,
 }
 
 #[derive(Debug)]
-struct Doubtful {
+struct TimedOut {
     ticket: Ticket,
-    /// When its time was up, and how much it had.
+    /// When it timed out.
     at: Duration,
     timeout: Duration,
 }
@@ -30,42 +27,45 @@ impl Invariant for Progress {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Decided { ticket, answer: Err(RequestError::Unknown) } => {
                 let (at, timeout) = (scene.now, scene.config.request_timeout);
-                self.doubtful.insert(scene.member, Doubtful { ticket: *ticket, at, timeout });
+                self.timed_out.insert(scene.member, TimedOut { ticket: *ticket, at, timeout });
                 Ok(())
             }
             Fact::Ended { end } if end.owed => {
-                let of_primary = end.primary.and_then(|primary| self.doubtful.get(&primary));
-                let in_calm = |doubtful: &&Doubtful| {
-                    doubtful.at > end.stable_since + doubtful.timeout + A_MOMENT
-                        && doubtful.timeout > end.latency
+                let of_primary = end.primary.and_then(|primary| self.timed_out.get(&primary));
+                let without_faults = |timed_out: &&TimedOut| {
+                    timed_out.at > end.stable_since + timed_out.timeout + TOLERANCE
+                        && timed_out.timeout > end.latency
                 };
-                if let Some(Doubtful { ticket, .. }) = of_primary.filter(in_calm) {
-                    let what = format!("the fate of request {} is unknown in calm", ticket.0);
+                if let Some(TimedOut { ticket, .. }) = of_primary.filter(without_faults) {
+                    let what = format!(
+                        "expected request {} to complete, but it timed out without a fault",
+                        ticket.0
+                    );
                     return Err(Broken { member: end.primary, ..Broken::new(Property::L12, what) });
                 }
-                judged.hold(&[Property::L12])
+                checks.hold(&[Property::L12])
             }
             _ => Ok(()),
         }
     }
 }
 
-/// What a new primary may take to begin, and what a clock may gain while a request waits.
-const A_MOMENT: Duration = Duration::from_secs(5);
+/// Covers a new primary's start, and clock drift during a request.
+const TOLERANCE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::judge::invariant::End;
-    use crate::judge::invariant::harness::{History, Judged};
+    use crate::judge::invariant::harness::{Checked, History};
 
     #[test]
-    fn canary_a_request_that_comes_to_nothing_in_calm_is_found() {
+    fn canary_a_request_that_times_out_without_faults_is_found() {
         for (stable, latency, right) in [(0, 1, false), (3, 1, true), (0, 7, true)] {
             let mut history = History::<Progress>::default();
             history.at(14_000);
@@ -77,9 +77,9 @@ mod tests {
                 latency: Duration::from_secs(latency),
                 ..End::default()
             };
-            let judged = history.see(Fact::Ended { end: &end });
-            let property = judged.map_err(|broken| broken.property);
-            let expected = if right { Ok(Judged::Holds) } else { Err(Property::L12) };
+            let checks = history.see(Fact::Ended { end: &end });
+            let property = checks.map_err(|broken| broken.property);
+            let expected = if right { Ok(Checked::Holds) } else { Err(Property::L12) };
             assert_eq!(property, expected, "stable since {stable} s, latency {latency} s");
         }
     }

@@ -1,7 +1,6 @@
-//! L1, revoked in time: under a primary that stays, every lease that nobody renews is gone from
-//! every connected member within its deadline plus the time that retries, the rate and one commit
-//! may take. It is judged at the end, and once faults are over for each revoke, which then needs no
-//! retry.
+//! L1, timely revoke: under a stable primary, an unrenewed lease is gone from every connected
+//! member by its deadline plus retries, rate limiting and one commit. Checked at the end, and for
+//! each revoke after the faults, with no allowance for retries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,16 +11,16 @@ use crate::judge::invariant::{
     Broken, End, Fact, Invariant, Judgements, Property, Scene, left, promised,
 };
 
-/// When each lease of each reign expires at the latest, on the clock of its primary.
+/// The latest allowed expiry of each lease, on each primary's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Revocation {
-    reigns: BTreeMap<MemberId, BTreeMap<LeaseId, Instant>>,
+    leaderships: BTreeMap<MemberId, BTreeMap<LeaseId, Instant>>,
     /// The leases that each member holds, as of its last fact.
     held: BTreeMap<MemberId, BTreeMap<LeaseId, ()>>,
-    most_leases: usize,
-    /// Since when each primary is in a world without faults, on its clock.
-    calm: BTreeMap<MemberId, Instant>,
-    /// The latest revoke of a lease that was due since then, and how late it was.
+    peak_leases: usize,
+    /// Since when each primary has been fault-free, on its clock.
+    stable: BTreeMap<MemberId, Instant>,
+    /// The longest delay of a revoke that was due since then.
     latest: Option<(Duration, LeaseId)>,
 }
 
@@ -30,23 +29,23 @@ impl Invariant for Revocation {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let state = scene.state;
-        if scene.healed.is_some() && self.reigns.contains_key(&scene.member) {
-            self.calm.entry(scene.member).or_insert(scene.latest);
+        if scene.healed.is_some() && self.leaderships.contains_key(&scene.member) {
+            self.stable.entry(scene.member).or_insert(scene.latest);
         }
         match fact {
             Fact::Promoted { again, .. } => {
                 let count = state.leases.len();
                 let base = scene.latest + scene.config.extend;
                 let spread = smoothing(scene.config, count);
-                let reign = self.reigns.entry(scene.member).or_default();
+                let leadership = self.leaderships.entry(scene.member).or_default();
                 if !again {
-                    reign.clear();
+                    leadership.clear();
                 }
                 for (id, lease) in &state.leases {
-                    let deadline = reign.entry(*id).or_default();
+                    let deadline = leadership.entry(*id).or_default();
                     // One that has expired waits for its revoke as before.
                     if *again && *deadline != Instant::ZERO && *deadline <= scene.latest {
                         continue;
@@ -54,11 +53,11 @@ impl Invariant for Revocation {
                     *deadline = (base + left(lease)).max(*deadline) + spread;
                 }
             }
-            // Starvation can begin after the other faults have healed. The calm starts over when it ends.
-            Fact::Scheduled => drop(self.calm.remove(&scene.member)),
+            // Starvation can begin after the other faults have healed.
+            Fact::Scheduled => drop(self.stable.remove(&scene.member)),
             Fact::Demoted => {
-                self.reigns.remove(&scene.member);
-                self.calm.remove(&scene.member);
+                self.leaderships.remove(&scene.member);
+                self.stable.remove(&scene.member);
             }
             Fact::Opened { stored, .. } => {
                 let leases = stored.snapshot.leases.iter().map(|record| (record.id, ()));
@@ -67,7 +66,7 @@ impl Invariant for Revocation {
             Fact::Installed => {
                 let held = state.leases.keys().map(|id| (*id, ())).collect();
                 self.held.insert(scene.member, held);
-                self.most_leases = self.most_leases.max(state.leases.len());
+                self.peak_leases = self.peak_leases.max(state.leases.len());
             }
             Fact::Applied { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
@@ -80,7 +79,7 @@ impl Invariant for Revocation {
                 if let Some(proposal) = &entry.proposal
                     && let Command::Grant { id, ttl } = proposal.command
                 {
-                    let deadlines = self.reigns.get_mut(&scene.member);
+                    let deadlines = self.leaderships.get_mut(&scene.member);
                     if applied.leases.contains(&id) {
                         held.insert(id, ());
                         if let Some(deadlines) = deadlines {
@@ -93,17 +92,17 @@ impl Invariant for Revocation {
                         *deadline = deadline.saturating_add(scene.config.retry_interval);
                     }
                 }
-                self.most_leases = self.most_leases.max(held.len());
+                self.peak_leases = self.peak_leases.max(held.len());
             }
             Fact::Served { request, response, .. } => {
                 if let Some((id, ttl)) = promised(scene.state, request, response)
-                    && let Some(reign) = self.reigns.get_mut(&scene.member)
-                    && let Some(deadline) = reign.get_mut(&id)
+                    && let Some(leadership) = self.leaderships.get_mut(&scene.member)
+                    && let Some(deadline) = leadership.get_mut(&id)
                 {
                     *deadline = scene.latest.saturating_add(ttl.as_duration()).max(*deadline);
                 }
             }
-            Fact::Ended { end } => return self.judge(scene, end, judged),
+            Fact::Ended { end } => return self.check(scene, end, checks),
             _ => {}
         }
         Ok(())
@@ -111,11 +110,12 @@ impl Invariant for Revocation {
 }
 
 impl Revocation {
-    /// A lease was revoked: notes how late that is, if it was due in a world without faults.
+    /// Records the delay of a revoke that was due without faults.
     fn note(&mut self, scene: &Scene<'_>, id: LeaseId) {
-        let deadline = self.reigns.get(&scene.member).and_then(|reign| reign.get(&id));
-        if let (Some(deadline), Some(calm)) = (deadline, self.calm.get(&scene.member))
-            && deadline > calm
+        let deadline =
+            self.leaderships.get(&scene.member).and_then(|leadership| leadership.get(&id));
+        if let (Some(deadline), Some(stable)) = (deadline, self.stable.get(&scene.member))
+            && deadline > stable
             && scene.clocks_steady
         {
             let late = scene.latest.saturating_since(*deadline);
@@ -123,32 +123,37 @@ impl Revocation {
         }
     }
 
-    fn judge(&self, scene: &Scene<'_>, end: &End, judged: &mut Judgements) -> Result<(), Broken> {
-        let Some(reign) = end.primary.and_then(|primary| self.reigns.get(&primary)) else {
+    fn check(&self, scene: &Scene<'_>, end: &End, checks: &mut Judgements) -> Result<(), Broken> {
+        let Some(leadership) = end.primary.and_then(|primary| self.leaderships.get(&primary))
+        else {
             return Ok(());
         };
-        let slack = slack(scene.config, self.most_leases, end);
+        let slack = slack(scene.config, self.peak_leases, end);
         if let Some((late, id)) = self.latest {
-            judged.add_one(Property::L1);
+            checks.add_one(Property::L1);
             if late > slack - scene.config.retry_interval * (end.losses + 1) {
-                let what =
-                    format!("lease {id} was revoked {late:?} after its end, without a fault");
+                let what = format!(
+                    "expected a prompt revoke of lease {id} without faults, but it took \
+                         {late:?}"
+                );
                 return Err(Broken::new(Property::L1, what).about(id));
             }
         }
         for member in &end.connected {
             for id in self.held.get(member).into_iter().flat_map(BTreeMap::keys) {
-                // A lease that the primary does not have was revoked, and the entry is on its way.
-                let deadline = reign.get(id).copied().unwrap_or_default();
-                let calm = scene.now >= end.stable_since.saturating_add(slack);
-                if calm && end.clock >= deadline.saturating_add(slack) {
+                // If the primary lacks the lease, its revoke is in flight.
+                let deadline = leadership.get(id).copied().unwrap_or_default();
+                let stable = scene.now >= end.stable_since.saturating_add(slack);
+                if stable && end.clock >= deadline.saturating_add(slack) {
                     let late = end.clock.saturating_since(deadline);
-                    let what =
-                        format!("member {member} still has lease {id}, {late:?} after its end");
+                    let what = format!(
+                        "expected lease {id} to be revoked, but it exists {late:?} past its \
+                             deadline"
+                    );
                     return Err(Broken::new(Property::L1, what).about(*id).of(*member));
                 }
             }
-            judged.add_one(Property::L1);
+            checks.add_one(Property::L1);
         }
         Ok(())
     }
@@ -166,11 +171,11 @@ pub(crate) fn smoothing(config: &Config, count: usize) -> Duration {
 
 /// How long after a deadline the last member may apply the revoke.
 pub(crate) fn slack(config: &Config, leases: usize, end: &End) -> Duration {
-    let a_second = match config.revoke_rate.get() {
+    let per_second = match config.revoke_rate.get() {
         1 => 1,
         rate => 2 * (rate / 2),
     };
-    let backlog = u32::try_from(leases).unwrap_or(u32::MAX).div_ceil(a_second);
+    let backlog = u32::try_from(leases).unwrap_or(u32::MAX).div_ceil(per_second);
     let tick = Duration::from_secs(1);
     config.retry_interval * (end.losses + 1)
         + Duration::from_secs(backlog.into())
@@ -181,9 +186,9 @@ pub(crate) fn slack(config: &Config, leases: usize, end: &End) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, promoted, revoked};
+    use crate::judge::invariant::harness::{Checked, History, granted, promoted, revoked};
 
-    fn ended(history: &mut History<Revocation>, at: u64) -> Result<Judged, Broken> {
+    fn ended(history: &mut History<Revocation>, at: u64) -> Result<Checked, Broken> {
         history.at(at);
         let end = End {
             primary: Some(MemberId(1)),
@@ -208,7 +213,7 @@ mod tests {
     #[test]
     fn canary_a_lease_that_is_never_revoked_is_found() {
         // Ten seconds, one retry of three, one second for the backlog, one for the tick, one to commit.
-        assert_eq!(ended(&mut granted_on_both(), 15_999), Ok(Judged::Holds));
+        assert_eq!(ended(&mut granted_on_both(), 15_999), Ok(Checked::Holds));
         assert_eq!(
             ended(&mut granted_on_both(), 16_000).map_err(|b| b.property),
             Err(Property::L1)
@@ -218,7 +223,7 @@ mod tests {
     #[test]
     fn canary_a_revoke_that_came_only_with_a_retry_though_nothing_failed_is_found() {
         // One second for the backlog, one for the tick, one to commit; a retry takes three.
-        for (at, verdict) in [(13_000, Ok(Judged::Holds)), (13_001, Err(Property::L1))] {
+        for (at, verdict) in [(13_000, Ok(Checked::Holds)), (13_001, Err(Property::L1))] {
             let mut history = granted_on_both();
             history.healed = Some(Duration::ZERO);
             history.on(1);
@@ -236,7 +241,7 @@ mod tests {
     fn a_duplicate_grant_excuses_one_retry_only_if_it_was_in_flight_at_the_deadline() {
         let late = Err(Property::L1);
         for (grant, revoke, verdict) in
-            [(10_001, 16_000, Ok(Judged::Holds)), (10_001, 16_001, late), (9_999, 16_000, late)]
+            [(10_001, 16_000, Ok(Checked::Holds)), (10_001, 16_001, late), (9_999, 16_000, late)]
         {
             let mut history = granted_on_both();
             history.healed = Some(Duration::ZERO);
@@ -259,7 +264,7 @@ mod tests {
 
     #[test]
     fn starvation_excuses_only_revokes_that_were_due_before_it_ended() {
-        for (until, verdict) in [(12_000, Ok(Judged::Holds)), (9_000, Err(Property::L1))] {
+        for (until, verdict) in [(12_000, Ok(Checked::Holds)), (9_000, Err(Property::L1))] {
             let mut history = granted_on_both();
             history.healed = Some(Duration::ZERO);
             history.on(1);
@@ -284,6 +289,6 @@ mod tests {
         assert_eq!(ended(&mut history, 60_000).map_err(|b| b.property), Err(Property::L1));
         history.on(2);
         history.log(2, revoked(7));
-        assert_eq!(ended(&mut history, 60_000), Ok(Judged::Holds));
+        assert_eq!(ended(&mut history, 60_000), Ok(Checked::Holds));
     }
 }

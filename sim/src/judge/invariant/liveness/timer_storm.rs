@@ -1,12 +1,8 @@
-//! L9, no timer storm: in any second of true time a member's timer wakes it at most a small number
-//! of times, and for each lease once, and as often as it is to be retried or checkpointed. S12: a
-//! timer that has come is not due again at the same moment without anything to do.
+//! L9, timer rate: wake-ups per second are bounded by a constant, plus one per response, expiry,
+//! retry and checkpoint. A member that has received a listing may also build and tear down its
+//! indexes, one chunk per wake-up.
 //!
-//! The timer also builds and tears down the listing indexes, one piece per timeout. A member that has received a
-//! listing is allowed those passes over its table.
-//!
-//! Needs nothing. Broken by wheels that are armed again lazily, and by a full batch that leaves its
-//! timer in the past (bug 48).
+//! S12: a timer without work is not due again immediately.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,11 +19,10 @@ pub(crate) struct TimerStorm {
 
 #[derive(Debug, Default)]
 struct Second {
-    /// When each timer came, and how many leases there were then.
+    /// Each wake-up, with the lease count.
     timers: VecDeque<(Duration, usize)>,
-    /// When each answer was decided, for it may be a timeout that the timer was for. When it is told is no
-    /// measure: a disk that stalls may delay that.
-    answers: VecDeque<Duration>,
+    /// When each response was decided, possibly by a timeout. A stalled disk can delay sending it.
+    responses: VecDeque<Duration>,
     /// When each listing index was invalidated, so that the next listing rebuilds it.
     invalidations: VecDeque<Duration>,
     /// Whether the member has ever received a listing. Until then it has no index.
@@ -39,18 +34,19 @@ impl Invariant for TimerStorm {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let second = match fact {
             Fact::Timer { idle: true } => {
-                let what = "a timer is due again as soon as it has come".to_owned();
+                let what =
+                    "expected an idle timer to advance, but it is due again immediately".to_owned();
                 return Err(Broken::new(Property::S12, what));
             }
             Fact::Timer { idle: false } => self.last.entry(scene.member).or_default(),
             Fact::Decided { .. } => {
                 let second = self.last.entry(scene.member).or_default();
                 second.forget(scene.now);
-                second.answers.push_back(scene.now);
+                second.responses.push_back(scene.now);
                 return Ok(());
             }
             Fact::Came { request: Request::Leases { .. }, .. } => {
@@ -68,16 +64,19 @@ impl Invariant for TimerStorm {
         second.timers.push_back((scene.now, scene.state.leases.len()));
         second.forget(scene.now);
         let leases = second.timers.iter().map(|(_, leases)| *leases).max().unwrap_or_default();
-        let (timers, answers) = (second.timers.len(), second.answers.len());
+        let (timers, responses) = (second.timers.len(), second.responses.len());
         let config = scene.config;
-        let of_lease = 1 + a_second(config.retry_interval) + a_second(config.checkpoint_interval);
+        let of_lease =
+            1 + per_second(config.retry_interval) + per_second(config.checkpoint_interval);
         let indexing = second.index_passes() * (leases / config.piece.get() as usize);
-        if timers > MOST + of_lease * leases + answers + indexing {
-            let what =
-                format!("{timers} timers in a second, with {leases} leases and {answers} answers");
+        if timers > MOST + of_lease * leases + responses + indexing {
+            let what = format!(
+                "expected wake-ups in proportion to {leases} leases and {responses} \
+                     responses, got {timers} in a second"
+            );
             return Err(Broken::new(Property::L9, what));
         }
-        judged.hold(&[Property::L9])
+        checks.hold(&[Property::L9])
     }
 }
 
@@ -86,7 +85,7 @@ impl Second {
     fn forget(&mut self, now: Duration) {
         let over = |at: &Duration| now.saturating_sub(*at) >= Duration::from_secs(1);
         while self.timers.pop_front_if(|(at, _)| over(at)).is_some() {}
-        while self.answers.pop_front_if(|at| over(at)).is_some() {}
+        while self.responses.pop_front_if(|at| over(at)).is_some() {}
         while self.invalidations.pop_front_if(|at| over(at)).is_some() {}
     }
 
@@ -96,13 +95,13 @@ impl Second {
     }
 }
 
-/// How often something happens in a second that happens in this interval: once at least, and a thousand times at most.
-fn a_second(interval: Duration) -> usize {
+/// Occurrences per second at this interval, from 1 to 1,000.
+fn per_second(interval: Duration) -> usize {
     let interval = interval.clamp(Duration::from_millis(1), Duration::from_secs(1));
     usize::try_from(1_000 / interval.as_millis()).unwrap_or(usize::MAX)
 }
 
-/// How many timers a second a member may have for itself: ticks, retries, confirmations.
+/// Wake-ups per second for ticks, retries and quorum checks.
 const MOST: usize = 60;
 
 #[cfg(test)]

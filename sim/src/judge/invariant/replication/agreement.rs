@@ -1,6 +1,6 @@
-//! S5, one history: members that stand at the same index of the log have applied the same entries
-//! and have equal digests. A term has one leader, and a log hands each entry to all members, after the
-//! one before it. A member that is alone leads in a new term after a restart.
+//! S5, agreement: members at the same index have applied the same entries and have equal digests. A
+//! term has one leader, and entries arrive without gaps. A standalone member restarts in a new
+//! term.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use lessor::{Digest, Entry, LogIndex, MemberId, Term};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// What the first member at each index had.
+/// The first value seen at each index and term.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
     entries: BTreeMap<LogIndex, Entry>,
     digests: BTreeMap<LogIndex, (MemberId, Digest)>,
     leaders: BTreeMap<Term, MemberId>,
-    /// The last term in the store of a member that is alone, until it leads again.
+    /// A standalone member's last stored term, until it leads again.
     past: Option<Term>,
 }
 
@@ -23,47 +23,58 @@ impl Invariant for Agreement {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Applied { entry, .. } => {
                 let first = self.entries.entry(entry.index).or_insert_with(|| (*entry).clone());
                 if first == *entry {
-                    return judged.hold(&[Property::S5]);
+                    return checks.hold(&[Property::S5]);
                 }
-                let what = format!("{} is another entry than elsewhere", entry.index);
+                let what = format!(
+                    "expected all members to apply the same entry {}, but it differs",
+                    entry.index
+                );
                 Err(Broken::new(Property::S5, what))
             }
             Fact::Stands { applied, digest } => {
                 let &mut (member, first) =
                     self.digests.entry(*applied).or_insert((scene.member, *digest));
                 if first == *digest {
-                    return judged.hold(&[Property::S5]);
+                    return checks.hold(&[Property::S5]);
                 }
-                let what =
-                    format!("at {applied} its digest is {digest}, member {member} had {first}");
+                let what = format!(
+                    "expected member {member}'s digest {first} at index {applied}, got \
+                         {digest}"
+                );
                 Err(Broken::new(Property::S5, what))
             }
             Fact::Elected { term, leader } => {
                 if let Some(past) = self.past.take().filter(|past| past >= term) {
-                    let what = format!("leads term {term}, but has entries of term {past}");
+                    let what =
+                        format!("expected a term above {past} after the restart, got {term}");
                     return Err(Broken::new(Property::S5, what).of(*leader));
                 }
                 let first = *self.leaders.entry(*term).or_insert(*leader);
                 if first == *leader {
-                    return judged.hold(&[Property::S5]);
+                    return checks.hold(&[Property::S5]);
                 }
-                let what = format!("member {leader} leads term {term}, which member {first} led");
+                let what =
+                    format!("expected one leader in term {term}, got members {first} and {leader}");
                 Err(Broken::new(Property::S5, what).of(*leader))
             }
             Fact::Handed { entry, agreed } => match agreed {
-                Some(agreed) if agreed == entry => judged.hold(&[Property::S5]),
+                Some(agreed) if agreed == entry => checks.hold(&[Property::S5]),
                 Some(_) => {
-                    let what = format!("is handed another entry {} than elsewhere", entry.index);
+                    let what = format!(
+                        "expected the committed entry {}, got a different one",
+                        entry.index
+                    );
                     Err(Broken::new(Property::S5, what))
                 }
                 None => {
-                    let what = format!("is handed entry {} before the one before it", entry.index);
+                    let what =
+                        format!("expected consecutive entries, got {} after a gap", entry.index);
                     Err(Broken::new(Property::S5, what))
                 }
             },
@@ -81,7 +92,7 @@ impl Invariant for Agreement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, entry, granted};
+    use crate::judge::invariant::harness::{Checked, History, entry, granted};
     use crate::model::Applied;
 
     #[test]
@@ -90,9 +101,9 @@ mod tests {
         let stands =
             |digest| Fact::Stands { applied: LogIndex(4), digest: Digest::from_u64(digest) };
         history.on(1);
-        assert_eq!(history.see(stands(1)), Ok(Judged::Holds));
+        assert_eq!(history.see(stands(1)), Ok(Checked::Holds));
         history.on(2);
-        assert_eq!(history.see(stands(1)), Ok(Judged::Holds));
+        assert_eq!(history.see(stands(1)), Ok(Checked::Holds));
         assert_eq!(history.see(stands(2)).map_err(|b| b.property), Err(Property::S5));
     }
 
@@ -106,8 +117,8 @@ mod tests {
             history.log(2, granted(8, 10_000));
             history.holds(Fact::Vanished { after: LogIndex(1) });
             assert_eq!(history.see(elected(term)).is_ok(), holds);
-            // Another entry has the place of the one that is gone.
-            assert_eq!(history.try_log(2, granted(9, 10_000)), Ok(Judged::Holds));
+            // A new entry replaces the lost one.
+            assert_eq!(history.try_log(2, granted(9, 10_000)), Ok(Checked::Holds));
             assert!(history.try_log(1, granted(9, 10_000)).is_err());
         }
     }
@@ -116,8 +127,8 @@ mod tests {
     fn canary_two_leaders_of_a_term_are_found() {
         let mut history = History::<Agreement>::default();
         let elected = |leader| Fact::Elected { term: Term(3), leader: MemberId(leader) };
-        assert_eq!(history.see(elected(1)), Ok(Judged::Holds));
-        assert_eq!(history.see(elected(1)), Ok(Judged::Holds));
+        assert_eq!(history.see(elected(1)), Ok(Checked::Holds));
+        assert_eq!(history.see(elected(1)), Ok(Checked::Holds));
         assert_eq!(history.see(elected(2)).map_err(|b| b.property), Err(Property::S5));
     }
 
@@ -126,7 +137,7 @@ mod tests {
         let mut history = History::<Agreement>::default();
         let (one, other) = (&entry(1, granted(7, 10_000)), &entry(1, granted(8, 10_000)));
         let handed = |agreed| Fact::Handed { entry: one, agreed };
-        assert_eq!(history.see(handed(Some(one))), Ok(Judged::Holds));
+        assert_eq!(history.see(handed(Some(one))), Ok(Checked::Holds));
         for agreed in [Some(other), None] {
             assert_eq!(history.see(handed(agreed)).map_err(|b| b.property), Err(Property::S5));
         }

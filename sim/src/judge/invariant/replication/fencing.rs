@@ -1,7 +1,7 @@
-//! S11, fenced: a proposal is committed in the term of its leader or never, so that of two
-//! primaries only one decides. S7a: each proposal is committed once.
+//! S11, term fencing: a proposal commits in its own term or never, so a stale primary has no
+//! effect.
 //!
-//! Needs nothing. Broken by etcd #12528 and #15247: revokes of a stale primary.
+//! S7a, at-most-once commit: no proposal commits twice.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +21,13 @@ impl Invariant for Fencing {
         &mut self,
         _: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let Fact::Agreed { entry, .. } = fact else { return Ok(()) };
         if entry.term < self.term {
             let (term, last) = (entry.term, self.term);
-            let what = format!("{} of term {term} was committed after term {last}", entry.index);
+            let what =
+                format!("expected term {last} or later for entry {}, got {term}", entry.index);
             return Err(Broken::new(Property::S11, what));
         }
         if entry.term > self.term {
@@ -36,15 +37,17 @@ impl Invariant for Fencing {
         let Some(proposal) = &entry.proposal else { return Ok(()) };
         if proposal.term != entry.term {
             let (from, to) = (proposal.term, entry.term);
-            let what = format!("a proposal of term {from} was committed in term {to}");
+            let what = format!("expected a proposal to commit in its term {from}, got term {to}");
             return Err(Broken::new(Property::S11, what));
         }
         if !self.sequences.insert(proposal.sequence) {
-            let what =
-                format!("proposal {} of term {} is there twice", proposal.sequence, self.term);
+            let what = format!(
+                "expected proposal {} of term {} once, got it twice",
+                proposal.sequence, self.term
+            );
             return Err(Broken::new(Property::S7a, what));
         }
-        judged.hold(&[Property::S11, Property::S7a])
+        checks.hold(&[Property::S11, Property::S7a])
     }
 }
 
@@ -53,10 +56,10 @@ mod tests {
     use lessor::Entry;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, entry, revoked};
+    use crate::judge::invariant::harness::{Checked, History, entry, revoked};
     use crate::model::Applied;
 
-    fn agree(history: &mut History<Fencing>, entry: &Entry) -> Result<Judged, Broken> {
+    fn agree(history: &mut History<Fencing>, entry: &Entry) -> Result<Checked, Broken> {
         history.see(Fact::Agreed { entry, applied: &Applied::default() })
     }
 
@@ -71,7 +74,7 @@ mod tests {
     #[test]
     fn canary_a_proposal_that_is_committed_twice_is_found() {
         let mut history = History::<Fencing>::default();
-        assert_eq!(agree(&mut history, &entry(1, revoked(7))), Ok(Judged::Holds));
+        assert_eq!(agree(&mut history, &entry(1, revoked(7))), Ok(Checked::Holds));
         let again = Entry { index: lessor::LogIndex(2), ..entry(1, revoked(7)) };
         assert_eq!(agree(&mut history, &again).map_err(|b| b.property), Err(Property::S7a));
     }

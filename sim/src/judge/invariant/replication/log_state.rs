@@ -23,7 +23,7 @@ impl Invariant for LogState {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let records = match fact {
             Fact::Opened { stored, .. } => {
@@ -56,7 +56,7 @@ impl Invariant for LogState {
             let what = format!("the member does not hold lease {id}");
             return Err(Broken::new(property, what).about(*id));
         }
-        judged.hold(&[property])
+        checks.hold(&[property])
     }
 }
 
@@ -73,9 +73,12 @@ mod tests {
     use lessor::{LeaseRecord, Ttl};
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, lease};
+    use crate::judge::invariant::harness::{Checked, History, granted, lease};
 
-    fn after(history: &mut History<LogState>, records: &[LeaseRecord]) -> Result<Judged, Property> {
+    fn after(
+        history: &mut History<LogState>,
+        records: &[LeaseRecord],
+    ) -> Result<Checked, Property> {
         let (deadlines, items) = (&BTreeMap::new(), &BTreeMap::new());
         let fact = Fact::After { records, deadlines, timer: false, primary: false, items };
         history.see(fact).map_err(|broken| broken.property)
@@ -91,7 +94,7 @@ mod tests {
             let difference = Some(None);
             history.holds(Fact::Opened { stored: &stored, difference, rotten: false });
             history.log(2, granted(7, 10_000));
-            assert_eq!(after(&mut history, &[right]), Ok(Judged::Holds));
+            assert_eq!(after(&mut history, &[right]), Ok(Checked::Holds));
             assert_eq!(after(&mut history, &[wrong]), Err(property));
             assert_eq!(after(&mut history, &[]), Err(property));
             assert_eq!(after(&mut history, &[right, right]), Err(property));

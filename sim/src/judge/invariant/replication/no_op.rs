@@ -29,7 +29,7 @@ impl Invariant for NoOp {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::Opened { .. } | Fact::Installed => {
@@ -53,7 +53,7 @@ impl Invariant for NoOp {
                     let what = format!("what does nothing has changed the digest at {applied}");
                     return Err(Broken::new(Property::S3b, what));
                 }
-                return judged.hold(&[Property::S3b]);
+                return checks.hold(&[Property::S3b]);
             }
             _ => {}
         }
@@ -66,9 +66,9 @@ mod tests {
     use lessor::LogIndex;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, granted, revoked};
+    use crate::judge::invariant::harness::{Checked, History, granted, revoked};
 
-    fn stands(history: &mut History<NoOp>, digest: u64) -> Result<Judged, Property> {
+    fn stands(history: &mut History<NoOp>, digest: u64) -> Result<Checked, Property> {
         let (applied, digest) = (LogIndex(0), Digest::from_u64(digest));
         history.see(Fact::Stands { applied, digest }).map_err(|broken| broken.property)
     }
@@ -77,13 +77,13 @@ mod tests {
     fn canary_a_revoke_of_nothing_that_does_something_is_found() {
         let mut history = History::<NoOp>::default();
         history.log(1, granted(7, 10_000));
-        assert_eq!(stands(&mut history, 1), Ok(Judged::NotConcerned));
+        assert_eq!(stands(&mut history, 1), Ok(Checked::NotConcerned));
         history.log(2, revoked(8));
-        assert_eq!(stands(&mut history, 1), Ok(Judged::Holds));
+        assert_eq!(stands(&mut history, 1), Ok(Checked::Holds));
         history.log(3, revoked(8));
         assert_eq!(stands(&mut history, 2), Err(Property::S3b));
         history.log(4, revoked(7));
         history.log(5, revoked(7));
-        assert_eq!(stands(&mut history, 3), Ok(Judged::NotConcerned));
+        assert_eq!(stands(&mut history, 3), Ok(Checked::NotConcerned));
     }
 }

@@ -1,5 +1,6 @@
-//! S6, only the primary decides: a member that is not promoted emits no expired batch and renews
-//! nothing. S6b: no member is promoted before it has applied every entry of earlier terms.
+//! S6, primary only: only a primary expires and renews leases.
+//!
+//! S6b, promotion barrier: a member is promoted only after applying all entries of earlier terms.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,6 @@ use lessor::{MemberId, Request};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// The members that are promoted.
 #[derive(Debug, Default)]
 pub(crate) struct Primary {
     promoted: BTreeSet<MemberId>,
@@ -18,16 +18,17 @@ impl Invariant for Primary {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let (what, lease) = match fact {
             Fact::Promoted { barrier, .. } => {
                 self.promoted.insert(scene.member);
                 let applied = scene.state.applied;
                 if applied >= *barrier {
-                    return judged.hold(&[Property::S6b]);
+                    return checks.hold(&[Property::S6b]);
                 }
-                let what = format!("promoted at {applied}, before {barrier} was applied");
+                let what =
+                    format!("expected applied index {barrier} before promotion, got {applied}");
                 return Err(Broken::new(Property::S6b, what));
             }
             Fact::Demoted => {
@@ -37,7 +38,7 @@ impl Invariant for Primary {
             Fact::Expired { .. } | Fact::Served { request: Request::Renew { .. }, .. }
                 if self.promoted.contains(&scene.member) =>
             {
-                return judged.hold(&[Property::S6]);
+                return checks.hold(&[Property::S6]);
             }
             Fact::Expired { batch } => (format!("{} leases expired", batch.leases.len()), None),
             Fact::Served { request: Request::Renew { id }, .. } => {
@@ -45,7 +46,7 @@ impl Invariant for Primary {
             }
             _ => return Ok(()),
         };
-        let what = format!("{what} by a member that is not primary");
+        let what = format!("expected a non-primary to stay passive, but {what}");
         Err(Broken::new(Property::S6, what).about(lease))
     }
 }
@@ -55,7 +56,7 @@ mod tests {
     use lessor::LogIndex;
 
     use crate::judge::invariant::harness::{
-        History, Judged, batch, granted, millis, promoted, renew, renewed,
+        Checked, History, batch, granted, millis, promoted, renew, renewed,
     };
     use std::time::Duration;
 
@@ -75,8 +76,8 @@ mod tests {
         };
         assert_eq!(history.see(expired()).map_err(|b| b.property), Err(Property::S6));
         history.holds(promoted());
-        assert_eq!(history.see(expired()), Ok(Judged::Holds));
-        assert_eq!(history.see(served()), Ok(Judged::Holds));
+        assert_eq!(history.see(expired()), Ok(Checked::Holds));
+        assert_eq!(history.see(served()), Ok(Checked::Holds));
         history.holds(Fact::Demoted);
         assert_eq!(history.see(expired()).map_err(|b| b.property), Err(Property::S6));
         assert_eq!(history.see(served()).map_err(|b| b.property), Err(Property::S6));
@@ -87,7 +88,7 @@ mod tests {
         let mut history = History::<Primary>::default();
         history.log(1, granted(7, 10_000));
         let promoted = |barrier| Fact::Promoted { again: false, barrier };
-        assert_eq!(history.see(promoted(LogIndex(1))), Ok(Judged::Holds));
+        assert_eq!(history.see(promoted(LogIndex(1))), Ok(Checked::Holds));
         assert_eq!(history.see(promoted(LogIndex(2))).map_err(|b| b.property), Err(Property::S6b));
     }
 }

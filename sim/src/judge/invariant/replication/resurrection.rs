@@ -1,11 +1,12 @@
-//! S7, no resurrection: once a member has applied the revoke of a lease, it neither expires the
-//! lease nor finds it, unless it is granted anew. S9a: nor does it renew the lease with success.
+//! S7, no resurrection: a member neither expires nor finds a revoked lease, unless it is granted
+//! again.
+//!
+//! S9a, no renew after revoke: nor does it renew the lease.
 
 use lessor::{Request, Response};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// Needs no memory: the scene knows which leases exist.
 #[derive(Debug, Default)]
 pub(crate) struct Resurrection;
 
@@ -14,22 +15,23 @@ impl Invariant for Resurrection {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let exists = |id| scene.state.leases.contains_key(id);
         match fact {
             Fact::Expired { batch } => match batch.leases.iter().find(|id| !exists(id)) {
                 Some(id) => {
-                    let what = format!("lease {id} expired, but is gone");
+                    let what = format!("expected revoked lease {id} to stay gone, but it expired");
                     Err(Broken::new(Property::S7, what).about(*id))
                 }
-                None => judged.hold(&[Property::S7]),
+                None => checks.hold(&[Property::S7]),
             },
             Fact::Served { request: Request::Renew { id }, .. } => {
                 if exists(id) || scene.renewed_and_gone.contains(id) {
-                    return judged.hold(&[Property::S9a]);
+                    return checks.hold(&[Property::S9a]);
                 }
-                let what = format!("lease {id} was renewed, but is gone");
+                let what =
+                    format!("expected a renew of revoked lease {id} to fail, but it succeeded");
                 Err(Broken::new(Property::S9a, what).about(*id))
             }
             Fact::Served {
@@ -41,9 +43,10 @@ impl Invariant for Resurrection {
                 if found.as_ref().map(|found| found.items.iter().collect::<Vec<_>>())
                     == items.map(|items| items.iter().collect())
                 {
-                    return judged.hold(&[Property::S7]);
+                    return checks.hold(&[Property::S7]);
                 }
-                let what = format!("the answer about lease {id} is not what the log says");
+                let what =
+                    format!("expected a lookup of lease {id} to match the log, but it differs");
                 Err(Broken::new(Property::S7, what).about(*id))
             }
             _ => Ok(()),
@@ -58,7 +61,7 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::harness::{
-        History, Judged, batch, granted, lease, millis, renew, renewed, revoked,
+        Checked, History, batch, granted, lease, millis, renew, renewed, revoked,
     };
 
     fn gone() -> History<Resurrection> {
@@ -109,6 +112,6 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(gone().see(served), Ok(Judged::Holds));
+        assert_eq!(gone().see(served), Ok(Checked::Holds));
     }
 }

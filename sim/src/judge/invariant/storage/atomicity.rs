@@ -1,10 +1,12 @@
-//! S4, all or nothing: each transaction takes a member's store from the state of the log at one
-//! index to the state at another. S4a: once durable, a change stays, and nobody is told of a
-//! success before it is durable. S4b: a member recovers exactly the state of the log at the index
-//! where its store stands. S4d: a store in which bits have flipped is refused, unless its content
-//! is right all the same; a member that cannot read its store does nothing.
+//! S4, atomicity: each transaction takes the store from the log's state at one index to that at
+//! another.
 //!
-//! All but S4d need a disk without rot. Broken by etcd #13508 and ZOOKEEPER-4837.
+//! S4a, durability: a success is acknowledged only once durable, and is never lost.
+//!
+//! S4b, recovery: a member recovers exactly the log's state at its stored index.
+//!
+//! S4d, corruption detection: a store with flipped bits is rejected unless its content is intact,
+//! and a member does not run on an unreadable store. The others need a disk without corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +14,11 @@ use lessor::{LogIndex, MemberId};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// Up to where each member's store has said that it is durable, and whose store could not be read.
 #[derive(Debug, Default)]
 pub(crate) struct Atomicity {
     durable: BTreeMap<MemberId, LogIndex>,
     unreadable: BTreeSet<MemberId>,
-    /// The salt of each store when it was opened last, and where it stood.
+    /// Each store's salt and applied index when it was last opened.
     salts: BTreeMap<MemberId, (u64, LogIndex)>,
 }
 
@@ -26,19 +27,19 @@ impl Invariant for Atomicity {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         if matches!(fact, Fact::Opened { .. } | Fact::Replaced) {
             self.unreadable.remove(&scene.member);
         }
         if let Fact::Opened { stored, rotten: false, .. } = fact {
             let opened = (stored.id_salt, stored.applied);
-            // One that had none gets it with the next commit.
+            // A store without a salt gets one at its next commit.
             if let Some((salt, applied)) = self.salts.insert(scene.member, opened)
                 && salt != stored.id_salt
                 && applied < stored.applied
             {
-                let what = "the store has another salt than before".to_owned();
+                let what = "expected the store to keep its ID salt, but it changed".to_owned();
                 return Err(Broken::new(Property::S4b, what));
             }
         }
@@ -48,7 +49,8 @@ impl Invariant for Atomicity {
                 Ok(())
             }
             Fact::Stands { .. } if self.unreadable.contains(&scene.member) => {
-                let what = "the store cannot be read, and the member goes on without it".to_owned();
+                let what =
+                    "expected an unreadable store to stop the member, but it runs".to_owned();
                 Err(Broken::new(Property::S4d, what))
             }
             Fact::Durable { applied } => {
@@ -60,21 +62,21 @@ impl Invariant for Atomicity {
                 self.salts.remove(&scene.member);
                 Ok(())
             }
-            Fact::Refused => judged.hold(&[Property::S4d]),
+            Fact::Refused => checks.hold(&[Property::S4d]),
             Fact::Opened { stored, difference, rotten: true } => {
-                // The lost part was committed, and the member would go on without it.
+                // Falling back would lose committed data.
                 let lost = self.durable.get(&scene.member).is_some_and(|at| stored.applied < *at);
                 if lost || *difference != Some(None) {
-                    let what = "bits have flipped in the store, and the member uses it".to_owned();
+                    let what = "expected a corrupt store to be rejected, but it opened".to_owned();
                     return Err(Broken::new(Property::S4d, what));
                 }
-                judged.hold(&[Property::S4d])
+                checks.hold(&[Property::S4d])
             }
             Fact::Opened { stored, difference, rotten: false } => {
                 let durable = self.durable.get(&scene.member).copied().unwrap_or_default();
                 if stored.applied < durable {
                     let what = format!(
-                        "the store is back at {}, but {durable} was durable",
+                        "expected to recover durable index {durable}, got {}",
                         stored.applied
                     );
                     return Err(Broken::new(Property::S4a, what));
@@ -82,7 +84,7 @@ impl Invariant for Atomicity {
                 match difference {
                     None => {
                         let what = format!(
-                            "the store stands at {}, which was never committed",
+                            "expected to recover a committed index, got {}",
                             stored.applied
                         );
                         Err(Broken::new(Property::S4b, what))
@@ -91,7 +93,7 @@ impl Invariant for Atomicity {
                         let what = format!("recovered at {}: {difference}", stored.applied);
                         Err(Broken::new(Property::S4b, what).about(difference.lease()))
                     }
-                    Some(None) => judged.hold(&[Property::S4b]),
+                    Some(None) => checks.hold(&[Property::S4b]),
                 }
             }
             Fact::Commit { difference: Some(difference), transaction, .. }
@@ -100,12 +102,14 @@ impl Invariant for Atomicity {
                 let what = format!("at {}: {difference}", transaction.applied);
                 Err(Broken::new(Property::S4, what).about(difference.lease()))
             }
-            Fact::Commit { .. } => judged.hold(&[Property::S4]),
+            Fact::Commit { .. } => checks.hold(&[Property::S4]),
             Fact::Told { speaks_of, durable, .. } if speaks_of > durable => {
-                let what = format!("answered at {speaks_of}, but durable is {durable}");
+                let what = format!(
+                    "expected durable index {speaks_of} before the response, got {durable}"
+                );
                 Err(Broken::new(Property::S4a, what))
             }
-            Fact::Told { .. } => judged.hold(&[Property::S4a]),
+            Fact::Told { .. } => checks.hold(&[Property::S4a]),
             _ => Ok(()),
         }
     }
@@ -117,10 +121,10 @@ mod tests {
     use lessor::backend::Stored;
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, lease, transaction};
+    use crate::judge::invariant::harness::{Checked, History, lease, transaction};
     use crate::model::Difference;
 
-    fn opened(rotten: bool, difference: Option<Option<Difference>>) -> Result<Judged, Broken> {
+    fn opened(rotten: bool, difference: Option<Option<Difference>>) -> Result<Checked, Broken> {
         let mut history = History::<Atomicity>::default();
         history.holds(Fact::Durable { applied: LogIndex(3) });
         let stored = Stored { applied: LogIndex(3), ..Stored::default() };
@@ -129,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_store_that_is_what_the_log_says_is_fine() {
-        assert_eq!(opened(false, Some(None)), Ok(Judged::Holds));
+        assert_eq!(opened(false, Some(None)), Ok(Checked::Holds));
     }
 
     #[test]
@@ -138,7 +142,7 @@ mod tests {
         let half = Some(Some(half));
         assert_eq!(opened(false, half.clone()).map_err(|b| b.property), Err(Property::S4b));
         assert_eq!(opened(true, half).map_err(|b| b.property), Err(Property::S4d));
-        assert_eq!(opened(true, Some(None)), Ok(Judged::Holds));
+        assert_eq!(opened(true, Some(None)), Ok(Checked::Holds));
     }
 
     #[test]
@@ -149,9 +153,9 @@ mod tests {
             let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
             history.see(opened).map_err(|broken| broken.property)
         };
-        assert_eq!(open(0, 7), Ok(Judged::Holds));
-        assert_eq!(open(0, 8), Ok(Judged::Holds), "nothing was committed, so it was not stored");
-        assert_eq!(open(1, 8), Ok(Judged::Holds));
+        assert_eq!(open(0, 7), Ok(Checked::Holds));
+        assert_eq!(open(0, 8), Ok(Checked::Holds), "nothing was committed, so it was not stored");
+        assert_eq!(open(1, 8), Ok(Checked::Holds));
         assert_eq!(open(2, 9), Err(Property::S4b));
     }
 
@@ -170,9 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_member_that_goes_on_without_its_store_is_found() {
+    fn canary_a_member_that_continues_without_its_store_is_found() {
         let mut history = History::<Atomicity>::default();
-        assert_eq!(history.see(Fact::Unreadable), Ok(Judged::NotConcerned));
+        assert_eq!(history.see(Fact::Unreadable), Ok(Checked::NotConcerned));
         let stands = || Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
         assert_eq!(history.see(stands()).map_err(|b| b.property), Err(Property::S4d));
         history.holds(Fact::Opened {
@@ -180,23 +184,23 @@ mod tests {
             difference: Some(None),
             rotten: false,
         });
-        assert_eq!(history.see(stands()), Ok(Judged::NotConcerned));
-        assert_eq!(history.see(Fact::Unreadable), Ok(Judged::NotConcerned));
-        assert_eq!(history.see(Fact::Replaced), Ok(Judged::NotConcerned));
-        assert_eq!(history.see(stands()), Ok(Judged::NotConcerned));
+        assert_eq!(history.see(stands()), Ok(Checked::NotConcerned));
+        assert_eq!(history.see(Fact::Unreadable), Ok(Checked::NotConcerned));
+        assert_eq!(history.see(Fact::Replaced), Ok(Checked::NotConcerned));
+        assert_eq!(history.see(stands()), Ok(Checked::NotConcerned));
     }
 
     #[test]
-    fn canary_an_answer_before_its_commit_is_found() {
+    fn canary_a_response_before_its_commit_is_found() {
         let mut history = History::<Atomicity>::default();
-        let told = |speaks_of, durable| Fact::Told {
+        let acknowledged = |speaks_of, durable| Fact::Told {
             ticket: lessor::Ticket(1),
             asked: true,
             speaks_of: LogIndex(speaks_of),
             durable: LogIndex(durable),
         };
-        assert_eq!(history.see(told(4, 4)), Ok(Judged::Holds));
-        assert_eq!(history.see(told(4, 3)).map_err(|b| b.property), Err(Property::S4a));
+        assert_eq!(history.see(acknowledged(4, 4)), Ok(Checked::Holds));
+        assert_eq!(history.see(acknowledged(4, 3)).map_err(|b| b.property), Err(Property::S4a));
     }
 
     #[test]

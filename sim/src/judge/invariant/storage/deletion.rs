@@ -1,9 +1,9 @@
-//! S3, deleted only for cause: an item is deleted only by the revoke of the lease that holds it at
-//! that index of the log. S3a: a revoke deletes all items of its lease, in ascending order.
+//! S3, deletion safety: an item is deleted only by the revoke of its current holder.
+//!
+//! S3a, complete revoke: a revoke deletes all of its lease's items, in ascending order.
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// Needs no memory: each transaction is compared with the entries that it stands for.
 #[derive(Debug, Default)]
 pub(crate) struct Deletion;
 
@@ -12,7 +12,7 @@ impl Invariant for Deletion {
         &mut self,
         _: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let Fact::Commit { revoked, deletes, difference, .. } = fact else {
             return Ok(());
@@ -24,18 +24,23 @@ impl Invariant for Deletion {
                     if *items != delete.items {
                         let (gone, held) = (delete.items.len(), items.len());
                         let what = format!(
-                            "the revoke of lease {id} deleted {gone} items, but it held {held}, \
-                             in ascending order"
+                            "expected lease {id}'s {held} items to be deleted in order, got \
+                             a different list of {gone}"
                         );
                         return Err(Broken::new(Property::S3a, what).about(*id));
                     }
                 }
                 (_, Some(delete)) => {
-                    let what = format!("the items of lease {} were deleted uncaused", delete.lease);
+                    let what = format!(
+                        "expected lease {}'s items to stay, but they were deleted",
+                        delete.lease
+                    );
                     return Err(Broken::new(Property::S3, what).about(delete.lease));
                 }
                 (Some((id, _)), None) => {
-                    let what = format!("the revoke of lease {id} left its items behind");
+                    let what = format!(
+                        "expected the revoke of lease {id} to delete its items, but they remain"
+                    );
                     return Err(Broken::new(Property::S3a, what).about(*id));
                 }
                 (None, None) => {}
@@ -44,7 +49,7 @@ impl Invariant for Deletion {
         if revoked.iter().filter(|(_, items)| !items.is_empty()).count() < deletes.len() {
             return Err(Broken::new(
                 Property::S3,
-                "more items were deleted than were revoked".to_owned(),
+                "expected one range delete per revoke, got more".to_owned(),
             ));
         }
         match difference {
@@ -53,7 +58,7 @@ impl Invariant for Deletion {
                 Err(broken.about(difference.lease()))
             }
             Some(_) | None if revoked.is_empty() => Ok(()),
-            Some(_) | None => judged.hold(&[Property::S3, Property::S3a]),
+            Some(_) | None => checks.hold(&[Property::S3, Property::S3a]),
         }
     }
 }
@@ -63,14 +68,14 @@ mod tests {
     use lessor::{Item, LeaseId, RangeDelete};
 
     use super::*;
-    use crate::judge::invariant::harness::{History, Judged, lease, transaction};
+    use crate::judge::invariant::harness::{Checked, History, lease, transaction};
     use crate::model::Difference;
 
     fn commit(
         revoked: &[(LeaseId, Vec<Item>)],
         deletes: &[RangeDelete],
         difference: Option<Difference>,
-    ) -> Result<Judged, Broken> {
+    ) -> Result<Checked, Broken> {
         let (transaction, deletes) = (transaction(0, 1), deletes.iter().collect::<Vec<_>>());
         let commit =
             Fact::Commit { transaction: &transaction, revoked, deletes: &deletes, difference };
@@ -88,7 +93,7 @@ mod tests {
     #[test]
     fn a_revoke_that_deletes_its_items_in_order_is_fine() {
         let revoked = [(lease(7), items(&["a", "b"])), (lease(8), items(&[]))];
-        assert_eq!(commit(&revoked, &[delete(7, &["a", "b"])], None), Ok(Judged::Holds));
+        assert_eq!(commit(&revoked, &[delete(7, &["a", "b"])], None), Ok(Checked::Holds));
     }
 
     #[test]

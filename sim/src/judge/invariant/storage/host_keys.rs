@@ -1,11 +1,10 @@
-//! S20, a key lives as long as its lease: the host of a member has a key for each item that a lease holds, and
-//! otherwise only those that it refused to delete and still owes. What it keeps by commands in the log is at each start
-//! what they and the ends of leases have made of it, up to the index of the store. L11, old keys go: what the host did not delete
-//! is deleted once it can be.
+//! S20, host keys: the host has a key for each held item, and otherwise only keys whose deletion
+//! failed. At each start, its data matches the host commands and revokes up to the stored index.
 //!
-//! L11 needs a core that is well, and clocks that are steady: the next attempt comes when the member's clock shows its
-//! time, so one that steps back puts it off. Both need a host with keys: the store `redb-keys`, or for S20 steps with
-//! commands of the host.
+//! L11, deletion retry: failed deletions eventually succeed. Needs a healthy majority, and steady
+//! clocks because a backward step delays the retry.
+//!
+//! Both need the store `redb-keys`; for S20, host commands suffice.
 
 use std::collections::BTreeSet;
 
@@ -22,28 +21,30 @@ impl Invariant for HostKeys {
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
-        judged: &mut Judgements,
+        checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
             Fact::KeysWrong { what, lease } => {
-                Err(Broken::new(Property::S20, (*what).to_owned()).about(*lease))
+                let what = format!("expected host keys to match the leases, got: {what}");
+                Err(Broken::new(Property::S20, what).about(*lease))
             }
             Fact::DataCompared { differs: true } => {
-                let what = "the host has other data than its commands and the ends of leases make";
+                let what =
+                    "expected the host's data to match its commands and revokes, but it differs";
                 Err(Broken::new(Property::S20, what.to_owned()))
             }
-            Fact::DataCompared { differs: false } => judged.hold(&[Property::S20]),
+            Fact::DataCompared { differs: false } => checks.hold(&[Property::S20]),
             Fact::KeysLeft { overdue } => {
                 self.0.insert(scene.member);
                 if *overdue && scene.clocks_steady {
                     return Err(stay(scene.member));
                 }
-                judged.hold(&[Property::S20])
+                checks.hold(&[Property::S20])
             }
             Fact::Ended { end } if end.owed && scene.clocks_steady && !self.0.is_empty() => {
                 match end.with_old_keys {
                     Some(member) => Err(stay(member)),
-                    None => judged.hold(&[Property::L11]),
+                    None => checks.hold(&[Property::L11]),
                 }
             }
             _ => Ok(()),
@@ -52,7 +53,7 @@ impl Invariant for HostKeys {
 }
 
 fn stay(member: MemberId) -> Broken {
-    let what = "the host has keys of ended leases long after it could delete them";
+    let what = "expected a retry to delete the keys of revoked leases, but they remain";
     Broken::new(Property::L11, what.to_owned()).of(member)
 }
 
@@ -60,12 +61,12 @@ fn stay(member: MemberId) -> Broken {
 mod tests {
     use super::*;
     use crate::judge::invariant::End;
-    use crate::judge::invariant::harness::{History, Judged, lease};
+    use crate::judge::invariant::harness::{Checked, History, lease};
 
     #[test]
     fn canary_data_that_no_command_has_made_is_found() {
         let mut history = History::<HostKeys>::default();
-        assert_eq!(history.see(Fact::DataCompared { differs: false }), Ok(Judged::Holds));
+        assert_eq!(history.see(Fact::DataCompared { differs: false }), Ok(Checked::Holds));
         let broken = history.see(Fact::DataCompared { differs: true }).map_err(|one| one.property);
         assert_eq!(broken, Err(Property::S20));
     }
@@ -73,7 +74,7 @@ mod tests {
     #[test]
     fn canary_a_key_that_goes_before_its_lease_is_found() {
         let mut history = History::<HostKeys>::default();
-        assert_eq!(history.see(Fact::KeysLeft { overdue: false }), Ok(Judged::Holds));
+        assert_eq!(history.see(Fact::KeysLeft { overdue: false }), Ok(Checked::Holds));
         let wrong = Fact::KeysWrong { what: "key a is gone", lease: Some(lease(7)) };
         let broken = history.see(wrong).expect_err("it is wrong");
         assert_eq!((broken.property, broken.lease), (Property::S20, Some(lease(7))));
@@ -89,9 +90,9 @@ mod tests {
             let left = history.see(Fact::KeysLeft { overdue: with_old_keys.is_some() });
             assert_eq!(left.err().map(|b| b.property), property);
         }
-        // Seed 1292: the clock of a member went back by 28 s, and its next attempt came as much later.
+        // A backward clock step delays the retry by as much.
         let mut history = History::<HostKeys>::default();
         history.clocks_hold = false;
-        assert_eq!(history.see(Fact::KeysLeft { overdue: true }), Ok(Judged::Holds));
+        assert_eq!(history.see(Fact::KeysLeft { overdue: true }), Ok(Checked::Holds));
     }
 }

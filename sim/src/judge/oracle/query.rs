@@ -1,4 +1,4 @@
-//! What the oracle tells, and how it says what differs.
+//! Queries on the oracle, and details for its violations.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,13 +11,13 @@ use crate::judge::{Judgements, Property, Violation};
 use crate::model::State;
 
 impl Oracle {
-    /// Everything that was found to be wrong, in order.
+    /// All violations, in order.
     #[must_use]
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// How often each property was judged.
+    /// How often each property was checked.
     #[must_use]
     pub fn judged(&self) -> &Judgements {
         &self.judged
@@ -29,13 +29,13 @@ impl Oracle {
         &self.expired
     }
 
-    /// What the log says at the index where a member's store stands.
+    /// The log's state at the member's stored index.
     #[must_use]
     pub fn stored(&self, member: MemberId) -> Option<&State> {
         self.members.get(&member).map(|watched| &watched.durable)
     }
 
-    /// Up to where a member's store has said that it has committed everything.
+    /// The last index that the member's store has acknowledged.
     #[must_use]
     pub fn persisted(&self, member: MemberId) -> Option<LogIndex> {
         self.members.get(&member).map(|watched| watched.persisted)
@@ -47,13 +47,13 @@ impl Oracle {
         self.members.get(&member).map(|watched| &watched.state)
     }
 
-    /// What the log says at the index where the store of a member stands.
+    /// The log's state at the member's stored index.
     #[must_use]
     pub fn durable(&self, member: MemberId) -> Option<&State> {
         self.members.get(&member).map(|watched| &watched.durable)
     }
 
-    /// How many requests a member has that it has not answered.
+    /// The number of the member's pending requests.
     #[must_use]
     pub fn unanswered(&self, member: MemberId) -> usize {
         self.members.get(&member).map_or(0, |watched| watched.asked.len())
@@ -77,7 +77,7 @@ impl Oracle {
         self.members.get(&member).is_some_and(|watched| watched.primary)
     }
 
-    /// The request that a ticket of a member is for, until a while after it was answered.
+    /// The request of a pending or recently completed ticket.
     #[must_use]
     pub fn request_of(&self, member: MemberId, ticket: Ticket) -> Option<&Request> {
         let watched = self.members.get(&member)?;
@@ -85,22 +85,22 @@ impl Oracle {
         asked.or_else(|| watched.answered_with(ticket))
     }
 
-    /// Adds to the violations from `first` on, which name a ticket, the request that came with it.
-    pub(super) fn name_the_request(&mut self, first: usize, member: MemberId, ticket: Ticket) {
+    /// Adds the ticket's request to the violations from `first` on.
+    pub(super) fn describe_request(&mut self, first: usize, member: MemberId, ticket: Ticket) {
         let Some(violations) = self.violations.get_mut(first..) else { return };
         let known = self.members.get(&member).and_then(|watched| watched.answered_with(ticket));
         for violation in violations {
             if let Some(request) = known {
-                let _ = write!(violation.what, "; it was to {request}");
+                let _ = write!(violation.what, "; the request was: {request}");
                 let lease = request.lease();
                 violation.lease = violation.lease.or(lease);
             }
         }
     }
 
-    /// Adds to violations of S5, from `first` on, the first lease or item that is not as the log says: a
-    /// digest alone only tells that something differs.
-    pub(super) fn name_the_difference(
+    /// Adds the first differing lease or item to S5 violations from `first` on, since a digest does
+    /// not show it.
+    pub(super) fn describe_difference(
         &mut self,
         first: usize,
         member: MemberId,
@@ -116,7 +116,7 @@ impl Oracle {
                     write!(what, "; member {member} is wrong: {difference}")
                 }
                 None => {
-                    write!(what, "; the leases and items of member {member} are as the log says")
+                    write!(what, "; member {member}'s leases and items match the log")
                 }
             };
         }

@@ -1,35 +1,35 @@
-//! A state as a host reads it that embeds the core alone: page by page, in both orders, without an index for either.
+//! Reads a state through a bare `Lessor`: page by page, in both orders, without indexes.
 
 use std::time::Duration;
 
 use lessor::{Config, Instant, Lease, LeaseId, LeaseOrder, Lessor, Snapshot};
 
-/// What a bare lessor with this state tells that is not in it, if there is something.
+/// How the listings differ from the state, if they do.
 pub(super) fn misread(state: &Snapshot) -> Option<&'static str> {
     let mut lessor = Lessor::new(&Config::default());
     if lessor.recover(Instant::ZERO, state).is_err() {
         return Some("it contradicts itself");
     }
     if lessor.is_empty() != state.leases.is_empty() {
-        return Some("nobody can tell whether it has leases");
+        return Some("`is_empty` is wrong");
     }
     if !state.items.iter().all(|(item, lease)| lessor.lease_of(item) == Some(*lease)) {
-        return Some("an item has another lease");
+        return Some("an item has the wrong lease");
     }
     let records = state.leases.iter().map(|record| record.id);
     if !records.eq(ids(&listed(&lessor, LeaseOrder::Id))) {
-        return Some("its leases by id are others");
+        return Some("the listing by ID differs");
     }
     lessor.promote(Instant::ZERO, Duration::ZERO);
     let by_expiry = listed(&lessor, LeaseOrder::Expiry);
     let in_order = by_expiry.is_sorted_by_key(|lease| (lease.expiry, lease.record.id));
     if !in_order || by_expiry.len() != state.leases.len() {
-        return Some("its leases by expiry are others");
+        return Some("the listing by expiry differs");
     }
     let middle = by_expiry.get(by_expiry.len() / 2)?.expiry?;
     let until = listed(&lessor, LeaseOrder::ExpiryUntil(middle));
     let expected = by_expiry.iter().take_while(|lease| lease.expiry <= Some(middle));
-    (!expected.eq(&until)).then_some("its leases that expire by a moment are others")
+    (!expected.eq(&until)).then_some("the listing up to a deadline differs")
 }
 
 /// All leases in an order, in a few pages.
