@@ -506,13 +506,13 @@ impl Tally {
         let faults = faults.filter(|(kind, _)| expected(kind));
         let faults = faults.map(|(kind, injected)| {
             format!(
-                "the fault {kind} was ordered {} times and never had an effect",
+                "the fault {kind} was injected {} times and never had an effect",
                 injected.ordered
             )
         });
         let properties = self.judged.iter().filter(|(_, judged)| **judged == 0);
         let properties = properties.filter(|(id, _)| expected(id));
-        let properties = properties.map(|(id, _)| format!("the property {id} was never judged"));
+        let properties = properties.map(|(id, _)| format!("the property {id} was never checked"));
         let marks = self.marks.iter().filter(|(_, count)| **count == 0);
         let marks = marks.filter(|(name, _)| shown(name) && large);
         let marks = marks.map(|(name, _)| format!("the mark {name} was never reached"));
@@ -640,7 +640,7 @@ mod tests {
         large.marks.insert("two-leaders".to_owned(), 0);
         large.judged.insert("S16".to_owned(), 0);
         let missing =
-            ["the property S16 was never judged", "the mark two-leaders was never reached"];
+            ["the property S16 was never checked", "the mark two-leaders was never reached"];
         assert_eq!(large.vacuous(), missing);
     }
 

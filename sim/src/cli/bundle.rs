@@ -23,7 +23,7 @@ pub(crate) struct BundleArgs {
     /// A seed, or a scenario file
     #[arg(value_name = "SEED|FILE")]
     what: PathBuf,
-    /// The file to write [default: the scenario's name with .zip, in the current folder]
+    /// The file to write [default: the scenario's name with .zip, in the current directory]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -177,7 +177,7 @@ pub(super) fn read(path: &Path) -> Result<(About, String), String> {
     };
     let (about, scenario) = (entry(ABOUT)?, entry(SCENARIO)?);
     let about: About = serde_json::from_str(&about)
-        .map_err(|error| wrong(format!("{ABOUT} is damaged: {error}")))?;
+        .map_err(|error| wrong(format!("{ABOUT} is corrupt: {error}")))?;
     if about.schema != SCHEMA {
         return Err(wrong(format!("its schema is {}, not {SCHEMA}", about.schema)));
     }
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_program_is_not_of_sources_that_changed_after_it_was_built() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let write = |name: &str, changed: u64| {
             let file = fs::File::create(folder.path().join(name)).expect("a new file");
             let changed = SystemTime::UNIX_EPOCH + Duration::from_secs(changed);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
 use std::path::{Component, Path, PathBuf};
 
-use super::Called;
+use super::Tool;
 use super::fuzz::{KEPT, PICTURE, folder, name_of, verdict_in_words};
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::judge::Situation;
@@ -13,7 +13,7 @@ use crate::scenario::FaultKind;
 use strum::VariantArray as _;
 
 /// A page that is to be at this path, from which it names the pictures of failures.
-pub(super) fn campaign_page(called: &Called, tally: &Tally, path: &Path) -> String {
+pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
     let verdict = tally.verdict().word();
     let line = verdict_in_words(tally);
     let line = line.trim().split_once(": ").map_or(line.as_str(), |(_, rest)| rest);
@@ -26,15 +26,16 @@ pub(super) fn campaign_page(called: &Called, tally: &Tally, path: &Path) -> Stri
          <h1><span class=\"{class}\">{verdict}</span> {}</h1>\n",
         escaped(line),
     );
-    failures(&mut page, called, tally, path);
+    failures(&mut page, tool, tally, path);
     growth(&mut page, tally);
     let faults = tally.faults.iter().map(|(kind, injected)| {
         let words = format!("{} of {}", injected.effective, injected.ordered);
         (kind.as_str(), injected.effective, injected.ordered.max(1), words)
     });
-    bars(&mut page, "Faults that had an effect, of those ordered", faults);
+    bars(&mut page, "Effective faults, of those injected", faults);
     counts(&mut page, "Marks, the rarest first (logarithmic scale)", &tally.marks);
-    counts(&mut page, "How often each property was judged (logarithmic scale)", &tally.judged);
+    let checks = tally.judged.iter().map(|(id, count)| (tool.label(id), *count)).collect();
+    counts(&mut page, "Checks per property (logarithmic scale)", &checks);
     matrix(&mut page, tally);
     let mut slowest: Vec<&Outcome> = tally.seeds.iter().collect();
     slowest.sort_by_key(|outcome| (std::cmp::Reverse(outcome.wall_us), outcome.seed));
@@ -52,8 +53,8 @@ pub(super) fn campaign_page(called: &Called, tally: &Tally, path: &Path) -> Stri
     page
 }
 
-fn failures(page: &mut String, called: &Called, tally: &Tally, path: &Path) {
-    let failures = tally.failures();
+fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
+    let (called, failures) = (&tool.called, tally.failures());
     if failures.is_empty() {
         return;
     }
@@ -76,9 +77,9 @@ fn failures(page: &mut String, called: &Called, tally: &Tally, path: &Path) {
         let _ = write!(
             page,
             "<section><h3>{} in {} of {} seeds</h3>\n<p>{}</p>\n\
-             <p>seeds {}{more}; the first ones have a picture</p>\n\
+             <p>seeds {}{more}; the first ones have a timeline</p>\n\
              <pre>{command} replay {name}\n{command} shrink {name}\n{command} why {name}</pre></section>\n",
-            escaped(fingerprint),
+            escaped(&tool.label(fingerprint)),
             outcomes.len(),
             tally.seeds.len(),
             escaped(first.findings.first().map_or("", String::as_str)),
@@ -230,10 +231,10 @@ mod tests {
 
     #[test]
     fn a_page_has_the_failures_with_commands_and_pictures_and_asks_nobody() {
-        let mut called = Called { command: "cargo sim".to_owned(), arguments: Vec::new() };
-        let page = campaign_page(&called, &tally(), Path::new("reports/today/page.html"));
+        let mut tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
+        let page = campaign_page(&tool, &tally(), Path::new("reports/today/page.html"));
         for part in [
-            "S2 in 1 of 3 seeds",
+            "TTL guarantee (S2) in 1 of 3 seeds",
             "timeline.html\">5</a>; the",
             "S2: 1 &lt; 2 &amp; &quot;so&quot;",
             "href=\"../../target/sim/failures/S2/seed-5/timeline.html\"",
@@ -245,8 +246,8 @@ mod tests {
             assert!(page.contains(part), "{part} is not in {page}");
         }
         assert!(!page.contains("http:") && !page.contains("<script"));
-        called.arguments = ["--log", "raft"].map(ToOwned::to_owned).to_vec();
-        let page = campaign_page(&called, &tally(), Path::new("page.html"));
+        tool.called.arguments = ["--log", "raft"].map(ToOwned::to_owned).to_vec();
+        let page = campaign_page(&tool, &tally(), Path::new("page.html"));
         assert!(page.contains("cargo sim replay 5 --log raft\n"), "{page}");
     }
 

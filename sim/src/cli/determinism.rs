@@ -100,7 +100,13 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
         complain("interrupted: only the listed comparisons were finished");
         return INTERRUPTED;
     }
-    if failed { Verdict::Nondeterminism.code() } else { 0 }
+    let verdict = if failed { Verdict::Nondeterminism } else { Verdict::Clean };
+    print(&format!(
+        "{}: seeds {} to {last}, compared in {ways} ways\n",
+        painted(verdict),
+        args.start
+    ));
+    verdict.code()
 }
 
 /// The seeds, and how far they are.
@@ -197,5 +203,5 @@ Examples:
   cargo sim determinism --seeds 500 --start 1000
 
 With --against it compares a good build with a bad one: the first event that differs is where the bug begins to
-show, often long before a property is broken.
+show, often long before a property is violated.
 Exit codes: 0 all traces are equal · 5 some differ.";

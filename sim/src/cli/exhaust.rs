@@ -15,13 +15,13 @@ use super::output::{INTERRUPTED, Target, complain, count, print};
 
 #[derive(Args)]
 pub(crate) struct ExhaustArgs {
-    /// How many members the group has
+    /// The cluster size
     #[arg(long, value_name = "N", default_value = "2", value_parser = clap::value_parser!(u8).range(1..=5))]
     members: u8,
-    /// How many leases there may be
+    /// The maximum number of leases
     #[arg(long, value_name = "N", default_value = "2", value_parser = clap::value_parser!(u8).range(1..=9))]
     leases: u8,
-    /// How many steps an order has; each further step takes about ten times as long
+    /// The search depth; each further step takes about ten times as long
     #[arg(long, value_name = "N", default_value = "6", value_parser = clap::value_parser!(u8).range(1..=20))]
     steps: u8,
     /// How many threads search [default: one per core]
@@ -39,9 +39,9 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
         Err(code) => return code,
     };
     let ExhaustArgs { members, leases, steps, jobs, .. } = *args;
-    let interrupt = Interrupt::listen("stopping without a result for the orders of this length");
+    let interrupt = Interrupt::listen("stopping without a result for this depth");
     complain(&format!(
-        "trying every order of up to {} with {} and {}",
+        "checking every schedule of up to {} with {} and {}",
         count(steps.into(), "step", "steps"),
         count(members.into(), "member", "members"),
         count(leases.into(), "lease", "leases"),
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     let told = |level: Depth| {
         let steps = count(level.steps.into(), "step", "steps");
         let states = level.states.map_or(String::new(), |states| format!(", {states} new states"));
-        complain(&format!("{steps}: {} orders{states}", level.tried));
+        complain(&format!("{steps}: {} schedules{states}", level.tried));
         levels.push(level);
     };
     let found = exhaust(Bounds { members, leases, steps }, jobs, &interrupt.flag(), told);
@@ -82,8 +82,11 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     if prints {
         print(&match &found {
             Some(found) => in_words(found),
+            None if code == INTERRUPTED => {
+                format!("interrupted: no deviation in {tried} schedules\n")
+            }
             None => format!(
-                "{tried} orders, {:.0} a second: in all of them every member did what its specification says\n",
+                "clean: {tried} schedules match the specification, {:.0} per second\n",
                 tried as f64 / seconds
             ),
         });
@@ -93,14 +96,14 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
 
 fn in_words(Counterexample { steps, what }: &Counterexample) -> String {
     let steps = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}\n"));
-    format!("a member deviates from its specification: {what}\n{}", steps.collect::<String>())
+    format!("{}safety: specification (SPEC): {what}\n", steps.collect::<String>())
 }
 
 pub(crate) const EXHAUST_HELP: &str = "\
 It tries the member of lessor by itself: hosts, stores and logs that a testbed adds take no part.
 A step is a request, a second of time, an election, a crash, the loss of proposals, clocks that step back, or the start or
 end of a stall. Anything in flight arrives before the next step, unless a stall holds it up. No seed is needed. Shorter
-orders are tried first, so no counterexample is shorter than the one reported.
+schedules are tried first, so no counterexample is shorter than the one reported.
 
 Examples:
   cargo sim exhaust                                    two members, two leases, six steps

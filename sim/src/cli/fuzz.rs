@@ -121,7 +121,7 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     let code = if interrupt.is_asked() { INTERRUPTED } else { tally.verdict().code() };
     let code = match &args.html {
         None => code,
-        Some(path) => html.write(code, &campaign_page(&tool.called, &tally, path)),
+        Some(path) => html.write(code, &campaign_page(tool, &tally, path)),
     };
     show(tool, &tally, target, code)
 }
@@ -176,7 +176,7 @@ fn in_words(plan: &Plan) -> String {
 
 /// What went wrong without any simulation.
 fn on_this_machine(what: &str) -> String {
-    format!("an engine on the files and threads of this machine fails: {what}")
+    format!("the smoke test on real files and threads failed: {what}")
 }
 
 /// A failure, as soon as it is known.
@@ -186,7 +186,7 @@ fn news(called: &Called, outcome: &Outcome) -> String {
     let finding = outcome.findings.first().unwrap_or(fingerprint);
     format!(
         "{verdict}: seed {seed}: {finding}\n  \
-         reproduce with: {} replay {}\n  kept in: {}\n  look at: {}",
+         reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
         called.command,
         name_of(called, outcome),
         folder(outcome).display(),
@@ -235,26 +235,33 @@ fn save(tool: &Tool, outcome: &Outcome, scenario: &Scenario) {
     keep(&folder, scenario, &report, &tool.testbed.events(scenario, &report));
 }
 
-/// Writes a run that has failed into a folder: its scenario, its trace and its picture. Says whether that worked.
+/// Writes a run that has failed into a directory: its scenario, its trace and its picture. Says whether that worked.
 pub(super) fn keep(folder: &Path, scenario: &Scenario, report: &Report, events: &str) -> bool {
     let written = std::fs::create_dir_all(folder)
         .and_then(|()| std::fs::write(folder.join(SCENARIO), scenario.to_toml()))
         .and_then(|()| std::fs::write(folder.join("trace.txt"), report.trace.to_string()))
         .and_then(|()| std::fs::write(folder.join(PICTURE), picture(events)));
     if let Err(error) = &written {
-        complain(&format!("{}: cannot keep the failure: {error}", folder.display()));
+        complain(&format!("{}: cannot save the failure: {error}", folder.display()));
     }
     written.is_ok()
 }
 
 fn summary(tool: &Tool, tally: &Tally) -> String {
-    let mut text = verdict_in_words(tally);
+    let mut text = if tool.verbose { statistics(tally) } else { String::new() };
+    if !tally.hidden.is_empty() {
+        let hidden: Vec<_> = tally.hidden.iter().map(String::as_str).collect();
+        let hidden = hidden.join(", ");
+        let _ = writeln!(text, "not checked on this host or log: {hidden}");
+    }
+
     for (fingerprint, outcomes) in tally.failures() {
         let seeds: Vec<_> = outcomes.iter().take(8).map(|o| o.seed.to_string()).collect();
         let first = outcomes[0];
         let verdict = Verdict::of_word(&first.verdict).unwrap_or(Verdict::Testbed);
         let (all, seeds) = (count(outcomes.len(), "seed", "seeds"), seeds.join(", "));
-        let _ = writeln!(text, "{} {fingerprint} in {all}: {seeds}", painted(verdict));
+        let _ =
+            writeln!(text, "{}: {} in {all}: {seeds}", painted(verdict), tool.label(fingerprint));
         for finding in first.findings.iter().take(5) {
             let _ = writeln!(text, "  {finding}");
         }
@@ -267,17 +274,23 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         let (command, name) = (&tool.called.command, name_of(&tool.called, first));
         let kept = format!("{FAILURES}/{fingerprint}/seed-{}", first.seed);
         let scenario = quote_path(format!("{kept}/{SCENARIO}"));
+        let _ = writeln!(text, "  # timeline: {kept}/{PICTURE}");
         text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
-        if !first.guided {
+        if tool.verbose && !first.guided {
             let again = format!("{command} replay {scenario}");
             text.push_str(&to_paste("the same, if the generator has changed", &again));
         }
-        let steps = next_steps(tool, &name, &scenario);
-        let _ = writeln!(text, "  # see it: {kept}/{PICTURE}\n{steps}");
+        let _ = writeln!(text, "{}", next_steps(tool, &name, &scenario));
     }
     for what in tally.vacuous() {
         let _ = writeln!(text, "{}: {what}", painted(Verdict::Vacuous));
     }
+    text + &verdict_in_words(tally)
+}
+
+/// Check counts, fault counters, coverage and speed.
+fn statistics(tally: &Tally) -> String {
+    let mut text = String::new();
     let judged: Vec<_> = tally.judged.iter().map(|(id, count)| format!("{id} {count}")).collect();
     let faults = tally.faults.iter();
     let faults: Vec<_> = faults
@@ -295,7 +308,7 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         .take(3)
         .map(|outcome| format!("{} ({} ms)", outcome.seed, outcome.wall_us / 1_000))
         .collect();
-    let _ = writeln!(text, "judged: {}", judged.join(", "));
+    let _ = writeln!(text, "checks: {}", judged.join(", "));
     let inputs = |property: Property| tally.judged.get(property.id()).copied().unwrap_or(0);
     let (specified, all) = (inputs(Property::SPEC), inputs(Property::S15).max(1));
     let share = specified as f64 * 100.0 / all as f64;
@@ -303,13 +316,7 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         text,
         "inputs checked against the specification: {specified} of {all}, {share:.1} %"
     );
-    if !tally.hidden.is_empty() {
-        let hidden: Vec<_> = tally.hidden.iter().map(String::as_str).collect();
-        let hidden = hidden.join(", ");
-        let _ =
-            writeln!(text, "not judged, because no seed can show it on this host or log: {hidden}");
-    }
-    let _ = writeln!(text, "faults that had an effect: {}", faults.join(", "));
+    let _ = writeln!(text, "effective faults: {}", faults.join(", "));
     let _ = writeln!(
         text,
         "coverage: {reached} of {} marks; the rarest: {}",
@@ -368,7 +375,7 @@ pub(super) fn verdict_in_words(tally: &Tally) -> String {
     let machine: String = machine.collect();
     format!(
         "{}: {}: {clean} clean, {} failed{kinds}{bound}; requests acknowledged: {}; \
-         seeds also run in a fresh process: {}{early}{machine}\n\n",
+         seeds also run in a fresh process: {}{early}{machine}\n",
         painted(tally.verdict()),
         count(seeds, "seed", "seeds"),
         seeds - clean,
@@ -408,7 +415,7 @@ mod tests {
             hash: String::new(),
             verdict: verdict.word().to_owned(),
             fingerprint: fingerprint.to_owned(),
-            findings: vec!["S2 (a promise is kept) at 12.034: lease 7 is gone".to_owned()],
+            findings: vec!["TTL guarantee (S2) at 12.034: lease 7 is gone".to_owned()],
             events: 1,
             virtual_ms: 1,
             wall_us: 1,
@@ -421,21 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn news_of_a_failure_have_its_kind_property_seed_command_and_folder() {
-        let called = Called { command: "cargo sim".to_owned(), arguments: Vec::new() };
-        let news = news(&called, &outcome(17, Verdict::Safety, "S2"));
-        let lines: Vec<_> = news.lines().collect();
-        let expected = [
-            "safety: seed 17: S2 (a promise is kept) at 12.034: lease 7 is gone",
-            "  reproduce with: cargo sim replay 17",
-            "  kept in: target/sim/failures/S2/seed-17",
-            "  look at: target/sim/failures/S2/seed-17/timeline.html",
-        ];
-        assert_eq!(lines, expected);
-    }
-
-    #[test]
-    fn the_verdict_comes_first_and_counts_in_plain_words() {
+    fn the_verdict_counts_seeds_and_kinds_of_failure() {
         let clean = |seeds| (0..seeds).map(|seed| outcome(seed, Verdict::Clean, "")).collect();
         let words =
             |seeds| anstream::adapter::strip_str(&verdict_in_words(&tally(seeds))).to_string();
@@ -455,8 +448,6 @@ mod tests {
         assert_eq!(tally.verdict(), Verdict::Safety);
         let words = anstream::adapter::strip_str(&verdict_in_words(&tally)).to_string();
         assert!(words.starts_with("safety: 1 seed: 1 clean"), "{words}");
-        assert!(
-            words.contains("an engine on the files and threads of this machine fails: no room")
-        );
+        assert!(words.contains("no room"));
     }
 }

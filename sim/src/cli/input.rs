@@ -1,4 +1,4 @@
-//! What users name: scenario files and folders of them, seeds, and times.
+//! What users name: scenario files and directories of them, seeds, and times.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +19,7 @@ pub(crate) fn shard(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
-/// The nearest folder `scenarios`, here or above.
+/// The nearest directory `scenarios`, here or above.
 pub(crate) fn default_folder() -> Option<PathBuf> {
     let here = std::env::current_dir().unwrap_or_default();
     let folder =
@@ -27,14 +27,14 @@ pub(crate) fn default_folder() -> Option<PathBuf> {
     Some(folder.strip_prefix(&here).map(Path::to_path_buf).unwrap_or(folder))
 }
 
-/// The scenario files among and below these paths, in order; by default those of the folder
+/// The scenario files among and below these paths, in order; by default those of the directory
 /// `scenarios` here or above.
 pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
     let roots = match (paths, default_folder()) {
         ([], Some(folder)) => vec![folder],
         ([], None) => {
             complain(
-                "no folder `scenarios` here or in a parent folder; name a scenario file or a folder",
+                "no directory `scenarios` here or in a parent directory; name a scenario file or a directory",
             );
             return Err(NOTHING_RAN);
         }
@@ -44,7 +44,7 @@ pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
     for root in &roots {
         if let Err((path, error)) = search.gather(root) {
             let what = broken_link(&path)
-                .unwrap_or_else(|| format!("{error}; name a scenario file or a folder"));
+                .unwrap_or_else(|| format!("{error}; name a scenario file or a directory"));
             complain(&format!("{}: {what}", path.display()));
             return Err(BAD_INPUT);
         }
@@ -57,7 +57,7 @@ pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
     Ok(search.found)
 }
 
-/// A walk through folders that enters each once and takes each file once, whatever links lead to it.
+/// A walk through directories that enters each once and takes each file once, whatever links lead to it.
 #[derive(Default)]
 struct Walk {
     found: Vec<PathBuf>,
@@ -65,7 +65,7 @@ struct Walk {
 }
 
 impl Walk {
-    /// Adds a file, or what is in a folder. An error comes with the path that it is about.
+    /// Adds a file, or what is in a directory. An error comes with the path that it is about.
     fn gather(&mut self, path: &Path) -> Result<(), (PathBuf, io::Error)> {
         let failed = |error| (path.to_path_buf(), error);
         let real = path.canonicalize().map_err(failed)?;

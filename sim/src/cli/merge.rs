@@ -47,7 +47,8 @@ fn on_log_of(tool: &Tool, tally: &Tally) -> Tool {
     let given = || tool.testbed.clone();
     let others = tool.testbed.log_names().into_iter().filter_map(|log| given().with_log(&log).ok());
     let matches = |testbed: &_| generator(testbed) == tally.campaign.generator;
-    Tool::of(std::iter::once(given()).chain(others).find(matches).unwrap_or_else(given))
+    let testbed = std::iter::once(given()).chain(others).find(matches).unwrap_or_else(given);
+    Tool { verbose: tool.verbose, ..Tool::of(testbed) }
 }
 
 /// The whole of what is in these files, or why it is none.

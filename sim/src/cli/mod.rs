@@ -1,4 +1,4 @@
-//! The command line: a verb a file.
+//! The command line: one file per subcommand.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -45,7 +45,7 @@ mod why;
 
 /// Replays seeded scenarios of promotion, demotion, crash and recovery against the lease engine.
 ///
-/// Without a command it replays all scenarios, as `run` does. If there is no folder `scenarios`, it replays a few
+/// Without a command it replays all scenarios, as `run` does. If there is no directory `scenarios`, it replays a few
 /// generated ones.
 #[derive(Parser)]
 #[command(
@@ -56,10 +56,12 @@ mod why;
 struct Cli {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// The log that generated scenarios run on: `modelled`, `raft` for that of lessor-raft, or `local`
-    /// for that of a member that is alone
+    /// The log for generated scenarios: `modelled`, `raft` (lessor-raft) or `local` (standalone)
     #[arg(long, global = true, value_name = "NAME")]
     log: Option<String>,
+    /// Also prints check counts, fault counters, coverage and further commands
+    #[arg(long, global = true)]
+    verbose: bool,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -72,10 +74,10 @@ enum Verb {
     /// Replays one scenario, or a seed of `fuzz`, and prints its trace.
     #[command(after_help = REPLAY_HELP)]
     Replay(ReplayArgs),
-    /// Generates scenarios from seeds, replays and judges them, and keeps the failures.
+    /// Generates scenarios from seeds, checks them, and saves the failures.
     #[command(after_help = FUZZ_HELP)]
     Fuzz(FuzzArgs),
-    /// Tries every order of a few steps with a small group, without a seed.
+    /// Model-checks a small cluster to a bounded depth.
     #[command(after_help = EXHAUST_HELP)]
     Exhaust(ExhaustArgs),
     /// Merges the results of a campaign's shards.
@@ -87,10 +89,10 @@ enum Verb {
     /// Shrinks a failing scenario to a short one that fails in the same way.
     #[command(after_help = SHRINK_HELP)]
     Shrink(ShrinkArgs),
-    /// Finds the moment that decided a failure: after it, other futures of the run fail too.
+    /// Finds the event that decided a failure, by reseeding the run at many points.
     #[command(after_help = WHY_HELP)]
     Why(WhyArgs),
-    /// Packs a run into one file to share: its scenario, trace, events and picture.
+    /// Packs a run into one file to share: its scenario, trace, events and timeline.
     #[command(after_help = BUNDLE_HELP)]
     Bundle(BundleArgs),
     /// Replays seeds on other threads and in other processes and builds, and compares the traces.
@@ -99,7 +101,7 @@ enum Verb {
     /// Injects known bugs, one at a time, and counts the seeds and tests that find each.
     #[command(after_help = BUGS_HELP)]
     Bugs(BugsArgs),
-    /// Lists the properties that are judged.
+    /// Lists the properties that are checked.
     #[command(after_help = PROPERTIES_HELP)]
     Properties(PropertiesArgs),
 }
@@ -108,6 +110,7 @@ enum Verb {
 pub(crate) struct Tool {
     testbed: Testbed,
     called: Called,
+    verbose: bool,
 }
 
 /// How people call this program, for what it tells them to type.
@@ -148,7 +151,13 @@ impl Tool {
         let called = || shell::quote(&program.to_string_lossy());
         let command = testbed.command().map_or_else(called, ToOwned::to_owned);
         let arguments = testbed.arguments().to_vec();
-        Self { testbed, called: Called { command, arguments } }
+        Self { testbed, called: Called { command, arguments }, verbose: false }
+    }
+
+    /// A fingerprint, preceded by its property's name if it has one.
+    fn label(&self, id: &str) -> String {
+        let title = self.testbed.checkers().title_of(id);
+        title.map_or_else(|| id.to_owned(), |title| format!("{title} ({id})"))
     }
 
     /// Has the scenarios of seeds use this log.
@@ -201,6 +210,7 @@ fn run(tool: Tool) -> u8 {
         Err(text) => return help(&text),
     };
     cli.resolve_log_level(&tool.testbed);
+    let tool = Tool { verbose: cli.verbose, ..tool };
     let chooses_log = cli.log.is_some();
     let tool = match cli.log {
         Some(name) => tool.with_log(&name),

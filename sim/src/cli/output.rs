@@ -74,7 +74,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// Opens what the user has named, and makes its folder.
+    /// Opens what the user has named, and makes its directory.
     pub(crate) fn open(named: Option<&Path>) -> Result<Self, u8> {
         match named {
             None => Ok(Self::Nowhere),
@@ -168,11 +168,19 @@ pub(crate) fn to_paste(does: &str, command: &str) -> String {
     format!("  # {does}\n  {command}\n")
 }
 
-/// What can be done with a run that failed. `kept` is its scenario in a file that git does not know, so that each
-/// commit has it. `git bisect run` skips a commit that does not build or does not understand the scenario.
-/// `what` and `kept` are quoted already.
+/// The commands that follow a failure. `what` and `kept` are quoted already.
 pub(crate) fn next_steps(tool: &Tool, what: &str, kept: &str) -> String {
+    to_paste("shrink it", &format!("{} shrink {what}", tool.called.command))
+        + &steps_after_shrink(tool, what, kept)
+}
+
+/// As [`next_steps`]. `kept` is the scenario in an untracked file, so that every bisected commit has it.
+pub(crate) fn steps_after_shrink(tool: &Tool, what: &str, kept: &str) -> String {
     let command = &tool.called.command;
+    let why = to_paste("find the deciding event", &format!("{command} why {what}"));
+    if !tool.verbose {
+        return why;
+    }
     // Bisecting needs a wrapper that rebuilds: a bare program is the same at every commit.
     let bisect = tool.testbed.command().map(|_| {
         let script = format!(
@@ -181,13 +189,8 @@ pub(crate) fn next_steps(tool: &Tool, what: &str, kept: &str) -> String {
         let bisect = format!("git bisect run sh -c {}", quote(&script));
         to_paste("find the commit that introduced it, after git bisect start BAD GOOD", &bisect)
     });
-    [
-        to_paste("shrink it", &format!("{command} shrink {what}")),
-        to_paste("find the moment that decided it", &format!("{command} why {what}")),
-        to_paste("share it", &format!("{command} bundle {what}")),
-        bisect.unwrap_or_default(),
-    ]
-    .concat()
+    [why, to_paste("share it", &format!("{command} bundle {what}")), bisect.unwrap_or_default()]
+        .concat()
 }
 
 /// `diff` has found a difference.

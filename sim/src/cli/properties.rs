@@ -1,4 +1,4 @@
-//! `cargo sim properties`: what is judged, and while what holds.
+//! `cargo sim properties`: the properties and their preconditions.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -54,4 +54,4 @@ Examples:
   cargo sim properties
   cargo sim properties --json - | jq -r '.properties[].id'
 
-docs/PROPERTIES.md says when each is judged; the exact statement is in its file in sim/src/judge/invariant.";
+docs/PROPERTIES.md says when each is checked; the exact statement is in its file in sim/src/judge/invariant.";

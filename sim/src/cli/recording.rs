@@ -16,7 +16,7 @@ use super::output::{BAD_INPUT, complain};
 use super::progress::Progress;
 use super::replay::{ReplayArgs, Targets, check_members, closer, focus};
 
-/// Whether this names a recording: a folder, or a file of one.
+/// Whether this names a recording: a directory, or a file of one.
 pub(super) fn is_one(path: &Path) -> bool {
     path.is_dir() || path.extension().is_some_and(|extension| extension == "rec")
 }
@@ -72,7 +72,7 @@ fn refuse_what_is_for_scenarios(args: &ReplayArgs) -> Result<(), u8> {
 
 fn load(path: &Path) -> Result<Recording, String> {
     let named = path.display();
-    let wrong = |error| format!("{named}: {error}; name a folder written by a flight recorder");
+    let wrong = |error| format!("{named}: {error}; name a directory written by a flight recorder");
     let files = if path.is_dir() {
         FlightRecorder::files(path).map_err(wrong)?
     } else {

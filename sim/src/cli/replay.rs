@@ -32,8 +32,8 @@ use super::{Tool, bundle};
 
 #[derive(Args)]
 pub(crate) struct ReplayArgs {
-    /// A seed, a scenario file, a bundle, or the folder of a recording
-    #[arg(value_name = "SEED|FILE|FOLDER")]
+    /// A seed, a scenario file, a bundle, or the directory of a recording
+    #[arg(value_name = "SEED|FILE|DIR")]
     pub(super) what: PathBuf,
     /// Replays with this seed instead of the scenario's own
     #[arg(long, value_name = "SEED", value_parser = seed)]
@@ -44,16 +44,16 @@ pub(crate) struct ReplayArgs {
     /// Prints only events that contain this text, including those that a trace usually omits
     #[arg(long, value_name = "TEXT")]
     grep: Option<String>,
-    /// Prints only events that concern this lease, even one in a herd; may be repeated
+    /// Prints only events that concern this lease, even in a client group; may be repeated
     #[arg(long, value_name = "ID", allow_negative_numbers = true, value_parser = lease)]
     lease: Vec<LeaseId>,
     /// Prints only events of this member: inputs, outputs, messages, disk operations; may be repeated
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=7))]
     member: Vec<u64>,
-    /// Prints only events from this moment of virtual time on, such as 12.5s
+    /// Prints only events from this virtual time on, such as 12.5s
     #[arg(long, value_name = "TIME", value_parser = time)]
     from: Option<Duration>,
-    /// Prints only events up to this moment of virtual time
+    /// Prints only events up to this virtual time
     #[arg(long, value_name = "TIME", value_parser = time)]
     to: Option<Duration>,
     /// Prints only events of this kind, such as fault, role, apply or commit; may be repeated
@@ -69,7 +69,7 @@ pub(crate) struct ReplayArgs {
     /// Prints every event
     #[arg(long)]
     all: bool,
-    /// Stops at this moment of virtual time, such as 12.5s, and does not judge the end
+    /// Stops at this virtual time, such as 12.5s, and skips the final checks
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "scenario")]
     pub(super) until: Option<Duration>,
     /// Prints the log of the code under test to standard error, with virtual time and member; `--log LEVEL` does the
@@ -82,7 +82,7 @@ pub(crate) struct ReplayArgs {
     /// Writes the events as lines of JSON to a file, or to standard output (`-`) instead of the text
     #[arg(long, value_name = "FILE|-", conflicts_with = "scenario")]
     events: Option<PathBuf>,
-    /// Writes a picture of the run to a file, as an HTML page
+    /// Writes the timeline to an HTML file
     #[arg(long, value_name = "FILE", conflicts_with = "scenario")]
     html: Option<PathBuf>,
     /// Prints directly to the terminal, not through `$PAGER` or `less`
@@ -139,8 +139,13 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     }
     drop(progress);
     let about = bundle::is_one(&args.what).then(|| bundle::read(&args.what)).and_then(Result::ok);
-    let besides: Vec<_> =
+    let mut besides: Vec<_> =
         about.map(|(about, _)| about.compare(&replayed.report)).into_iter().collect();
+    if tool.verbose {
+        besides.extend(
+            replayed.report.misses().map(|miss| format!("note: {miss}, which `may_miss` allows")),
+        );
+    }
     let fails = !fingerprint(&replayed.report).is_empty();
     let next = if fails { next(tool, args, &scenario.name) } else { String::new() };
     Ok(targets.write(args, &replayed, &besides, &next))
@@ -156,11 +161,15 @@ fn next(tool: &Tool, args: &ReplayArgs, name: &str) -> String {
     let kept = quote_path(format!("{name}{again}.toml"));
     let page = quote_path(format!("{name}.html"));
     let steps = next_steps(tool, if seed.is_some() { &kept } else { &what }, &kept);
-    let (see, keep) = (
-        to_paste("see it", &format!("{command} replay {what} --html {page}")),
-        to_paste("keep it", &format!("{command} replay {what} --scenario > {kept}")),
-    );
-    format!("{see}{keep}{steps}")
+    let see = to_paste("write the timeline", &format!("{command} replay {what} --html {page}"));
+    let save =
+        to_paste("save the scenario", &format!("{command} replay {what} --scenario > {kept}"));
+    match (tool.verbose, seed) {
+        (true, _) => see + &save + &steps,
+        // `shrink` and `why` take no `--seed`, so they need the file.
+        (false, Some(_)) => save + &steps,
+        (false, None) => see + &steps,
+    }
 }
 
 pub(super) fn check_members(args: &ReplayArgs, members: u8) -> Result<(), u8> {
@@ -242,7 +251,7 @@ impl Targets {
         if prints {
             let lanes = if args.lanes { lanes(events, view(args)) } else { String::new() };
             let lines = if args.lanes { &[][..] } else { &lines };
-            let text = lanes + &text(args, replayed, lines, besides) + next;
+            let text = lanes + &text(args, replayed, lines, besides, next);
             if args.no_pager || args.json.is_some() { print(&text) } else { print_paged(&text) }
         }
         code
@@ -293,7 +302,13 @@ fn view(args: &ReplayArgs) -> View {
     View { columns: args.columns.into(), from: args.from.map(nanos), to: args.to.map(nanos) }
 }
 
-fn text(args: &ReplayArgs, replayed: &Replayed, lines: &[&Line], besides: &[String]) -> String {
+fn text(
+    args: &ReplayArgs,
+    replayed: &Replayed,
+    lines: &[&Line],
+    besides: &[String],
+    next: &str,
+) -> String {
     let report = &replayed.report;
     let mut text = String::new();
     for line in folded(lines) {
@@ -315,7 +330,7 @@ fn text(args: &ReplayArgs, replayed: &Replayed, lines: &[&Line], besides: &[Stri
         let _ = writeln!(text, "{line}");
     }
     let verdict = replayed.verdict();
-    let _ = writeln!(text, "{}: {}", report.name, painted(verdict));
+
     if verdict == Verdict::Stopped {
         let at = report.stopped_at.unwrap_or_default();
         let (secs, millis) = (at.as_secs(), at.subsec_millis());
@@ -324,10 +339,7 @@ fn text(args: &ReplayArgs, replayed: &Replayed, lines: &[&Line], besides: &[Stri
     for finding in replayed.findings() {
         let _ = writeln!(text, "  {finding}");
     }
-    for miss in report.misses() {
-        let _ = writeln!(text, "  note: {miss}, which `may_miss` allows");
-    }
-    text
+    format!("{text}{next}{}: {}\n", report.name, painted(verdict))
 }
 
 fn lease(text: &str) -> Result<LeaseId, String> {
@@ -344,13 +356,13 @@ Examples:
   cargo sim replay 17 --member 2                       everything a member does, down to its disk
   cargo sim replay 17 --grep 'lease 7'                 the events that contain a text
   cargo sim replay 17 --from 30 --to 40 --kind role    the changes of role in ten seconds
-  cargo sim replay 17 --until 31.5s --tracing debug    up to a moment, with the members' logs
+  cargo sim replay 17 --until 31.5s --tracing debug    up to a time, with the members' logs
   cargo sim replay 17 --lanes --from 30 --to 40        who led and what each lease had left, in a terminal
-  cargo sim replay 17 --html 17.html                   a picture of the run, for a browser
+  cargo sim replay 17 --html 17.html                   the timeline, for a browser
   cargo sim replay 17 --events 17.jsonl                its events as data (docs/EVENTS.md)
   cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
   cargo sim replay seed-17.toml                        a scenario file
   cargo sim replay flight --html flight.html           what a real engine recorded (docs/EMBEDDING.md)
 
-If a property is broken, the trace has every event of the lease concerned.
+If a property is violated, the trace has every event of the lease concerned.
 Exit codes: see `cargo sim --help`; also 0 if --until stopped the replay before any failure.";

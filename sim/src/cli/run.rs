@@ -26,7 +26,7 @@ use crate::record::trace::folded;
 
 #[derive(Args, Default)]
 pub(crate) struct RunArgs {
-    /// Scenario files, or folders to search for them [default: the folder `scenarios`]
+    /// Scenario files, or directories to search for them [default: the directory `scenarios`]
     #[arg(value_name = "FILE|DIR")]
     paths: Vec<PathBuf>,
     /// Writes the results as JSON to a file, or to standard output (`-`) instead of the summary
@@ -43,7 +43,7 @@ pub(crate) fn run_default(tool: &Tool, args: &RunArgs) -> u8 {
         return run(tool, args);
     }
     complain(&format!(
-        "no folder `scenarios` here or in a parent folder, so using seeds 0 to {}; for more, run `{} fuzz`",
+        "no directory `scenarios` here or in a parent directory, so using seeds 0 to {}; for more, run `{} fuzz`",
         DEFAULT_SEEDS - 1,
         tool.called.command,
     ));
@@ -155,8 +155,9 @@ fn summary(
     let clean = replayed.iter().filter(|one| one.verdict() == Verdict::Clean).count();
     let virtual_time: Duration = replayed.iter().map(|one| one.report.virtual_time).sum();
     let worst = replayed.iter().map(Replayed::verdict).max().unwrap_or(Verdict::Clean);
-    let mut text = format!(
-        "{}: {}: {clean} clean, {} failed; {} virtual s in {:.1} s, each replayed twice\n\n",
+    let mut text = String::new();
+    let verdict = format!(
+        "{}: {}: {clean} clean, {} failed; {} virtual s in {:.1} s, each replayed twice\n",
         painted(worst),
         count(replayed.len(), "scenario", "scenarios"),
         replayed.len() - clean,
@@ -194,11 +195,11 @@ fn summary(
             let folder = Path::new(KEPT).join(&report.name);
             if keep(&folder, scenario, &report, &events) {
                 kept = quote_path(folder.join(SCENARIO));
-                picture = format!("  # see it: {}\n", folder.join(PICTURE).display());
+                picture = format!("  # timeline: {}\n", folder.join(PICTURE).display());
             }
         }
         let (again, steps) = (command(tool, one), next_steps(tool, &path, &kept));
-        let _ = write!(text, "{}{picture}{steps}", to_paste("reproduce it", &again));
+        let _ = write!(text, "{picture}{}{steps}", to_paste("reproduce it", &again));
     }
     let mut judgements = Judgements::default();
     for one in replayed {
@@ -209,13 +210,15 @@ fn summary(
         .filter(|(_, count)| *count > 0)
         .map(|(id, count)| format!("{id} {count}"))
         .collect();
-    let _ = writeln!(text, "\njudged: {}", judgements.join(", "));
-    text
+    if tool.verbose {
+        let _ = writeln!(text, "\nchecks: {}", judgements.join(", "));
+    }
+    format!("{text}\n{verdict}")
 }
 
 /// How many seeds are replayed when there are no scenario files.
 const DEFAULT_SEEDS: u64 = 12;
-/// Has a folder for each scenario that has failed.
+/// Has a directory for each scenario that has failed.
 const KEPT: &str = "target/sim/runs";
 
 /// A replay for machines. Equal replays differ only in `wall_ms`.
@@ -234,6 +237,7 @@ pub(crate) fn record(replayed: &Replayed) -> serde_json::Value {
         "virtual_ms": millis(report.virtual_time),
         "wall_ms": millis(replayed.wall),
         "judged": judged(&report.judged),
+        "faults": report.faults,
     })
 }
 
@@ -248,7 +252,7 @@ fn millis(span: Duration) -> u64 {
 pub(crate) const RUN_HELP: &str = "\
 Examples:
   cargo sim run                                        all scenarios
-  cargo sim run scenarios/found                        the scenarios in a folder
+  cargo sim run scenarios/found                        the scenarios in a directory
   cargo sim run --json result.json --jobs 1            one at a time, with the results as JSON
 
 Exit codes: see `cargo sim --help`.";

@@ -14,7 +14,9 @@ use crate::scenario::Scenario;
 use super::Tool;
 use super::input::{draw_or_load, time};
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, INTERRUPTED, Target, complain, count, next_steps, print, to_paste};
+use super::output::{
+    BAD_INPUT, INTERRUPTED, Target, complain, count, painted, print, steps_after_shrink, to_paste,
+};
 use super::progress::Progress;
 use super::shell::quote_path;
 
@@ -59,9 +61,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     if goal.is_empty() {
         let (what, word) = (args.what.display(), first.verdict().word());
         drop(progress);
-        complain(&format!(
-            "{what}: the scenario is {word}: it breaks no property, so there is nothing to shrink"
-        ));
+        complain(&format!("{what}: the scenario is {word}, so there is no failure to shrink"));
         return BAD_INPUT;
     }
     let default = format!("scenarios/found/{}-{}.toml", goal.to_lowercase(), scenario.name);
@@ -74,12 +74,12 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     if let (None, Some(unmet)) = (first.report.violations.first(), first.report.unmet.first()) {
         scenario.expect_only(unmet.line);
     }
-    progress.say(&format!("breaks {goal}, {size}"));
+    progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);
     let budget = Budget { time, jobs: args.jobs, interrupted: interrupt.flag() };
     let shrunk = shrink(&tool.testbed, &scenario, &goal, &budget, |best| {
         progress.done();
-        progress.say(&format!("breaks {goal}, {size} → {}", self::size(best)));
+        progress.say(&format!("violates {goal}, {size} → {}", self::size(best)));
     });
     drop(progress);
     let code = finish(tool, &scenario, &goal, shrunk, &output, target, &interrupt);
@@ -101,22 +101,20 @@ fn finish(
     found.may_miss = true;
     let again = tool.testbed.replay(&found);
     if fingerprint(&again) != goal {
-        complain(&format!(
-            "the short scenario does not break {goal} again, so it is not deterministic"
-        ));
+        complain(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
         return crate::record::report::Verdict::Nondeterminism.code();
     }
     let finding = again.findings().next().unwrap_or_default();
     let (from, to) = (size(scenario), size(&found));
     found.story = format!(
-        "Shrunk from {}, which breaks {goal}, from {from} to {to}:\n{finding}",
+        "Shrunk from {}, which violates {goal}, from {from} to {to}:\n{finding}",
         scenario.name
     );
     let code = target.write(again.verdict().code(), &found.to_toml());
     let looks = output.with_extension("html");
     let drawn = picture(&tool.testbed.events(&found, &again));
     if let Err(error) = std::fs::write(&looks, drawn) {
-        complain(&format!("{}: cannot keep the picture: {error}", looks.display()));
+        complain(&format!("{}: cannot save the timeline: {error}", looks.display()));
     }
     let how = match (shrunk.complete, interrupt.is_asked()) {
         (true, _) => "nothing more can be removed",
@@ -126,14 +124,16 @@ fn finish(
     let members = count(found.members.into(), "member", "members");
     let (command, output) = (&tool.called.command, quote_path(output));
     print(&format!(
-        "{}\n{goal}: {from} → {to}, {members}, {} s; {} candidates, {how}\n  {finding}\n\
-         {}  # see it: {}\n{}",
+        "{}\n  {finding}\n  # timeline: {}\n{}{}\
+         {}: {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
         found.to_toml(),
+        looks.display(),
+        to_paste("reproduce it", &format!("{command} replay {output}")),
+        steps_after_shrink(tool, &output, &output),
+        painted(again.verdict()),
+        tool.label(goal),
         found.duration.as_secs(),
         shrunk.tried,
-        to_paste("reproduce it", &format!("{command} replay {output}")),
-        looks.display(),
-        next_steps(tool, &output, &output),
     ));
     code
 }
@@ -145,7 +145,8 @@ fn size(scenario: &Scenario) -> String {
     match scenario.herds.len() {
         0 => steps,
         herds => {
-            let (herds, leases) = (count(herds, "herd", "herds"), count(leases, "lease", "leases"));
+            let (herds, leases) =
+                (count(herds, "client group", "client groups"), count(leases, "lease", "leases"));
             format!("{steps} and {herds} of {leases}")
         }
     }

@@ -20,7 +20,7 @@ use crate::record::trace::Line;
 use super::Tool;
 use super::input::{draw_or_load, time};
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, INTERRUPTED, Target, complain, print};
+use super::output::{BAD_INPUT, INTERRUPTED, Target, complain, painted, print};
 use super::progress::Progress;
 
 #[derive(Args)]
@@ -28,13 +28,13 @@ pub(crate) struct WhyArgs {
     /// A seed or a scenario file that fails; a shrunk one is fastest
     #[arg(value_name = "SEED|FILE")]
     what: PathBuf,
-    /// Stops after this time, such as 90, 1.5s or 10m, with the moments measured so far
+    /// Stops after this time, such as 90, 1.5s or 10m, with the points measured so far
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time)]
     time: Duration,
-    /// How many moments to try at a time [default: one per core]
+    /// How many points to measure at a time [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// Writes a picture of the run and the curve to a file, as an HTML page
+    /// Writes the timeline and the curve to an HTML file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Writes the curve as JSON to a file, or to standard output (`-`) instead of the text
@@ -56,9 +56,9 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         Ok(html) => html,
         Err(code) => return code,
     };
-    let interrupt = Interrupt::listen("stopping with the moments tried so far");
+    let interrupt = Interrupt::listen("stopping with the points measured so far");
     complain(&format!(
-        "looking for the moment that decided {}, for at most {} s",
+        "looking for the event that decided {}, for at most {} s",
         scenario.name,
         args.time.as_secs_f64()
     ));
@@ -66,12 +66,10 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
         let (what, word) = (args.what.display(), first.verdict().word());
-        complain(&format!(
-            "{what}: the scenario is {word}: it breaks no property, so nothing was decided"
-        ));
+        complain(&format!("{what}: the scenario is {word}, so there is no failure to explain"));
         return BAD_INPUT;
     }
-    let progress = Progress::begin("moments", None, &interrupt);
+    let progress = Progress::begin("points", None, &interrupt);
     let done = || progress.done();
     let time = args.time.saturating_sub(first.wall);
     let (moments, complete) = deadline::within(time, &interrupt.flag(), |cancelled| {
@@ -117,7 +115,8 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = target.write_json(code, &document);
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
-        print(&format!("{finding}\n\n{}", in_words(&goal, &moments, decided, &lines)));
+        let curve = in_words(&tool.label(&goal), &moments, decided, &lines);
+        print(&format!("{curve}\n{}: {finding}\n", painted(first.verdict())));
     }
     code
 }
@@ -130,7 +129,7 @@ fn in_words(
     lines: &[&Line],
 ) -> String {
     let mut text = format!(
-        "{goal}: the share of up to {FUTURES} futures that fail in this way, by the moment at which they begin\n\n"
+        "{goal}: failure rate of up to {FUTURES} reseeded continuations, by start time\n\n"
     );
     let mut last = None;
     for moment in moments {
@@ -152,13 +151,11 @@ fn in_words(
         );
     }
     match decided {
-        None => text.push_str(
-            "\nnone of the measured moments decides it: the share never jumps to half or more\n",
-        ),
+        None => text.push_str("\nno decisive point: the failure rate never jumps to 50% or more\n"),
         Some((before, after)) => {
             let _ = writeln!(
                 text,
-                "\ndecided between {} and {}: {} % of the futures fail before, {} % after. What happened in between:",
+                "\nbetween {} and {} the failure rate rises from {}% to {}%:",
                 text::moment(before.at),
                 text::moment(after.at),
                 before.share(),
@@ -210,8 +207,8 @@ const LINES: usize = 6;
 const WIDTH: u32 = 40;
 
 pub(crate) const WHY_HELP: &str = "\
-It keeps the run up to a moment and generates the rest from up to 64 other seeds. The failure was decided where the
-share of these futures that fail rises most, if it rises by at least 25 points and to at least 50 %.
+It replays the run up to a point and continues it under up to 64 other seeds. The failure was decided where the
+failure rate rises most, if it rises by at least 25 points and to at least 50 %.
 
 Examples:
   cargo sim why 14

@@ -206,7 +206,7 @@ impl<'e> Drawing<'e> {
                 }
                 ("role", "primary", _) => ('P', format!("PRIMARY {term}")),
                 ("role", "follower", _) if event["leader"].is_null() => {
-                    ('.', "follows nobody".to_owned())
+                    ('.', "no leader".to_owned())
                 }
                 ("role", "follower", _) => ('.', format!("follows {}", event["leader"])),
                 ("role", "demoted", _) => ('.', "demoted".to_owned()),
@@ -331,7 +331,7 @@ impl<'e> Drawing<'e> {
             .map(|judged| (time(judged).min(self.to - 1), word(judged, "property")))
             .collect();
         if let Some((at, property)) = judged.into_iter().find(|(at, _)| self.shows(*at)) {
-            let mut row = self.row(&format!("{property} broken"));
+            let mut row = self.row(&format!("{property} violated"));
             self.put(&mut row, at, "X");
             self.push(row);
         }
@@ -418,7 +418,7 @@ const MOST_LINES: usize = 3;
 const LINKS: [&str; 5] = ["partition", "block", "delay", "noise", "heal"];
 const LEGEND: &str = "\
 P primary, L leader that is not promoted, . follower, # down, ~ a fault,
-! found expired; G grant, R renew and so on: + ok, ? unknown, x refused;
+! found expired; G grant, R renew and so on: + ok, ? unknown, x rejected;
 digits: tenths of the ttl that are left, _ none;
 after exists on: how many members have the lease
 ";

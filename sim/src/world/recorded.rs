@@ -164,7 +164,7 @@ impl Recorded {
             if reader.unread() > 0 {
                 let bytes = reader.unread();
                 self.notes.push(format!(
-                    "{file} was cut short or is damaged: its last {bytes} bytes are not read"
+                    "{file} is truncated or corrupt: skipping its last {bytes} bytes"
                 ));
             }
         }
@@ -213,7 +213,7 @@ impl Recorded {
     /// What was replayed, in sentences.
     pub(crate) fn summary(&self) -> impl Iterator<Item = String> {
         let (inputs, outputs, files) = (self.inputs, self.outputs, self.recording.files.len());
-        let first = format!("{inputs} inputs from {files} files, {outputs} outputs said again");
+        let first = format!("{inputs} inputs from {files} files, {outputs} outputs reproduced");
         [first].into_iter().chain(self.notes.iter().cloned())
     }
 
@@ -231,7 +231,8 @@ impl Recorded {
                 let (now, then) = (Glance::at(member), Glance::at(&start.member));
                 let differs = (now != then).then(|| {
                     format!(
-                        "the next file begins with {then:?}, where the replay stands at {now:?}"
+                        "expected {then:?} as in the next file, but the replay reached \
+                         {now:?}"
                     )
                 });
                 self.compared(start.now, None, differs.as_deref());
@@ -278,7 +279,8 @@ impl Recorded {
         let Start { version, now, member, .. } = start;
         self.says_version(&version);
         let at = text::span(self.now);
-        self.notes.push(format!("at {at} {why}: from there on only outputs and panics are judged"));
+        self.notes
+            .push(format!("at {at} {why}: from there on only outputs and panics are checked"));
         self.watch.oracle.knows_no_log();
         if self.member.is_none() {
             self.clock = Clock::that_shows(now, self.now);
@@ -311,7 +313,8 @@ impl Recorded {
         let ours = VERSION;
         if version != ours {
             self.notes.push(format!(
-                "recorded by lessor {version} and replayed by {ours}, which may rightly say something else"
+                "recorded by lessor {version} and replayed by {ours}, whose outputs may \
+                 differ"
             ));
         }
     }
@@ -382,7 +385,7 @@ impl Recorded {
         let differs = (checksum.finish() != recorded).then(|| {
             let said: Vec<_> = said.iter().map(|output| text::output(output).to_string()).collect();
             let said = if said.is_empty() { "nothing".to_owned() } else { said.join("; ") };
-            format!("of {count} outputs one is not as it was recorded; the replay says: {said}")
+            format!("expected the {count} recorded outputs, got: {said}")
         });
         self.compared(now, said.first(), differs.as_deref());
         if differs.is_none() {

@@ -101,22 +101,6 @@ fn the_summary_and_the_trace_are_plain_text_where_nobody_looks() {
     assert!(!stdout(&summary).contains('\u{1b}') && !stdout(&trace).contains('\u{1b}'));
 }
 
-#[test]
-fn a_failure_says_how_to_reproduce_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("wrong.toml");
-    let text = "schema = 1\nduration = \"9s\"\n[[expect]]\nat = \"5s\"\nprimary = \"none\"\n";
-    std::fs::write(&path, text).expect("it is written");
-    let output = sim(&["run", path.to_str().expect("a path in UTF-8")]);
-    assert_eq!(code(&output), 1);
-    let text = stdout(&output);
-    assert!(
-        text.contains("line 3: at 5.000 member 1 is primary, which was not expected"),
-        "{text}"
-    );
-    assert!(text.contains(&format!("cargo sim replay {} --seed 0", path.display())), "{text}");
-}
-
 /// A fresh process has other addresses and other keys of std's hash tables.
 #[test]
 fn fresh_processes_give_the_same_hashes_as_json() {

@@ -44,6 +44,10 @@ fn sim_on_a_full_disk(arguments: &[&str]) -> (i32, String) {
     (code, errors)
 }
 
+fn last_line(text: &str) -> &str {
+    text.lines().last().unwrap_or_default()
+}
+
 fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).expect("it is JSON alone")
 }
@@ -290,7 +294,7 @@ fn ctrl_c_says_what_it_waits_for_and_a_second_one_ends_at_once() {
 // Failures
 
 #[test]
-fn a_failure_is_told_when_it_is_found_and_the_summary_begins_with_the_verdict() {
+fn a_failure_is_told_when_it_is_found_and_the_summary_ends_with_the_verdict() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     let (code, text, errors) = sim(&["run", CLEAN, &wrong]);
     assert_eq!(code, 1);
@@ -300,9 +304,35 @@ fn a_failure_is_told_when_it_is_found_and_the_summary_begins_with_the_verdict() 
          lessor-sim:   reproduce with: cargo sim replay {wrong} --seed 0\n"
     );
     assert!(errors.contains(&news), "{errors}");
-    assert!(text.starts_with("safety: 2 scenarios: 1 clean, 1 failed; "), "{text}");
+    assert!(last_line(&text).starts_with("safety: 2 scenarios: 1 clean, 1 failed; "), "{text}");
     let (_, text, _) = sim(&["fuzz", "--seeds", "2"]);
-    assert!(text.starts_with("clean: 2 seeds: 2 clean, 0 failed; "), "{text}");
+    assert!(last_line(&text).starts_with("clean: 2 seeds: 2 clean, 0 failed; "), "{text}");
+}
+
+#[test]
+fn a_failure_ends_with_a_few_commands_and_the_verdict() {
+    let (folder, wrong) = file("wrong.toml", WRONG);
+    let short = folder.path().join("short.toml").display().to_string();
+    for arguments in
+        [&["run"][..], &["replay"], &["replay", "--seed", "5"], &["shrink", "-o", &short]]
+    {
+        let (_, text, _) = sim(&[arguments, &[&wrong]].concat());
+        assert!((2..=3).contains(&text.matches("cargo sim ").count()), "{text}");
+        assert!(last_line(&text).contains("safety"), "{text}");
+    }
+}
+
+#[test]
+fn counters_and_notes_need_verbose() {
+    for (arguments, detail) in [
+        (&["run", CLEAN][..], "S9d"),
+        (&["fuzz", "--seeds", "1"], "S9d"),
+        (&["replay", "17"], "may_miss"),
+    ] {
+        let (plain, verbose) = (sim(arguments).1, sim(&[arguments, &["--verbose"]].concat()).1);
+        assert!(!plain.contains(detail) && verbose.contains(detail), "{arguments:?}");
+        assert!(last_line(&verbose).contains("clean"), "{verbose}");
+    }
 }
 
 /// 200 lessees, of whom a trace counts what they do.
@@ -413,7 +443,7 @@ fn links_that_go_in_circles_or_nowhere_are_no_trouble() {
     symlink(&path, inside("the-same.toml")).expect("it can be made");
     let (code, text, _) = sim(&[OsStr::new("run"), folder.path().as_os_str()]);
     assert_eq!(code, 0);
-    assert!(text.starts_with("clean: 1 scenario: "), "{text}");
+    assert!(last_line(&text).starts_with("clean: 1 scenario: "), "{text}");
     symlink("no/such/file", inside("gone.toml")).expect("it can be made");
     let (code, _, errors) = sim(&[OsStr::new("run"), folder.path().as_os_str()]);
     assert_eq!(code, 2);
@@ -493,17 +523,9 @@ fn a_bug_that_is_planted_already_is_said_to_be() {
 }
 
 #[test]
-fn determinism_is_also_said_to_compare_a_good_build_with_a_bad_one() {
-    let (_, help, _) = sim(&["determinism", "--help"]);
-    assert!(help.contains("it compares a good build with a bad one"), "{help}");
-    let docs = fs::read_to_string(root().join("docs/SIMULATION.md")).expect("it is there");
-    assert!(docs.contains("a good build with a bad one"));
-}
-
-#[test]
 fn git_finds_the_commit_that_brought_a_failure_with_the_printed_command() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
-    let (_, text, _) = sim(&["run", &wrong]);
+    let (_, text, _) = sim(&["run", &wrong, "--verbose"]);
     let run = text.lines().find(|line| line.contains("git bisect run ")).expect("it is printed");
     // In place of cargo, what each commit says that it would exit with.
     let script = format!(

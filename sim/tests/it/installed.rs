@@ -39,7 +39,7 @@ fn hints(text: &str) -> Vec<&str> {
 fn without_arguments_it_simulates_in_an_empty_directory() {
     let installed = Installed::new();
     let text = installed.sim("", 0);
-    assert!(text.starts_with("clean: 12 scenarios: 12 clean"), "{text}");
+    assert!(text.contains("clean: 12 scenarios: 12 clean"), "{text}");
     installed.sim("run", 4);
 }
 

@@ -285,7 +285,7 @@ fn what_is_no_recording_is_refused_and_one_that_was_cut_short_is_read_up_to_ther
     assert!(empty.contains("nothing was written yet"), "{empty}");
     let mut files = a_recording();
     let (name, last) = files.last_mut().unwrap();
-    let cut = format!("{name} was cut short or is damaged: its last 3 bytes are not read");
+    let cut = format!("{name} is truncated or corrupt: skipping its last 3 bytes");
     last.extend([9, 0, 0]);
     let (report, summary) = replay(&files);
     assert_eq!((report.verdict(), &summary[1..]), (Verdict::Clean, &[cut][..]));

@@ -20,8 +20,8 @@ class View {
 
   layout() {
     const lanes = [{ kind: 'world', name: 'log and network' }];
-    if (this.model.header.why) lanes.unshift({ kind: 'why', name: 'futures that fail' });
-    if (this.badges.size) lanes.unshift({ kind: 'story', name: 'what led to it' });
+    if (this.model.header.why) lanes.unshift({ kind: 'why', name: 'failure rate' });
+    if (this.badges.size) lanes.unshift({ kind: 'story', name: 'causes' });
     for (const member of this.model.members.values()) {
       lanes.push({ kind: 'member', name: `member ${member.id}`, member });
       // Where the story, or else a power cut, makes it worth a look.
@@ -177,7 +177,7 @@ class View {
       if (r.role === 'primary') { g.fillStyle = color(member.id); g.fillRect(x, y + 3, w, 17); this.label(`PRIMARY${r.term ? ' term ' + r.term : ''}`, x, w, y + 12, INK[member.id], `bold 11px ${FONT}`); }
       else if (r.role === 'leader') { g.fillStyle = this.hatched(color(member.id)); g.fillRect(x, y + 3, w, 17); this.label('leads, not promoted', x, w, y + 12); }
       else if (r.role === 'down') { g.fillStyle = this.c.down; g.fillRect(x, y + 9, w, 5); this.label('down', x, w, y + 5, this.c.dim, `10px ${FONT}`); }
-      else { g.fillStyle = this.c.follow; g.fillRect(x, y + 7, w, 9); this.label(r.leader ? `follows ${r.leader}` : 'follows nobody', x, w, y + 12, this.c.dim, `10px ${FONT}`); }
+      else { g.fillStyle = this.c.follow; g.fillRect(x, y + 7, w, 9); this.label(r.leader ? `follows ${r.leader}` : 'no leader', x, w, y + 12, this.c.dim, `10px ${FONT}`); }
     }
     member.bars.forEach((b, i) => this.bar(b, y + 23 + Math.min(i, 1) * 3, 12));
     this.skew(member, y + 38, 10);
@@ -247,7 +247,7 @@ class View {
       const asked = this.x(call.from);
       if (asked >= GUTTER) {
         g.fillRect(asked - 1, lane.y + 6, 2, 12);
-        const never = call.to == null, said = never ? `${call.op} never answered` : call.op;
+        const never = call.to == null, said = never ? `${call.op}: no response` : call.op;
         g.font = `${never ? 'bold ' : ''}10px ${FONT}`;
         const wide = g.measureText(said).width;
         // What matters stands in front of what is there already.
@@ -338,7 +338,7 @@ class View {
 
   violations() {
     this.model.violations.forEach((v, i) => {
-      const x = this.x(v.t), words = `✖ ${v.property} broken`, g = this.g;
+      const x = this.x(v.t), words = `✖ ${v.title} (${v.property})`, g = this.g;
       if (x >= GUTTER - 1 && x <= this.width + 1) this.vertical(x, this.c.bad, 2);
       else if (i) return;
       // There the story has its number.
@@ -424,17 +424,17 @@ class View {
       } else if (lane.kind === 'lease') {
         const ttl = lane.lease.ttl;
         if (bad) this.text('in the violation', 9, lane.y + 29, this.c.bad, small);
-        this.text(ttl == null ? 'never granted' : `ttl ${ttl / SECOND < 1e8 ? ttl / SECOND + ' s' : 'as long as it may'}`, 9, lane.y + 44, this.c.dim, small);
-        this.text('time left ↑', 9, lane.y + lane.height - 34, this.c.dim, small); this.text('is there, on member', 9, lane.y + lane.height - 14, this.c.dim, small);
+        this.text(ttl == null ? 'never granted' : `ttl ${ttl / SECOND < 1e8 ? ttl / SECOND + ' s' : 'maximum'}`, 9, lane.y + 44, this.c.dim, small);
+        this.text('time left ↑', 9, lane.y + lane.height - 34, this.c.dim, small); this.text('exists on member', 9, lane.y + lane.height - 14, this.c.dim, small);
       } else if (lane.kind === 'disk') {
-        this.text('writes; | is a sync', 9, lane.y + 28, this.c.dim, small);
+        this.text('writes; | is an fsync', 9, lane.y + 28, this.c.dim, small);
       } else if (lane.kind === 'story') {
-        this.text('numbers as in the story', 9, lane.y + 28, this.c.dim, small);
+        this.text('numbered as in the list', 9, lane.y + 28, this.c.dim, small);
       } else if (lane.kind === 'why') {
-        this.text('if drawn anew from', 9, lane.y + 28, this.c.dim, small); this.text('there on; 100 % above', 9, lane.y + 41, this.c.dim, small);
+        this.text('if reseeded at this', 9, lane.y + 28, this.c.dim, small); this.text('time; top is 100%', 9, lane.y + 41, this.c.dim, small);
       } else if (lane.kind === 'herd') {
         const leases = lane.herds.reduce((sum, herd) => sum + herd.leases, 0);
-        this.text(`${leases} leases; answers a`, 9, lane.y + 30, this.c.dim, small); this.text('second: ok, not ok', 9, lane.y + 43, this.c.dim, small);
+        this.text(`${leases} leases; responses`, 9, lane.y + 30, this.c.dim, small); this.text('per s: ok, failed', 9, lane.y + 43, this.c.dim, small);
       }
       g.restore();
     }

@@ -234,22 +234,22 @@ function leasesOf(e) {
   return e.lease != null ? [e.lease] : [];
 }
 
-const PROCESS = { down: 'its process has ended', 'power-lost': 'its machine has lost its power', unreadable: 'its store cannot be read' };
+const PROCESS = { down: 'its process has ended', 'power-lost': 'power lost', unreadable: 'its store cannot be read' };
 
 // An event in words, also where the trace has none for it.
 function words(e) {
   switch (e.k) {
-    case 'judge': return `${e.property} (${e.title}): ${e.what}`;
+    case 'judge': return `${e.title} (${e.property}): ${e.what}`;
     // The rule comes first, and what was expected is what tells most.
-    case 'deviate': return `does otherwise than specified: ${e.what.replace(/^.*?: (?=expected )/, '')}`;
+    case 'deviate': return `deviates from the specification: ${e.what.replace(/^.*?: (?=expected )/, '')}`;
     case 'ask': return `asks${e.to ? ' member ' + e.to : ''}: ${e.w ?? e.op + (e.lease != null ? ' lease ' + e.lease : '')}`;
     case 'told': return `hears: ${e.w ?? `${e.op} lease ${e.lease}: ${e.why}`}`;
-    case 'gave-up': return `gives up: ${e.w ?? e.op}`;
-    case 'lost': return e.w ?? `the ${e.what} is lost on its way`;
+    case 'gave-up': return `times out: ${e.w ?? e.op}`;
+    case 'lost': return e.w ?? `the ${e.what} is lost in transit`;
     case 'due': return e.why === 'end' || e.why === 'down' ? `lease ${e.lease}: ${e.why === 'end' ? 'is gone' : 'its process ended'}`
-      : e.at == null ? `lease ${e.lease} is there` : `lease ${e.lease}: ${seconds(+e.at - e.t)} s left (${e.why})`;
+      : e.at == null ? `lease ${e.lease} exists` : `lease ${e.lease}: ${seconds(+e.at - e.t)} s left (${e.why})`;
     case 'expect': return `${e.met ? 'as expected' : 'not as expected'}: ${e.found}`;
-    case 'fault': return `fault ${e.what} ordered${e.until ? ' until ' + seconds(+e.until) : e.lasts ? ' for as long as it may' : ''}`;
+    case 'fault': return `fault ${e.what} injected${e.until ? ' until ' + seconds(+e.until) : e.lasts ? ' indefinitely' : ''}`;
     case 'over': return e.w ?? (e.why === 'never' ? 'a fault never ends' : `a fault is over (${e.why})`);
     case 'agreed': return `the log commits #${e.index}: ${e.op}${e.leases.length ? ' lease ' + e.leases.join(', ') : ''}: ${e.effect === 'fenced' ? 'of an earlier term, so it must have no effect' : e.effect}`;
     case 'send': return `sends member ${e.to} a message`;

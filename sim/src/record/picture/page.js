@@ -25,19 +25,19 @@ class Page {
     const add = $('add-lane');
     add.append(new Option('+ lane of a lease', ''));
     for (const id of [...this.model.leases.keys()].slice(0, 2000)) add.append(new Option(`lease ${id}`, id));
-    $('legend').innerHTML = '<span><b>▬</b> primary</span><span><b>╱╱</b> fault, or a leader that is not promoted</span><span><b>saw tooth</b> time left, as that primary sees it</span><span><b>┄┄</b> as the lessee may count on it</span><span><b>●</b> ok <b>○</b> refused <b>?</b> unknown <b>×</b> given up</span><span><b>▼</b> found expired</span><span><b>◆</b> event <b>✕</b> down</span><span><b>▮</b> write <b>▯</b> lost</span><span><b>?</b> keys</span>';
+    $('legend').innerHTML = '<span><b>▬</b> primary</span><span><b>╱╱</b> fault, or a leader that is not promoted</span><span><b>saw tooth</b> time left, as that primary sees it</span><span><b>┄┄</b> as guaranteed to the client</span><span><b>●</b> ok <b>○</b> rejected <b>?</b> unknown <b>×</b> timed out</span><span><b>▼</b> found expired</span><span><b>◆</b> event <b>✕</b> down</span><span><b>▮</b> write <b>▯</b> lost</span><span><b>?</b> keys</span>';
   }
 
   tellStory() {
     const story = $('story');
     story.replaceChildren();
     const title = document.createElement('h2');
-    title.textContent = this.violation ? 'What led to it, in the order of time' : 'What this is';
+    title.textContent = this.violation ? 'Events leading to the failure' : 'Summary';
     story.append(title);
     if (!this.violation) {
       const text = document.createElement('div');
       const { verdict, findings, story: about } = this.model.header;
-      text.textContent = verdict === 'clean' ? about || 'A run in which nothing was wrong.' : findings.join('\n');
+      text.textContent = verdict === 'clean' ? about || 'No violations.' : findings.join('\n');
       story.append(text);
       return;
     }
@@ -411,9 +411,9 @@ class Page {
 
 const KEYS = [
   ['w, s', 'zoom in, out'], ['a, d, ←, →', 'pan'], ['0', 'the whole run'], ['v', 'to the violation'],
-  ['j, k, ↓, ↑', 'the next, the last event of the list'], ['n, p', 'the next, the last of the same lease or member'],
-  ['], [', 'the next, the last fault, role or violation'], ['c', 'to the cause of what is selected'],
-  ['x', 'more of the story, or less'], ['m', 'messages'], ['i', 'what is inside: inputs, outputs, messages, disk'], ['/', 'filter'], ['t', 'light or dark'], ['Tab', 'from lane to lane, and from step to step of the story; Enter takes it'], ['?', 'this'],
+  ['j, k, ↓, ↑', 'next, previous event of the list'], ['n, p', 'next, previous of the same lease or member'],
+  ['], [', 'next, previous fault, role or violation'], ['c', 'to the cause of what is selected'],
+  ['x', 'more or fewer causes'], ['m', 'messages'], ['i', 'internals: inputs, outputs, messages, disk'], ['/', 'filter'], ['t', 'light or dark'], ['Tab', 'from lane to lane, and from step to step of the story; Enter takes it'], ['?', 'this'],
 ];
 
 async function load() {
@@ -433,4 +433,4 @@ async function load() {
   const opened = performance.now() - began;
   document.documentElement.dataset.ready = '1';
   if (tries) selftest(page, opened);
-})().catch((error) => { document.body.textContent = `This picture cannot be drawn: ${error.stack}`; });
+})().catch((error) => { document.body.textContent = `This timeline cannot be drawn: ${error.stack}`; });

@@ -36,11 +36,11 @@ function tell(model, v, whole) {
   // Behind the last that came of it.
   if (tale.missing) now.splice(now.findLastIndex(({ e }) => bad.includes(e)) + 1, 0, { text: tale.missing, kind: 'missing' });
   return [
-    { title: 'all the time', steps: lasts },
+    { title: 'active faults', steps: lasts },
     { title: last, steps: steps.filter(({ e }) => e.n <= ended) },
     { title: 'then', steps: steps.filter(({ e }) => e.n > ended && e.n < begins) },
     { title: 'this time', steps: now },
-    { title: 'so', steps: [{ e: v, kind: 'bad' }] },
+    { title: 'violation', steps: [{ e: v, kind: 'bad' }] },
   ].filter((section) => section.steps.length);
 }
 
@@ -64,7 +64,7 @@ function ofCalls(model, v) {
   const miss = before && same && !call.told && good.map((e) => e.k).find((k) => !has.has(k));
   return {
     good, bad, start, begins: call?.ask.n ?? Infinity,
-    last: before && (same ? `the last time it went well (${call.op}, ${took})` : `before, a ${before.op} went well (${took})`),
+    last: before && (same ? `last success (${call.op}, ${took})` : `before, a ${before.op} succeeded (${took})`),
     missing: miss && `missing: ${MISSING[miss] ?? miss} (the last time after ${took})`,
     bears: (e) => isCut(e) || e.k !== 'disk' && (e.k !== 'commit' || leasesOf(e).some((id) => String(id) === of.id)),
   };
@@ -89,8 +89,8 @@ function ofStore(model, v) {
   return {
     good: before ? [before, ...syncs(then).slice(-1)] : [], bad,
     start: before?.t ?? Math.max(0, v.t - 5 * SECOND), begins: bad[0]?.n ?? Infinity,
-    last: before && (same ? `the last time it went well (${does(commit)}, ${inParts})` : `before, another commit went well (${inParts})`),
-    missing: now?.cut && now.parts !== parts && `the power went after ${now.parts} parts; the last time there were ${parts}`,
+    last: before && (same ? `last success (${does(commit)}, ${inParts})` : `before, another commit succeeded (${inParts})`),
+    missing: now?.cut && now.parts !== parts && `power was lost after ${now.parts} parts; the last time there were ${parts}`,
     bears: (e) => (!e.m || e.m === v.m) && ['process', 'effect', 'role', 'log', 'commit', 'clock', 'deviate'].includes(e.k),
   };
 }
@@ -102,7 +102,7 @@ function ofMember(model, v) {
   return { good: [], bad, start, begins: bad[0]?.n ?? 0, last: '', missing: null, bears: (e) => (!v.m || !e.m || e.m === v.m) && e.k !== 'disk' };
 }
 
-const MISSING = { in: 'the member takes the request', propose: 'the member proposes it', agreed: 'the log commits it', apply: 'the member applies it', commit: 'the member commits it', out: 'the member answers', told: 'the lessee hears the answer', confirm: 'the member asks whether it leads' };
+const MISSING = { in: 'the member receives the request', propose: 'the member proposes it', agreed: 'the log commits it', apply: 'the member applies it', commit: 'the member commits it', out: 'the member responds', told: 'the client receives the response', confirm: 'the member confirms its leadership' };
 
 // The last event that came of a call which has no end.
 function lastOf(model, call) {
@@ -133,15 +133,15 @@ function lasting(model, since, until) {
 // An event in a word or two, for below its number.
 function briefly(e) {
   switch (e.k) {
-    case 'ask': return `asks: ${e.op}`;
-    case 'told': return e.ok ? 'hears: ok' : 'hears: no';
-    case 'in': return e.kind === 'request' ? 'takes it' : e.kind;
-    case 'out': return e.kind === 'answer' ? 'answers' : e.kind;
-    case 'agreed': return `agreed #${e.index}`;
+    case 'ask': return `request: ${e.op}`;
+    case 'told': return e.ok ? 'response: ok' : 'response: error';
+    case 'in': return e.kind === 'request' ? 'received' : e.kind;
+    case 'out': return e.kind === 'answer' ? 'responds' : e.kind;
+    case 'agreed': return `log commit #${e.index}`;
     case 'apply': return `applies #${e.index}`;
     case 'commit': return `commit #${e.index}`;
     case 'disk': return e.op === 'sync' ? `part ${e.part} synced` : e.op === 'cut' ? 'power cut' : e.op;
-    case 'judge': return `${e.property} broken`;
+    case 'judge': return `${e.title} violated`;
     case 'deviate': return 'deviates';
     case 'role': return e.role;
     case 'due': return e.why === 'end' ? 'is gone' : 'time left';
