@@ -1,6 +1,9 @@
 //! Conversions between open types and released types that cannot grow.
 
+use lessor::Request;
+
 use crate::judge::{Broken, Property, PropertyDef, Violation};
+use crate::scenario::{Action, Injection, PartName, Span};
 
 /// Stand-ins for properties without a variant, so that `Property::is_liveness` stays correct.
 const SAFETY: Property = Property::SPEC;
@@ -39,5 +42,36 @@ impl Violation {
         let (id, rest) = self.what.strip_prefix('[')?.split_once(' ')?;
         let (title, message) = rest.split_once("] ")?;
         matches!(self.property, SAFETY | LIVENESS).then_some((id, title, message))
+    }
+}
+
+/// `Action` has no variant for a registered fault, so it travels as a read by a client with this reserved prefix.
+/// Code that moves, drops or copies steps, or renumbers their members, works on it unchanged.
+const INJECTION: &str = "\0inject ";
+
+impl Injection {
+    pub(crate) fn to_action(&self) -> Action {
+        Action::Ask {
+            request: Request::LeaseOf { item: self.parameters.to_string().into() },
+            member: Some(self.member),
+            lessee: Some(format!("{INJECTION}{}", self.fault)),
+            answer: None,
+            patience: self.span.map(|span| span.0),
+        }
+    }
+}
+
+impl Action {
+    pub(crate) fn injection(&self) -> Option<Injection> {
+        let Self::Ask { request: Request::LeaseOf { item }, member, lessee, patience, .. } = self
+        else {
+            return None;
+        };
+        Some(Injection {
+            fault: PartName::new(lessee.as_ref()?.strip_prefix(INJECTION)?)?,
+            member: (*member)?,
+            span: patience.map(Span),
+            parameters: toml::from_slice(item.key()).ok()?,
+        })
     }
 }

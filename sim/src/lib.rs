@@ -13,6 +13,7 @@
 //! | `generate/` | a scenario from a seed |
 //! | `env/` | what surrounds a member: disk, journal, Raft, lasting faults, lessees |
 //! | `judge/` | the properties, and the oracle that asks them |
+//! | `fault/` | faults registered by name |
 //! | `record/` | what is written down: trace, coverage, report |
 //! | `world/` | a scenario as it unfolds |
 //! | `host/` | how the process of a member is run |
@@ -37,6 +38,7 @@ pub mod campaign;
 mod cli;
 mod compat;
 pub mod env;
+pub mod fault;
 pub mod generate;
 #[cfg(madsim)]
 pub mod host;

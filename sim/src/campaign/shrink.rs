@@ -304,6 +304,10 @@ fn weaker(scenario: &Scenario, position: usize) -> Vec<Scenario> {
 }
 
 fn weaker_than(action: &Action) -> Vec<Action> {
+    if let Some(mut injection) = action.injection() {
+        injection.span = injection.span.filter(|span| *span > SECOND).map(half);
+        return injection.span.map(|_| injection.to_action()).into_iter().collect();
+    }
     let fault = |fault| vec![Action::Fault(fault)];
     match action {
         Action::Ask { request, member, lessee, answer, patience } => {

@@ -126,7 +126,7 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
         Scenario::load(path)
     };
     let scenario = scenario.map_err(|error| refuse(&error))?;
-    tool.testbed.check(&scenario).map_err(|unknown| {
+    tool.testbed.validate(&scenario).map_err(|unknown| {
         complain(&format!("{}: {unknown}", path.display()));
         BAD_INPUT
     })?;

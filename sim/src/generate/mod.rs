@@ -18,7 +18,7 @@ use crate::scenario::{
 };
 
 mod alone;
-mod draw;
+pub(crate) mod draw;
 mod faults;
 mod lessees;
 mod succession;

@@ -75,7 +75,7 @@ impl Testbed {
     ///
     /// # Panics
     ///
-    /// If the scenario names a part that this testbed does not have; ask [`check`](Self::check).
+    /// If the scenario names a part that this testbed does not have; ask [`validate`](Self::validate).
     #[must_use]
     pub fn replay(&self, scenario: &Scenario) -> Report {
         self.replay_with(scenario, &Options::default())
@@ -118,7 +118,7 @@ impl Testbed {
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
     pub fn replay_with(&self, scenario: &Scenario, options: &Options) -> Report {
-        if let Err(unknown) = self.check(scenario) {
+        if let Err(unknown) = self.validate(scenario) {
             panic!("{unknown}");
         }
         catch_panics();
@@ -140,7 +140,7 @@ impl Testbed {
         let (seed, world) = (scenario.seed, Arc::new(Mutex::new(world)));
         let latency = scenario.network.latency..scenario.network.latency + scenario.network.jitter;
         let give_up = options.give_up.clone().unwrap_or_default();
-        let parts = self.parts_of(scenario);
+        let (parts, faults) = (self.parts_of(scenario), self.faults.clone());
         // Hash keys and generators of a thread are drawn once: a fresh thread has fresh ones.
         let thread = std::thread::spawn(move || {
             PANIC.set(Some(None));
@@ -150,7 +150,10 @@ impl Testbed {
             let inside = world.clone();
             let run = || {
                 runtime.block_on(async move {
-                    Cluster::new(Shared::new(inside, give_up), parts).run().await
+                    let shared = Shared::new(inside, give_up);
+                    let changed = shared.changed.clone();
+                    shared.world().set_faults(faults, move || changed.notify_one());
+                    Cluster::new(shared, parts).run().await
                 })
             };
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use lessor::backend::{Backend, BackendError};
 use lessor::driver::{LocalLog, Log};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::Seat;
 use super::driver::DriverHost;
@@ -17,6 +19,7 @@ use super::log::{AnyLog, LogSeat};
 use super::raft;
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
+use crate::fault::{self, Injector};
 use crate::generate::{change_groups, generate, generate_alone};
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario};
@@ -58,6 +61,7 @@ pub struct Testbed {
     store: Option<PartName>,
     host: Option<PartName>,
     log: Option<PartName>,
+    pub(crate) faults: fault::Registry,
     command: Option<String>,
     arguments: Vec<String>,
     checkers: Registry,
@@ -125,6 +129,7 @@ impl Testbed {
             store: None,
             host: None,
             log: None,
+            faults: fault::registry(),
             command: None,
             arguments: Vec::new(),
             checkers: registry(),
@@ -153,6 +158,33 @@ impl Testbed {
     ) -> Self {
         self.store = Some(self.add_store(name, move |disk, _| open(disk)));
         self
+    }
+
+    /// Registers a fault, for `inject` steps and for generated scenarios.
+    ///
+    /// # Panics
+    ///
+    /// If the name is in use, or is not 1 to 32 of `a-z`, `0-9` and `-`.
+    #[must_use]
+    pub fn with_fault<I: Injector + Serialize + DeserializeOwned>(
+        mut self,
+        name: &'static str,
+    ) -> Self {
+        self.faults = self.faults.with::<I>(name);
+        self
+    }
+
+    /// As [`check`](Self::check), and also checks the names and parameters of `inject` steps.
+    ///
+    /// # Errors
+    ///
+    /// What this testbed cannot replay, and where the scenario has it.
+    pub fn validate(
+        &self,
+        scenario: &Scenario,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        self.check(scenario)?;
+        Ok(self.faults.validate(scenario)?)
     }
 
     fn add_store<B: Backend + 'static>(
@@ -261,13 +293,15 @@ impl Testbed {
             scenario.store = PartName::REDB;
         }
         scenario.leave_out_what_its_host_lacks();
-        match &self.log {
+        let mut scenario = match &self.log {
             Some(log) if *log == PartName::RAFT => {
                 change_groups(seed, scenario.on_log(log.clone()))
             }
             Some(log) => scenario.on_log(log.clone()),
             None => scenario,
-        }
+        };
+        self.faults.generate(&mut scenario);
+        scenario
     }
 
     /// Verifies that there are the parts that a scenario names.

@@ -529,7 +529,7 @@ impl Recorder {
         self.herds.iter().any(|herd| herd.has(lease))
     }
 
-    fn record(
+    pub(crate) fn record(
         &mut self,
         at: Duration,
         member: Option<WithRole>,

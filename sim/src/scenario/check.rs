@@ -35,7 +35,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> 
     // Another schema may have other fields, so that it is looked at before them.
     let head: file::Head = toml::from_str(text).map_err(syntax)?;
     let found = *head.schema.get_ref();
-    if found != SCHEMA {
+    if !(1..=SCHEMA).contains(&found) {
         let (path, line) = (path.to_path_buf(), line(head.schema.span().start));
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
@@ -188,6 +188,12 @@ impl Checker {
         };
         let action = match action {
             step::Action::Ask(ask) => self.ask(ask)?,
+            step::Action::Inject(injection) => {
+                if !(1..=self.members.into()).contains(&injection.member.0) {
+                    return Err(mistake(named, unknown_member(injection.member, self.members)));
+                }
+                injection.to_action()
+            }
             step::Action::Fault(fault) => match fault.mistake(self.members) {
                 Some(message) => return Err(mistake(named, message)),
                 None => Action::Fault(fault),
@@ -242,7 +248,7 @@ impl Checker {
             Ask::Demote(of) => (Request::Demote, of.member, None, of.answer, None),
         };
         let member = member.map(|member| self.member(&member)).transpose()?;
-        let patience = patience.map(|span| positive("patience", &span)).transpose()?;
+        let patience = patience.map(|span| positive("timeout", &span)).transpose()?;
         Ok(Action::Ask { request, member, lessee, answer, patience })
     }
 

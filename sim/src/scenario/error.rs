@@ -37,7 +37,7 @@ pub enum ScenarioError {
     },
     /// It was written for another version of the simulator.
     #[error(
-        "{}:{line}: the scenario has schema {found}, but this version replays schema {SCHEMA}; \
+        "{}:{line}: the scenario has schema {found}, but this version replays schemas 1 to {SCHEMA}; \
          use the lessor-sim that it was written for",
         path.display()
     )]
@@ -163,7 +163,7 @@ fn example(field: &str) -> &'static str {
         "duration" => "\"60s\"",
         "at" | "start" | "ttl" | "for" => "\"10s\"",
         "items" => "[\"a\"]",
-        "item" | "name" => "\"a\"",
+        "fault" | "item" | "name" => "\"a\"",
         "what" => "\"expired\"",
         _number => "1",
     }

@@ -83,8 +83,10 @@ pub(super) struct Config {
     pub(super) checkpoint_interval: Option<Span>,
     pub(super) extend: Option<Span>,
     pub(super) request_timeout: Option<Span>,
+    #[serde(rename = "subscriber_timeout", alias = "subscriber_patience")]
     pub(super) subscriber_patience: Option<Span>,
     pub(super) queue: Option<NonZeroU32>,
+    #[serde(rename = "chunk_size", alias = "piece")]
     pub(super) piece: Option<NonZeroU32>,
 }
 
@@ -175,6 +177,7 @@ pub(super) struct Grant {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -186,6 +189,7 @@ pub(super) struct GrantOnce {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -196,6 +200,7 @@ pub(super) struct OfLease {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -207,6 +212,7 @@ pub(super) struct OfItems {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -220,6 +226,7 @@ pub(super) struct OfHost {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -232,6 +239,7 @@ pub(super) struct Items {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -245,6 +253,7 @@ pub(super) struct Leases {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -255,6 +264,7 @@ pub(super) struct LeaseOf {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lessee: Option<String>,
     pub(super) answer: Option<super::AnswerKind>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
 }
 
@@ -277,6 +287,7 @@ pub(super) struct Herd {
     pub(super) renew_every: Option<Spanned<Span>>,
     pub(super) until: Option<Spanned<Span>>,
     pub(super) items: Option<u32>,
+    #[serde(rename = "timeout", alias = "patience")]
     pub(super) patience: Option<Spanned<Span>>,
     pub(super) keep_alive: Option<bool>,
     pub(super) drift_ppm: Option<Spanned<i32>>,

@@ -15,6 +15,7 @@ mod error;
 mod expect;
 mod fault;
 mod file;
+mod injection;
 mod part;
 mod settings;
 mod span;
@@ -27,6 +28,7 @@ pub use self::check::DELAYS;
 pub(crate) use self::check::MOST_MEMBERS;
 pub use self::error::ScenarioError;
 pub use self::fault::{Crash, CrashWhen, Fault, FaultKind, Then};
+pub(crate) use self::injection::Injection;
 pub use self::part::PartName;
 pub use self::settings::{
     Clocks, Configs, Delays, Disks, Ending, Loss, MemberClock, NetworkSettings, Unsynced, Upkeep,
@@ -494,5 +496,5 @@ impl AnswerKind {
     }
 }
 
-/// The version of the format that this simulator reads.
-pub const SCHEMA: u64 = 1;
+/// The version of the format that this simulator writes. It reads all earlier ones too.
+pub const SCHEMA: u64 = 2;

@@ -11,9 +11,9 @@ use serde::{Deserialize, Deserializer};
 use strum::VariantNames;
 use toml::Spanned;
 
-use super::Fault;
 use super::file::Ask;
 use super::span::Span;
+use super::{Fault, Injection};
 
 pub(super) struct Step {
     pub(super) at: Spanned<Span>,
@@ -25,6 +25,7 @@ pub(super) struct Step {
 pub(super) enum Action {
     Ask(Ask),
     Fault(Fault),
+    Inject(Injection),
 }
 
 /// The names of all actions, in order.
@@ -33,7 +34,7 @@ pub(super) fn actions() -> &'static [&'static str] {
 }
 
 static FIELDS: LazyLock<Vec<&'static str>> =
-    LazyLock::new(|| [&["at"], Ask::VARIANTS, Fault::VARIANTS].concat());
+    LazyLock::new(|| [&["at"], Ask::VARIANTS, Fault::VARIANTS, &["inject"]].concat());
 
 impl<'de> Deserialize<'de> for Step {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -56,6 +57,8 @@ impl<'de> Visitor<'de> for StepVisitor {
             let action = if name == "at" {
                 at = Some(map.next_value()?);
                 continue;
+            } else if name == "inject" {
+                Action::Inject(map.next_value()?)
             } else if Ask::VARIANTS.contains(&name) {
                 Action::Ask(map.next_value_seed(Named(name, PhantomData))?)
             } else {

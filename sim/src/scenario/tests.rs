@@ -133,7 +133,7 @@ fn what_is_not_of_the_format_is_met_with_what_is() {
         ),
         (
             of_step("explode = { member = 1 }"),
-            "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log",
+            "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, inject",
         ),
         (
             of_step("depose = { member = 1 }"),
@@ -386,8 +386,8 @@ fn an_expectation_is_about_one_thing_and_says_something_of_it() {
 fn the_head_of_a_file_is_checked() {
     let cases = [
         (
-            "schema = 2\nnew_field = 1",
-            "x.toml:1: the scenario has schema 2, but this version replays schema 1; use the lessor-sim that it was written for",
+            "schema = 3\nnew_field = 1",
+            "x.toml:1: the scenario has schema 3, but this version replays schemas 1 to 2; use the lessor-sim that it was written for",
         ),
         ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 1"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
@@ -407,8 +407,8 @@ fn the_head_of_a_file_is_checked() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 2");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 2, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 3");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 3, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

@@ -1,5 +1,6 @@
 //! From a scenario to a file that says the same. What is at its default is left out.
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::model::text;
 use super::check::{DELAYS, default_offset};
 use super::span::Span;
 use super::{
-    Action, AnswerKind, AtMoment, Clocks, Disks, Ending, Expectation, Fault, Herd, MemberClock,
+    Action, AnswerKind, AtMoment, Clocks, Disks, Ending, Expectation, Herd, MemberClock,
     NetworkSettings, PartName, SCHEMA, Scenario, Step,
 };
 
@@ -90,9 +91,9 @@ fn config(config: &Config, default: &Config) -> Fields {
         .span_unless("checkpoint_interval", config.checkpoint_interval, default.checkpoint_interval)
         .span_unless("extend", config.extend, default.extend)
         .span_unless("request_timeout", config.request_timeout, default.request_timeout)
-        .span_unless("subscriber_patience", config.subscriber_patience, default.subscriber_patience)
+        .span_unless("subscriber_timeout", config.subscriber_patience, default.subscriber_patience)
         .field_unless("queue", config.queue, &default.queue)
-        .field_unless("piece", config.piece, &default.piece)
+        .field_unless("chunk_size", config.piece, &default.piece)
 }
 
 fn disks(disks: Disks) -> Fields {
@@ -146,6 +147,9 @@ fn step(step: &Step) -> Fields {
 
 /// An action, without its moment.
 pub(super) fn action(action: &Action) -> String {
+    if let Some(injection) = action.injection() {
+        return fault(&BTreeMap::from([("inject", injection)]));
+    }
     match action {
         Action::Ask { request, member, lessee, answer, patience } => {
             let (name, fields) = (text::name_of_request(request), self::request(request));
@@ -153,7 +157,7 @@ pub(super) fn action(action: &Action) -> String {
             let answer = answer.map(AnswerKind::word).map(quoted);
             let patience = patience.map(self::span);
             let fields = fields.maybe("member", *member).maybe("lessee", lessee);
-            let fields = fields.maybe("answer", answer).maybe("patience", patience);
+            let fields = fields.maybe("answer", answer).maybe("timeout", patience);
             format!("{name} = {}", fields.inline())
         }
         Action::Fault(fault) => self::fault(fault),
@@ -194,7 +198,7 @@ fn request(request: &Request) -> Fields {
 }
 
 /// A fault as serde writes it, out of the braces of the table that it is the only field of.
-fn fault(fault: &Fault) -> String {
+fn fault(fault: &impl Serialize) -> String {
     let mut table = String::new();
     fault
         .serialize(toml::ser::ValueSerializer::new(&mut table))
@@ -214,7 +218,7 @@ fn herd(herd: &Herd) -> Fields {
         .maybe("renew_every", herd.renew_every.map(self::span))
         .maybe("until", herd.until.map(self::span))
         .field_unless("items", herd.items, &1)
-        .maybe("patience", herd.patience.map(self::span))
+        .maybe("timeout", herd.patience.map(self::span))
         .field_unless("keep_alive", herd.keep_alive, &false)
         .maybe("drift_ppm", herd.drift_ppm)
 }

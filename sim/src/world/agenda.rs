@@ -33,6 +33,8 @@ pub(super) enum Due {
     Over(usize),
     /// A message that was slowed down goes on its way.
     Send(Packet),
+    /// The timer of the registered fault of this step.
+    Injector(usize),
     Ending,
     Elect,
     Revive(MemberId),

@@ -14,7 +14,7 @@ pub(super) struct Injected {
     /// Those that have begun and not ended.
     pub(super) lasting: Lasting,
     /// How often each kind was ordered, and had an effect.
-    counts: BTreeMap<FaultKind, FaultCount>,
+    counts: BTreeMap<&'static str, FaultCount>,
     /// Those who were ordered to campaign, until they are elected or not. Others campaign by themselves.
     candidates: BTreeSet<MemberId>,
 }
@@ -22,22 +22,26 @@ pub(super) struct Injected {
 impl Injected {
     /// By the names of the kinds.
     pub(super) fn counts(&self) -> BTreeMap<&'static str, FaultCount> {
-        self.counts.iter().map(|(kind, count)| (kind.name(), *count)).collect()
+        self.counts.clone()
+    }
+
+    pub(super) fn count(&mut self, name: &'static str) -> &mut FaultCount {
+        self.counts.entry(name).or_default()
     }
 
     /// A fault of this kind was ordered this often.
     pub(super) fn ordered(&mut self, kind: FaultKind, times: u64) {
-        self.counts.entry(kind).or_default().ordered += times;
+        self.count(kind.name()).ordered += times;
     }
 
     /// How often this kind has had an effect.
     pub(super) fn effective(&self, kind: FaultKind) -> u64 {
-        self.counts.get(&kind).map_or(0, |count| count.effective)
+        self.counts.get(kind.name()).map_or(0, |count| count.effective)
     }
 
     /// A fault of this kind has had an effect.
     pub(super) fn has_effect(&mut self, kind: FaultKind) {
-        self.counts.entry(kind).or_default().effective += 1;
+        self.count(kind.name()).effective += 1;
     }
 
     /// Somebody campaigns, by the order of a step or by itself.

@@ -77,7 +77,12 @@ impl World {
         self.links.sent += 1;
         let packet = Packet { number: self.links.sent, content };
         let (from, to) = (packet.from(), packet.to());
-        let link = self.injected.lasting.link(from, to);
+        let mut link = self.injected.lasting.link(from, to);
+        self.call_injectors(None, |injector, context| {
+            let before = link;
+            injector.on_message(context, &packet, &mut link);
+            link != before
+        });
         self.emit(Some(from), Kind::Posted(&packet));
         if link.blocked {
             self.disturb(&packet, Disturbance::Blocked);

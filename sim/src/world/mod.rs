@@ -28,6 +28,7 @@ use self::calls::Calls;
 use self::elections::Elections;
 use self::guard::Herds;
 use self::injected::Injected;
+use self::injectors::Injectors;
 use self::links::Links;
 use self::machine::{Machines, Process};
 use self::report::Findings;
@@ -43,6 +44,7 @@ mod group;
 mod guard;
 mod inject;
 mod injected;
+mod injectors;
 mod links;
 mod machine;
 mod member;
@@ -76,6 +78,7 @@ pub(crate) struct World {
     herds: Herds,
     calls: Calls,
     injected: Injected,
+    injectors: Injectors,
     elections: Elections,
     /// Chance of disks, of logs of somebody else's, and of new stores.
     random: ChaCha8Rng,
@@ -137,6 +140,7 @@ impl World {
             herds: Herds::default(),
             calls: Calls::default(),
             injected: Injected::default(),
+            injectors: Injectors::default(),
             elections: Elections::new(stream(scenario.seed, ELECTIONS)),
             random: stream(scenario.seed, DISKS),
             logs: stream(scenario.seed, LOGS),
@@ -242,6 +246,7 @@ impl World {
                 Due::Resume(member, process) => self.resume(member, process),
                 Due::Over(step) => self.over(step),
                 Due::Send(packet) => self.hand_over(packet),
+                Due::Injector(step) => self.wake_injector(step),
                 Due::Ending => self.begin_ending(),
                 Due::Elect => self.hold_election(),
                 Due::Revive(member) => self.revive(member),
@@ -334,6 +339,10 @@ impl World {
         let member = event.member.map(|member| self.with_role(member));
         let clock = event.member.map(|member| self.machines.of(member).clock);
         self.watch.write(event, member, clock);
+        self.call_injectors(None, |injector, context| {
+            injector.on_event(context, event);
+            false
+        });
     }
 
     /// A member, with the letter of its role.
@@ -359,6 +368,12 @@ impl World {
     }
 
     fn step(&mut self, step: usize) {
+        if let Some(injection) = self.scenario.steps[step].action.injection() {
+            return self.start_injector(step, &injection);
+        }
+        if step >= self.original_steps() && self.phase != Phase::Faulty {
+            return;
+        }
         match self.scenario.steps[step].action.clone() {
             scenario::Action::Ask { .. } => self.ask_of_step(step, false),
             scenario::Action::Fault(fault) => {

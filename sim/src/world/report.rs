@@ -74,7 +74,10 @@ impl World {
 
     /// The events as data, if they were wanted, of a run that went so.
     pub(crate) fn take_events(&mut self, report: &Report) -> Option<String> {
-        Some(self.watch.events.take()?.finish(&self.scenario, report))
+        let events = self.watch.events.take()?;
+        let mut scenario = (*self.scenario).clone();
+        scenario.steps.truncate(self.original_steps());
+        Some(events.finish(&scenario, report))
     }
 
     /// What cannot be judged, because the host of the members or their log does not show it.

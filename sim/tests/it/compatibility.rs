@@ -23,6 +23,12 @@ fn scenarios_load() {
 }
 
 #[test]
+fn schema_2_round_trips() {
+    let text = include_str!("../fixtures/scenario-2.toml");
+    assert_eq!(lessor_sim::scenario::Scenario::parse("x", text).unwrap().to_toml(), text);
+}
+
+#[test]
 fn a_campaign_merges() {
     let merged = sim(&["merge", "campaign.json", "--json", "-"]);
     assert_includes(&parse(&merged), &parse(&text("campaign.json")), "campaign");
@@ -111,7 +117,11 @@ fn sim(arguments: &[&str]) -> String {
 }
 
 fn assert_same_scenario(actual: &str, expected: &str) {
-    assert_eq!(actual.parse::<toml::Table>().unwrap(), expected.parse().unwrap());
+    let migrated = expected
+        .replace("schema = 1", "schema = 2")
+        .replace("patience = ", "timeout = ")
+        .replace("piece = ", "chunk_size = ");
+    assert_eq!(actual.parse::<toml::Table>().unwrap(), migrated.parse().unwrap());
     assert!(
         expected.lines().filter(|line| line.starts_with('#')).all(|line| actual.contains(line))
     );

@@ -8,6 +8,8 @@ mod compatibility;
 #[cfg(madsim)]
 mod custom_coverage;
 #[cfg(madsim)]
+mod custom_fault;
+#[cfg(madsim)]
 mod events;
 #[cfg(madsim)]
 mod first_hour;

@@ -83,7 +83,10 @@ pub(super) fn read_meta(read: &ReadTransaction, path: &Path) -> Result<Meta, Bac
     match number("format")? {
         FORMAT => {}
         0 => {
-            return Err(corrupt(path, format!("{}, key \"format\": invalid format 0", META.name())));
+            return Err(corrupt(
+                path,
+                format!("{}, key \"format\": invalid format 0", META.name()),
+            ));
         }
         found => {
             return Err(BackendError::Newer { path: path.into(), found, supported: FORMAT });

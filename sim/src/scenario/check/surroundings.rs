@@ -224,7 +224,7 @@ impl Checker {
                 .transpose()?,
             until: herd.until.map(|until| self.moment("until", &until)).transpose()?,
             items: herd.items.unwrap_or(1),
-            patience: herd.patience.map(|span| positive("patience", &span)).transpose()?,
+            patience: herd.patience.map(|span| positive("timeout", &span)).transpose()?,
             keep_alive,
             drift_ppm: herd.drift_ppm.map(|ppm| rate("drift_ppm", &ppm)).transpose()?,
         })

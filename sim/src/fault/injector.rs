@@ -1,0 +1,102 @@
+//! What a registered fault sees and can do.
+
+use std::time::Duration;
+
+use lessor::{MemberId, Request};
+
+use crate::env::active_faults::Link;
+use crate::env::packet::Packet;
+use crate::generate::draw::Draw;
+use crate::judge::Event;
+use crate::scenario::{Action, Fault, Scenario};
+
+/// A fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault); docs/TESTBED.md
+/// has an example.
+///
+/// Its serde fields are the parameters of its `inject` step, and must not be named `fault`, `member` or `for`. It is
+/// active for the step's `for`, at most until the scenario's `[ending]` or its 10,000th action. It must be deterministic.
+pub trait Injector: Send + 'static {
+    /// Picks parameters for a generated scenario, or `None` to leave the fault out. The testbed picks the member
+    /// and the times. By default, only scenario files use the fault.
+    fn generate(_rng: &mut Rng, _scenario: &Scenario) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// Called when the fault starts, and after each [`Context::wake_after`].
+    fn on_wake(&mut self, _context: &mut Context) {}
+
+    /// Called with every event of every member.
+    fn on_event(&mut self, _context: &mut Context, _event: &Event<'_>) {}
+
+    /// May drop, delay or duplicate a log message between any two members, by changing `link`.
+    fn on_message(&mut self, _context: &mut Context, _packet: &Packet, _link: &mut Link) {}
+}
+
+/// An [`Injector`]'s view of the run. Its actions run at the current virtual time, after the callback.
+#[derive(Debug)]
+pub struct Context {
+    pub(crate) now: Duration,
+    pub(crate) member: MemberId,
+    pub(crate) actions: Vec<Action>,
+    pub(crate) wake_after: Option<Duration>,
+}
+
+impl Context {
+    /// Virtual time since the start of the run.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.now
+    }
+
+    /// The member that the step names.
+    #[must_use]
+    pub fn member(&self) -> MemberId {
+        self.member
+    }
+
+    /// Injects a primitive fault, which the checkers know how to allow for. Ignores `join`, and any fault that a
+    /// step of this scenario could not have.
+    pub fn inject(&mut self, fault: Fault) {
+        self.actions.push(Action::Fault(fault));
+    }
+
+    /// Sends a client request to the member. Ignores host commands unless the scenario has some.
+    pub fn request(&mut self, request: Request) {
+        let member = Some(self.member);
+        self.actions.push(Action::Ask {
+            request,
+            member,
+            lessee: None,
+            answer: None,
+            patience: None,
+        });
+    }
+
+    /// Calls [`Injector::on_wake`] after `delay`, which is raised to 1 ms.
+    pub fn wake_after(&mut self, delay: Duration) {
+        self.wake_after = Some(delay.max(Duration::from_millis(1)));
+    }
+}
+
+/// One fault's random stream, so that registering it shifts nothing else that a seed generates.
+pub struct Rng(pub(super) Draw);
+
+impl Rng {
+    /// True in `percent` of 100 calls.
+    pub fn chance(&mut self, percent: u32) -> bool {
+        self.0.chance(percent)
+    }
+
+    /// A number below `end`, or 0 if `end` is 0.
+    pub fn below(&mut self, end: u32) -> u32 {
+        self.0.below(end)
+    }
+
+    /// From `min` to `max` milliseconds, roughly log-uniform.
+    pub fn millis(&mut self, min: u32, max: u32) -> Duration {
+        self.0.span_ms(min, max)
+    }
+}

@@ -1,0 +1,141 @@
+//! Runs the registered faults of `inject` steps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::agenda::Due;
+use super::{Phase, World};
+use crate::fault::{Context, Injector, Registry};
+use crate::scenario::{Action, Injection, Step};
+
+/// The registered faults of a run.
+#[derive(Default)]
+pub(super) struct Injectors {
+    registry: Registry,
+    active: Vec<Active>,
+    /// How many steps they have appended to the scenario.
+    added_steps: usize,
+    /// Tells the host that the agenda has changed, since any event can cause that.
+    wake_host: Option<Box<dyn Fn() + Send>>,
+}
+
+struct Active {
+    step: usize,
+    name: &'static str,
+    member: MemberId,
+    until: Duration,
+    actions: usize,
+    had_effect: bool,
+    injector: Box<dyn Injector>,
+}
+
+impl World {
+    pub(crate) fn set_faults(&mut self, registry: Registry, wake_host: impl Fn() + Send + 'static) {
+        self.injectors.registry = registry;
+        self.injectors.wake_host = Some(Box::new(wake_host));
+    }
+
+    pub(super) fn start_injector(&mut self, step: usize, injection: &Injection) {
+        let (name, injector) = self.injectors.registry.build(injection).expect("it was validated");
+        let member = injection.member;
+        let until = injection.span.map_or(Duration::MAX, |span| self.now.saturating_add(span.0));
+        self.injected.count(name).ordered += 1;
+        let (text, role) = (self.scenario.steps[step].action_in_words(), self.with_role(member));
+        self.watch.recorder.record(self.now, Some(role), "fault", text);
+        self.injectors.active.push(Active {
+            step,
+            name,
+            member,
+            until,
+            actions: 0,
+            had_effect: false,
+            injector,
+        });
+        self.wake_injector(step);
+    }
+
+    pub(super) fn wake_injector(&mut self, step: usize) {
+        self.call_injectors(Some(step), |injector, context| {
+            injector.on_wake(context);
+            false
+        });
+    }
+
+    /// Calls the injector of one step, or all. `call` returns whether it had an effect besides its actions.
+    pub(super) fn call_injectors(
+        &mut self,
+        step: Option<usize>,
+        mut call: impl FnMut(&mut dyn Injector, &mut Context) -> bool,
+    ) {
+        if self.injectors.active.is_empty() || self.phase != Phase::Faulty {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.injectors.active);
+        all.retain(|active| self.now < active.until && active.actions < MAX_ACTIONS);
+        for active in all.iter_mut().filter(|active| step.is_none_or(|step| step == active.step)) {
+            let mut context = Context {
+                now: self.now,
+                member: active.member,
+                actions: Vec::new(),
+                wake_after: None,
+            };
+            let mut has_effect = call(&mut *active.injector, &mut context);
+            if has_effect {
+                self.stable_since = self.now;
+            }
+            for action in context.actions {
+                active.actions += 1;
+                has_effect |= self.add_step(Step {
+                    at: self.now,
+                    line: self.scenario.steps[active.step].line,
+                    action,
+                });
+            }
+            if let Some(delay) = context.wake_after {
+                self.plan_and_wake(delay, Due::Injector(active.step));
+            }
+            if has_effect && !std::mem::replace(&mut active.had_effect, true) {
+                self.injected.count(active.name).effective += 1;
+            }
+        }
+        self.injectors.active = all;
+    }
+
+    /// The number of steps that the scenario started with.
+    pub(super) fn original_steps(&self) -> usize {
+        self.scenario.steps.len() - self.injectors.added_steps
+    }
+
+    /// Returns false if the scenario cannot have this step.
+    fn add_step(&mut self, step: Step) -> bool {
+        let scenario = Arc::make_mut(&mut self.scenario);
+        let is_valid = match &step.action {
+            Action::Fault(fault) => {
+                !step.is_join()
+                    && fault.is_possible_on(&scenario.log_name)
+                    && fault.mistake(scenario.members).is_none()
+            }
+            request @ Action::Ask { .. } => {
+                !request.is_host_command() || scenario.has_host_commands()
+            }
+        };
+        if is_valid {
+            scenario.steps.push(step);
+            self.injectors.added_steps += 1;
+            self.plan_and_wake(Duration::ZERO, Due::Step(self.scenario.steps.len() - 1));
+        }
+        is_valid
+    }
+
+    fn plan_and_wake(&mut self, delay: Duration, due: Due) {
+        self.agenda.plan(self.now.saturating_add(delay), due);
+        if let Some(wake) = &self.injectors.wake_host {
+            wake();
+        }
+    }
+}
+
+/// Ends an injector that reacts to its own actions, which would stop virtual time.
+const MAX_ACTIONS: usize = 10_000;

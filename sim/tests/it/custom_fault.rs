@@ -1,0 +1,108 @@
+//! A user's fault is parsed, generated, replayed, counted and shrunk.
+
+use std::time::Duration;
+
+use lessor::Output;
+use lessor_sim::campaign::seeds::fingerprint;
+use lessor_sim::campaign::shrink::{Budget, shrink};
+use lessor_sim::env::active_faults::Link;
+use lessor_sim::env::packet::Packet;
+use lessor_sim::fault::{Context, Injector, Rng};
+use lessor_sim::host::Testbed;
+use lessor_sim::judge::{Event, Kind};
+use lessor_sim::record::report::Verdict;
+use lessor_sim::scenario::{Fault, Scenario};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct KillOnExpiry {
+    leases: usize,
+}
+
+impl Injector for KillOnExpiry {
+    fn generate(_: &mut Rng, _: &Scenario) -> Option<Self> {
+        Some(Self { leases: 1 })
+    }
+
+    fn on_event(&mut self, context: &mut Context, event: &Event<'_>) {
+        if matches!(event.kind, Kind::Output(Output::Expired(it)) if it.leases.len() >= self.leases)
+        {
+            context.inject(Fault::Kill { member: context.member() });
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Mute {}
+
+impl Injector for Mute {
+    fn on_message(&mut self, context: &mut Context, packet: &Packet, link: &mut Link) {
+        link.blocked |= packet.from() == context.member();
+    }
+}
+
+fn testbed() -> Testbed {
+    Testbed::new().with_fault::<KillOnExpiry>("kill-on-expiry").with_fault::<Mute>("mute")
+}
+
+fn scenario(inject: &str) -> Scenario {
+    let text = format!(
+        r#"schema = 2
+        members = 3
+        duration = "30s"
+        step = [
+            {{ at = "1s", grant = {{ lease = 7, ttl = "3s" }} }},
+            {{ at = "2s", inject = {{ member = 1, {inject} }} }},
+            {{ at = "3s", lookup = {{ lease = 7 }} }},
+            {{ at = "9s", grant = {{ lease = 8, ttl = "3s", answer = "ok" }} }},
+        ]"#
+    );
+    Scenario::parse("x.toml", &text).unwrap()
+}
+
+#[test]
+fn a_fault_reacts_to_an_event_and_survives_shrinking() {
+    let scenario = scenario("fault = 'kill-on-expiry', leases = 1, for = '20s'");
+    let report = testbed().replay(&scenario);
+    let lines = report.trace.lines();
+    let last = |kind| lines.iter().rfind(|line| line.kind == kind).unwrap().at;
+    assert!(last("fault") - last("expire") < Duration::from_micros(100), "{}", report.trace);
+    assert_eq!((report.faults["kill-on-expiry"].effective, report.unmet.len()), (1, 1));
+
+    let budget =
+        Budget { time: Duration::from_secs(60), jobs: Some(1), interrupted: <_>::default() };
+    let goal = fingerprint(&report);
+    let shrunk = shrink(&testbed(), &scenario, &goal, &budget, |_| {}).scenario;
+    let loaded = Scenario::parse("x.toml", &shrunk.to_toml()).unwrap();
+    assert!(loaded.steps.len() < 4);
+    assert_eq!(fingerprint(&testbed().replay(&loaded)), goal);
+}
+
+#[test]
+fn a_fault_acts_only_while_it_lasts_and_must_have_an_effect() {
+    let replay = |inject| testbed().replay(&scenario(inject));
+    assert_eq!(replay("fault = 'mute'").unmet.len(), 1);
+    assert_eq!(replay("fault = 'mute', for = '2s'").verdict(), Verdict::Clean);
+    assert_eq!(replay("fault = 'kill-on-expiry', leases = 2").verdict(), Verdict::Vacuous);
+}
+
+#[test]
+fn seeds_use_a_registered_fault_and_are_otherwise_unchanged() {
+    let mut generated = testbed().scenario(3);
+    assert_eq!(Scenario::parse("seed-3", &generated.to_toml()).unwrap(), generated);
+    let own =
+        generated.steps.extract_if(.., |step| step.action_in_words().contains("kill-on-expiry"));
+    assert_eq!(own.count(), 1);
+    assert_eq!(generated, Testbed::new().scenario(3));
+}
+
+#[test]
+fn unknown_names_and_parameters_are_rejected_with_their_line() {
+    for (inject, hint) in
+        [("fault = 'mut'", "mute"), ("fault = 'kill-on-expiry', lease = 1", "leases")]
+    {
+        let error = testbed().validate(&scenario(inject)).unwrap_err().to_string();
+        assert!(error.contains("line 6") && error.contains(hint), "{error}");
+    }
+}
