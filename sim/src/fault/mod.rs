@@ -1,5 +1,6 @@
 //! Faults that are defined in one file and registered by name.
 
+mod flap;
 mod injector;
 mod registry;
 
@@ -8,5 +9,5 @@ pub(crate) use self::registry::Registry;
 
 /// The built-in injectors.
 pub(crate) fn registry() -> Registry {
-    Registry::default()
+    Registry::default().with::<flap::Flap>("flap")
 }
