@@ -42,6 +42,9 @@ pub trait Invariant: Send {
         checks: &mut Judgements,
     ) -> Result<(), Broken>;
 
+    /// Notes a fault or the end of faults, for which there is no [`Fact`]. By default this does nothing.
+    fn observe_fault(&mut self, _event: &super::Event<'_>) {}
+
     /// Whether it keeps its state when the cluster is restored from a backup.
     fn outlives_the_log(&self) -> bool {
         false

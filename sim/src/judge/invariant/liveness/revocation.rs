@@ -10,6 +10,7 @@ use lessor::{Command, Config, Instant, LeaseId, MemberId};
 use crate::judge::invariant::{
     Broken, End, Fact, Invariant, Judgements, Property, Scene, left, promised,
 };
+use crate::judge::{Event, Kind};
 
 /// The latest allowed expiry of each lease, on each primary's clock.
 #[derive(Debug, Default)]
@@ -20,11 +21,33 @@ pub(crate) struct Revocation {
     peak_leases: usize,
     /// Since when each primary has been fault-free, on its clock.
     stable: BTreeMap<MemberId, Instant>,
+    /// The members that have healed.
+    core: Vec<MemberId>,
+    /// When the faults that outlast the healing end: slow disk operations in flight, and later steps.
+    faulty_until: BTreeMap<MemberId, Duration>,
     /// The longest delay of a revoke that was due since then.
     latest: Option<(Duration, LeaseId)>,
 }
 
 impl Invariant for Revocation {
+    fn observe_fault(&mut self, event: &Event<'_>) {
+        let (members, span) = match event.kind {
+            Kind::Healed { core, .. } => return self.core = core.to_vec(),
+            Kind::SlowDisk(by) => (Vec::from_iter(event.member), by),
+            Kind::Struck { fault, .. } if !self.core.is_empty() => {
+                (fault.members(), fault.span().map_or(Duration::ZERO, |span| span.0))
+            }
+            _ => return,
+        };
+        for member in members {
+            let until = self.faulty_until.entry(member).or_default();
+            *until = event.now.saturating_add(span).max(*until);
+            if self.core.contains(&member) {
+                self.stable.clear();
+            }
+        }
+    }
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,
@@ -32,8 +55,13 @@ impl Invariant for Revocation {
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let state = scene.state;
-        if scene.healed.is_some() && self.leaderships.contains_key(&scene.member) {
-            self.stable.entry(scene.member).or_insert(scene.latest);
+        let is_healthy = |member| self.faulty_until.get(member) <= Some(&scene.now);
+        if scene.healed.is_some()
+            && !self.stable.contains_key(&scene.member)
+            && self.leaderships.contains_key(&scene.member)
+            && self.core.iter().all(is_healthy)
+        {
+            self.stable.insert(scene.member, scene.latest);
         }
         match fact {
             Fact::Promoted { again, .. } => {
