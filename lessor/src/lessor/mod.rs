@@ -591,7 +591,7 @@ impl Lessor {
 
     /// The clock never goes back, and never reaches `Instant::MAX`, where deadlines saturate.
     fn set_clock(&mut self, now: Instant) {
-        self.now = self.now.max(now.min(LAST));
+        self.now = self.now.max(now.min(Instant::LAST));
     }
 }
 
@@ -600,4 +600,3 @@ const HALF_SECOND: Duration = Duration::from_millis(500);
 const CHECKPOINTS_PER_WINDOW: usize = 500 * Checkpoint::MAX_BATCH;
 /// The minimum interval; zero would cause a busy loop.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
-const LAST: Instant = Instant::from_nanos(u64::MAX - 1);

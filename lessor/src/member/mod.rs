@@ -430,7 +430,7 @@ impl Member {
 
     /// Keeps the clock monotonic, so each queue is sorted by deadline and only its front needs checking.
     fn set_clock(&mut self, now: Instant) -> Instant {
-        self.now = self.now.max(now);
+        self.now = self.now.max(now.min(Instant::LAST));
         self.now
     }
 

@@ -23,6 +23,8 @@ use core::time::Duration;
 pub struct Instant(u64);
 
 impl Instant {
+    /// Where clocks stop, so that a saturated deadline is never due.
+    pub(crate) const LAST: Self = Self::from_nanos(u64::MAX - 1);
     /// The host's epoch.
     pub const ZERO: Self = Self(0);
     /// The end of time. No clock reaches it.

@@ -824,3 +824,11 @@ fn lost_checkpoints_and_resets_do_not_delay_a_later_renew() {
     host.commit(vec![entry(2, 1, Some(reset))]);
     assert_eq!(host.answers(), [(3, Ok(Response::Renewed { ttl: Ttl::from_secs(3_600) }))]);
 }
+
+#[test]
+fn a_saturated_clock_does_not_lose_a_timeout() {
+    let mut host = Host::with(&Config::default().with_request_timeout(Duration::ZERO));
+    host.now = Instant::MAX;
+    host.ask(Request::Promote);
+    assert!(host.member.poll_timeout().is_some());
+}
