@@ -28,7 +28,7 @@ impl Settings {
             .with_retry_interval(millis(&[3_000, 0, 1, 200, 700], self.retry))
             .with_checkpoint_interval(millis(&[u64::MAX, 0, 50, 1_000, 4_000], self.interval))
             .with_request_timeout(millis(&[7_000, 0, 300, u64::MAX], self.patience))
-            .with_piece(NonZeroU32::new(pick(&[10_000, 1, 2, 4], self.piece)).unwrap())
+            .with_chunk_size(NonZeroU32::new(pick(&[10_000, 1, 2, 4], self.piece)).unwrap())
     }
 }
 

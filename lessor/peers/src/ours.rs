@@ -28,7 +28,7 @@ impl Peer for Ours {
     }
 
     fn renew(&mut self, now: Instant, id: LeaseId) {
-        black_box(self.lessor.renew_at_once(now, id).expect("nothing stands in its way"));
+        black_box(self.lessor.try_renew(now, id).expect("nothing stands in its way"));
     }
 
     fn revoke(&mut self, now: Instant, id: LeaseId) {

@@ -331,7 +331,7 @@ impl Observer for Machine {
     }
 
     fn after(&mut self, _: Instant, member: &Member) {
-        member.lessor().check();
+        member.check();
         self.state().ask(|specification| specification.handled(member));
         let planted = self.state().planted;
         if planted == Planted::Panics {

@@ -59,7 +59,7 @@ fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
                         assert_eq!(member.lessor().digest(), start.member.lessor().digest());
                         assert_eq!(member.poll_timeout(), start.member.poll_timeout());
                     }
-                    start.member.lessor().check();
+                    start.member.check();
                     member = Some(start.member);
                 }
                 Record::Input { now, input } => {

@@ -136,7 +136,7 @@ impl Ledger {
         prop_assert_eq!(&caught_up.snapshot, end, "the rest of the log leads to its end");
         prop_assert_eq!(&member.lessor().snapshot(), end, "the rest of the log leads to its end");
         prop_assert_eq!(caught_up.digest, member.lessor().digest());
-        member.lessor().check();
+        member.check();
 
         let barrier = LogIndex(self.history.len());
         member.handle_role(Instant::ZERO, Role::Leader { term: Term(u64::MAX), barrier });

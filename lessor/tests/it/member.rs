@@ -562,7 +562,7 @@ fn members_that_apply_the_same_log_are_equal_however_it_was_delivered() {
                 store.commit(transaction).unwrap();
             }
         }
-        host.member.lessor().check();
+        host.member.check();
         let stored = store.load().unwrap();
         assert_eq!(stored.snapshot, host.member.lessor().snapshot());
         assert_eq!(stored.digest, host.member.lessor().digest());

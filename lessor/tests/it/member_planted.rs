@@ -139,7 +139,7 @@ impl Adapter {
             MemberInput::Installed(state) => {
                 self.member.handle_installed(now, &state).expect("what is installed is consistent");
             }
-            MemberInput::GoOn => self.member.go_on(now),
+            MemberInput::GoOn => self.member.resume_apply(now),
             MemberInput::Persisted(applied) => self.member.handle_persisted(now, applied),
             MemberInput::Forget(ticket) => self.member.forget(now, ticket),
             MemberInput::HoldExpired(hold) => self.member.hold_expired(now, hold),

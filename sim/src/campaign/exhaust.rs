@@ -80,7 +80,7 @@ fn search(
         // In parts, so that what is tried and not looked at yet needs little memory.
         for part in level.chunks(PART) {
             let tries = pool::map(jobs, part, interrupted, |_, path: &Vec<GroupStep>| {
-                go_on(&start, path, !is_last)
+                resume_apply(&start, path, !is_last)
             });
             if interrupted.load(Ordering::Relaxed) {
                 return None;
@@ -105,7 +105,7 @@ fn search(
 }
 
 /// Every step that may follow these, and the hash of the state that it leads to if one is to go on from there.
-fn go_on(
+fn resume_apply(
     start: &Group,
     path: &[GroupStep],
     hashes: bool,

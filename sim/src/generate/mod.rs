@@ -241,8 +241,8 @@ fn config(draw: &mut Draw) -> Config {
         .with_checkpoint_interval(ms(draw, &[1_000, 3_000, 10_000, 300_000]))
         .with_extend(ms(draw, &[0, 500, 1_000, 3_000]))
         .with_request_timeout(ms(draw, &[2_000, 5_000, 15_000]))
-        .with_piece(count(draw, &[1, 2, 1_000, 1_000]))
-        .with_subscriber_patience(ms(draw, &[1_000, 10_000, 30_000]))
+        .with_chunk_size(count(draw, &[1, 2, 1_000, 1_000]))
+        .with_subscriber_timeout(ms(draw, &[1_000, 10_000, 30_000]))
         .with_hash_key(0)
 }
 

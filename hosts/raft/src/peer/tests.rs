@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use lessor::driver::LogEvent;
-use lessor::testing::LogJudge;
+use lessor::testing::LogChecker;
 use lessor::{Command, Confirmation, LeaseId, LogIndex, MemberId, Proposal, StateAt};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -51,7 +51,7 @@ struct World {
     cut_off: Option<u64>,
     /// So many more snapshot chunks arrive with a flipped bit.
     corruptions: u32,
-    judge: LogJudge,
+    judge: LogChecker,
     /// The last entry that was committed anywhere.
     end: LogIndex,
     proposals: u64,
@@ -68,7 +68,7 @@ impl World {
             network: Vec::new(),
             cut_off: None,
             corruptions: 0,
-            judge: LogJudge::new(),
+            judge: LogChecker::new(),
             end: LogIndex(0),
             proposals: 0,
             changes: 0,
@@ -261,10 +261,10 @@ impl World {
     /// Nothing goes wrong any more.
     fn heal(&mut self) {
         self.cut_off = None;
-        self.go_on();
+        self.resume_apply();
     }
 
-    fn go_on(&mut self) {
+    fn resume_apply(&mut self) {
         self.run(200);
     }
 
@@ -340,7 +340,7 @@ fn who_comes_back_with_an_empty_disk_is_not_listened_to() {
         let (away, loses) = (others[0], others[1]);
         world.cut_off = Some(away);
         world.propose(leader);
-        world.go_on();
+        world.resume_apply();
         let end = world.end;
 
         world.cut_off = Some(leader);
@@ -348,7 +348,7 @@ fn who_comes_back_with_an_empty_disk_is_not_listened_to() {
         let founders = if seed % 2 == 0 { FOUNDERS.into() } else { Vec::new() };
         world.judge.start(MemberId(loses), LogIndex(0));
         world.start(loses, founders);
-        world.go_on();
+        world.resume_apply();
         let leads = |member| world.judge.leads(MemberId(member)).is_some();
         assert!(!leads(away) && !leads(loses), "seed {seed}");
 
@@ -368,7 +368,7 @@ fn founders_with_another_list_and_members_of_another_group_are_refused() {
     other.heal();
     // A store of the other group takes the place of member 3.
     world.machines.insert(3, other.machines.remove(&3).unwrap());
-    world.go_on();
+    world.resume_apply();
     assert!(world.ended[&3].contains("another store of member 3"), "{:?}", world.ended);
     // A new member was given another list.
     world.start(4, (1..=4).map(MemberId).collect());
@@ -376,7 +376,7 @@ fn founders_with_another_list_and_members_of_another_group_are_refused() {
     settings.group = 2;
     let peer = open(settings, None, 0);
     world.machines.get_mut(&4).unwrap().peer = peer;
-    world.go_on();
+    world.resume_apply();
     assert!(world.ended[&4].contains("different list of members"), "{:?}", world.ended);
     assert_eq!(world.ended.len(), 2);
 }

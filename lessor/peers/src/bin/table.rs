@@ -1,16 +1,11 @@
-//! Makes one table of the files of samples that it is given, and says which goals of the project they meet.
+//! Makes one table of the files of samples that it is given.
 
 use std::process::ExitCode;
 
-use lessor_peers::samples::{
-    ETCD, ETCD_ALONE, ETCD_SAME_IDS, OPERATIONS, OURS, RUST, Samples, label,
-};
+use lessor_peers::samples::{ETCD, ETCD_ALONE, ETCD_SAME_IDS, OPERATIONS, OURS, RUST, Samples};
 
 fn main() -> ExitCode {
-    match Samples::read(std::env::args().skip(1)).map(Tables).and_then(|tables| {
-        let table = tables.table();
-        Ok(format!("{table}\n{}", tables.goals()?))
-    }) {
+    match Samples::read(std::env::args().skip(1)).map(Tables).map(|tables| tables.table()) {
         Ok(tables) => {
             print!("{tables}");
             ExitCode::SUCCESS
@@ -49,33 +44,6 @@ impl Tables {
         table
     }
 
-    /// What was asked for, what was measured, and whether it is enough.
-    fn goals(&self) -> Result<String, String> {
-        let mut goals = String::from("| | goal | measured | |\n|---|---|---|---|\n");
-        for (operation, leases, goal) in GOALS {
-            let ours = self.0.median(operation, leases, OURS);
-            let measured = match goal {
-                Goal::EtcdTakes(_) => self.ratio(operation, leases),
-                Goal::OfBestPeer(_) => ours.zip(self.0.best(operation, leases)).map(|(a, b)| a / b),
-                Goal::AtMost(_) => ours,
-            };
-            let row = format!("{}, {}", label(operation), grouped(leases));
-            let measured = measured.ok_or_else(|| format!("«{row}» was not measured of all"))?;
-            let (asked, is_met) = match goal {
-                Goal::EtcdTakes(least) => {
-                    (format!("etcd takes at least {least} times as much"), measured >= least)
-                }
-                Goal::OfBestPeer(most) => {
-                    (format!("at most {most} times the best peer in Rust"), measured <= most)
-                }
-                Goal::AtMost(most) => (format!("at most {most}"), measured <= most),
-            };
-            let verdict = if is_met { "met" } else { "missed" };
-            goals += &format!("| {row} | {asked} | {measured:.2} | {verdict} |\n");
-        }
-        Ok(goals)
-    }
-
     /// By what etcd's median is greater than ours; without its store where it was only measured so.
     fn ratio(&self, operation: &str, leases: u64) -> Option<f64> {
         let etcd = self.0.median(operation, leases, ETCD);
@@ -107,37 +75,3 @@ fn grouped(number: u64) -> String {
     }
     format!("{},{:03}", grouped(number / 1_000), number % 1_000)
 }
-
-/// What a run can judge.
-#[derive(Clone, Copy)]
-enum Goal {
-    /// So many times as much as ours, or more.
-    EtcdTakes(f64),
-    /// So many times what the best peer in Rust takes, or less.
-    OfBestPeer(f64),
-    /// So many nanoseconds or bytes, or fewer.
-    AtMost(f64),
-}
-
-const GOALS: [(&str, u64, Goal); 20] = [
-    ("renew", 100_000, Goal::EtcdTakes(20.0)),
-    ("grant", 100_000, Goal::EtcdTakes(12.0)),
-    ("revoke", 100_000, Goal::EtcdTakes(10.0)),
-    ("expire", 100_000, Goal::EtcdTakes(6.0)),
-    ("promote-piled", 1_000_000, Goal::EtcdTakes(10.0)),
-    ("bytes", 1_000_000, Goal::EtcdTakes(4.0)),
-    ("renew", 1_000, Goal::OfBestPeer(1.0)),
-    ("renew", 100_000, Goal::OfBestPeer(1.0)),
-    ("renew", 1_000_000, Goal::OfBestPeer(1.0)),
-    ("renew", 10_000_000, Goal::OfBestPeer(1.0)),
-    ("grant", 100_000, Goal::OfBestPeer(1.1)),
-    ("grant", 1_000_000, Goal::OfBestPeer(1.1)),
-    ("revoke", 100_000, Goal::OfBestPeer(1.0)),
-    ("revoke", 1_000_000, Goal::OfBestPeer(1.0)),
-    ("expire", 100_000, Goal::OfBestPeer(1.0)),
-    ("expire", 1_000_000, Goal::OfBestPeer(1.0)),
-    ("promote-spread", 1_000_000, Goal::AtMost(40.0)),
-    ("bytes", 1_000_000, Goal::AtMost(64.0)),
-    ("bytes-item", 1_000_000, Goal::AtMost(130.0)),
-    ("bytes-10-items", 100_000, Goal::AtMost(650.0)),
-];

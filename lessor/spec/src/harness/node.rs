@@ -93,7 +93,7 @@ impl<S: Subject> Node<S> {
             }
             self.specification.input(now, &input);
             self.subject.handle_input(now, input, &log.entries);
-            self.member().lessor().check();
+            self.member().check();
             self.subject.check(&mut self.specification)?;
             next = (self.auto_resume && self.member().is_applying()).then_some(MemberInput::GoOn);
         }

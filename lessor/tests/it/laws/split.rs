@@ -101,7 +101,7 @@ impl Life {
 
     fn end(mut self) -> End {
         let digest = self.member.lessor().digest();
-        self.member.lessor().check();
+        self.member.check();
         let stored = self.store.load().expect("memory can be read");
         End { state: self.state(), digest, stored }
     }

@@ -1,6 +1,6 @@
 //! The rules one by one, then all of them under an adversarial network; each planted bug is found.
 
-use lessor::testing::LogJudge;
+use lessor::testing::LogChecker;
 use rand_chacha::rand_core::SeedableRng;
 
 use super::*;
@@ -31,7 +31,7 @@ struct Group {
     mail: Vec<Envelope>,
     /// Nothing reaches these, and nothing leaves them.
     cut: BTreeSet<MemberId>,
-    judge: LogJudge,
+    judge: LogChecker,
     /// What each member's process was handed, by index.
     handed: BTreeMap<MemberId, u64>,
     confirmed: Vec<(MemberId, u64, Option<LogIndex>)>,
@@ -51,7 +51,7 @@ impl Group {
             now: Duration::ZERO,
             mail: Vec::new(),
             cut: BTreeSet::new(),
-            judge: LogJudge::new(),
+            judge: LogChecker::new(),
             handed: BTreeMap::new(),
             confirmed: Vec::new(),
             asked_at: BTreeMap::new(),

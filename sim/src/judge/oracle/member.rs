@@ -195,7 +195,7 @@ impl Oracle {
         watched.unchecked += CHECKED_LEASES;
         if watched.unchecked >= member.lessor().len() {
             watched.unchecked = 0;
-            member.lessor().check();
+            member.check();
         }
         if let Some(recording) = &mut self.watched(id).recording {
             recording.after(clock, member);

@@ -66,9 +66,9 @@ fn config(file: &file::Config, default: &Config) -> Config {
         .with_checkpoint_interval(or(file.checkpoint_interval, default.checkpoint_interval))
         .with_extend(or(file.extend, default.extend))
         .with_request_timeout(or(file.request_timeout, default.request_timeout))
-        .with_subscriber_patience(or(file.subscriber_patience, default.subscriber_patience))
+        .with_subscriber_timeout(or(file.subscriber_patience, default.subscriber_patience))
         .with_queue(file.queue.unwrap_or(default.queue))
-        .with_piece(file.piece.unwrap_or(default.piece))
+        .with_chunk_size(file.piece.unwrap_or(default.piece))
 }
 
 impl Checker {
