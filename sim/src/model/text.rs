@@ -24,23 +24,23 @@ pub(crate) fn input(input: &MemberInput) -> impl Display {
         MemberInput::Role(Role::Follower { leader: Some(leader) }) => {
             write!(f, "follows member {leader}")
         }
-        MemberInput::Role(Role::Follower { leader: None }) => f.write_str("follows nobody"),
-        MemberInput::GoOn => f.write_str("goes on applying"),
+        MemberInput::Role(Role::Follower { leader: None }) => f.write_str("has no leader"),
+        MemberInput::GoOn => f.write_str("resumes applying"),
         MemberInput::Confirmed { confirmation, committed: Some(index) } => {
-            write!(f, "learns that it leads, with {index} committed (question {})", confirmation.0)
+            write!(f, "leadership confirmed at commit index {index} (ReadIndex {})", confirmation.0)
         }
         MemberInput::Confirmed { confirmation, committed: None } => {
-            write!(f, "learns that it does not lead (question {})", confirmation.0)
+            write!(f, "leadership not confirmed (ReadIndex {})", confirmation.0)
         }
         MemberInput::Installed(state) => {
-            write!(f, "is given the whole state at {}", state.applied)
+            write!(f, "receives a snapshot at {}", state.applied)
         }
-        MemberInput::Persisted(index) => write!(f, "all up to {index} is durable"),
-        MemberInput::Forget(ticket) => write!(f, "nobody waits for request {} any more", ticket.0),
-        MemberInput::HoldExpired(true) => f.write_str("is to hold back what expires"),
-        MemberInput::HoldExpired(false) => f.write_str("is to hold back nothing more"),
+        MemberInput::Persisted(index) => write!(f, "durable up to {index}"),
+        MemberInput::Forget(ticket) => write!(f, "request {} cancelled", ticket.0),
+        MemberInput::HoldExpired(true) => f.write_str("subscriber backpressure starts"),
+        MemberInput::HoldExpired(false) => f.write_str("subscriber backpressure ends"),
         MemberInput::Timeout => f.write_str("its timer fires"),
-        MemberInput::Stop => f.write_str("is told to stop"),
+        MemberInput::Stop => f.write_str("stop requested"),
     })
 }
 

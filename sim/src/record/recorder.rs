@@ -64,13 +64,13 @@ impl Recorder {
                 self.record_hash_only(at, member, format_args!("propose {words}"));
                 let leases = || text::leases_of_command(&proposal.command);
                 self.record_in_focus(at, member, "log", leases, |_| {
-                    format!("takes proposal {}", text::proposal(proposal))
+                    format!("receives proposal {}", text::proposal(proposal))
                 });
             }
             Kind::Confirm(confirmation) => {
                 self.record_hash_only(at, member, format_args!("confirm {confirmation:?}"));
                 self.record_in_focus(at, member, "log", BTreeSet::new, |_| {
-                    format!("is asked whether it leads (question {})", confirmation.0)
+                    format!("ReadIndex request {}", confirmation.0)
                 });
             }
             Kind::Heard(packet) => {
@@ -95,21 +95,21 @@ impl Recorder {
                 self.record(at, member, "boot", words);
             }
             Kind::LockedOut => {
-                let words = "the store is open elsewhere, tries again".to_owned();
+                let words = "store locked, retrying".to_owned();
                 self.record(at, member, "boot", words);
             }
             Kind::OpenedAgain(Some(refusal)) => {
-                let words = format!("a second engine is refused: {refusal}");
+                let words = format!("second engine rejected: {refusal}");
                 self.record(at, member, "fault", words);
             }
             Kind::Forwarded { request, .. } => {
                 self.record_hash_only(at, member, format_args!("forwarded {request}"));
                 let leases = || text::leases_of_request(request);
-                let words = |_: &Focus| format!("{request}, which another member was asked for");
+                let words = |_: &Focus| format!("{request}, forwarded by another member");
                 self.record_in_focus(at, member, "hears", leases, words);
             }
             Kind::DeletionRefused(lease) => {
-                let words = format!("its host does not delete the keys of lease {lease}");
+                let words = format!("host fails to delete the keys of lease {lease}");
                 self.record(at, member, "fault", words);
             }
             Kind::KeysLeft { leases: 0, before, .. } if *before > 0 => {
@@ -128,11 +128,7 @@ impl Recorder {
             }
             Kind::BatchTaken { batch, .. } => {
                 let missed = batch.is_err();
-                self.record_hash_only(
-                    at,
-                    member,
-                    format_args!("subscriber takes, missed: {missed}"),
-                );
+                self.record_hash_only(at, member, format_args!("subscriber lagged: {missed}"));
             }
             Kind::Fault { words, .. } => self.record(at, member, "fault", (*words).to_owned()),
             Kind::Over { fault, why: OverBy::Time, .. } => {
@@ -145,7 +141,7 @@ impl Recorder {
             }
             Kind::BeganAnew { entries, .. } => {
                 let last = entries.last().map_or(LogIndex(0), |entry| entry.index);
-                self.record(at, None, "log", format!("begins anew behind {last}"));
+                self.record(at, None, "log", format!("restored from a backup at {last}"));
             }
             Kind::Restarted => self.record(at, member, "fault", "restarted".to_owned()),
             Kind::Exchanged(exchange) => {
@@ -156,12 +152,7 @@ impl Recorder {
                 self.record(at, member, "fault", words.to_owned());
             }
             Kind::GroupChanged { joins: false } => {
-                self.record(
-                    at,
-                    member,
-                    "fault",
-                    "has left the group, and is switched off".to_owned(),
-                );
+                self.record(at, member, "fault", "left the cluster and shut down".to_owned());
             }
             Kind::Resumed => self.record(at, member, "fault", "resumes".to_owned()),
             Kind::Healed { core, .. } => {
@@ -184,7 +175,7 @@ impl Recorder {
                 self.record_aggregated(at, None, "lessees", words, outcome);
                 let leases = || text::leases_of_request(request);
                 self.record_in_focus(at, None, "lessees", leases, |_| {
-                    format!("{request}: nobody to ask")
+                    format!("{request}: no member available")
                 });
             }
             Kind::Answered { by, request, answer, .. } => match by {
@@ -204,14 +195,14 @@ impl Recorder {
             },
             Kind::LostOnTheWay { by, request, answer, .. } => {
                 let (lost, to) = match answer {
-                    None => ("request lost", "is lost on its way to"),
-                    Some(_) => ("answer lost", "the answer is lost on its way from"),
+                    None => ("request lost", "request lost in transit to"),
+                    Some(_) => ("response lost", "response lost in transit from"),
                 };
                 self.waits_in_vain(event, *by, request, to, lost);
             }
             Kind::GaveUp { by, request, .. } => {
                 let outcome = if let Asker::Herd { outcome } = by { outcome } else { "" };
-                self.waits_in_vain(event, *by, request, "gives up waiting for", outcome);
+                self.waits_in_vain(event, *by, request, "timed out waiting for", outcome);
             }
             Kind::Guard { lease, news, outcome: Some(outcome) } => {
                 self.guard(event, *lease, *news, outcome);
@@ -286,7 +277,7 @@ impl Recorder {
                 let lost = if *in_flight + *survived == 0 {
                     String::new()
                 } else {
-                    format!(", {survived} of {in_flight} entries that are not committed survive")
+                    format!(", {survived} of {in_flight} uncommitted entries survive")
                 };
                 format!("member {leader} is elected for term {term}, barrier {barrier}{lost}")
             }
@@ -298,12 +289,12 @@ impl Recorder {
             }
             Note::Lost { proposal, .. } => format!("lost: {}", proposal.command),
             Note::Overwritten { count, .. } => {
-                format!("{count} entries give way to those of a newer leader")
+                format!("{count} entries overwritten by a newer leader")
             }
-            Note::Installed { index, .. } => format!("installs the whole state at {index}"),
+            Note::Installed { index, .. } => format!("installs a snapshot at {index}"),
             Note::Repeated => return,
             Note::Fenced { proposal, .. } => {
-                format!("refused in term {}: {}", proposal.term, proposal.command)
+                format!("rejected in term {}: {}", proposal.term, proposal.command)
             }
         };
         self.record(at, member, "log", words);
@@ -329,10 +320,8 @@ impl Recorder {
             MemberInput::Role(Role::Follower { leader: Some(leader) }) => {
                 format!("follows member {leader}")
             }
-            MemberInput::Role(Role::Follower { leader: None }) => "follows nobody".to_owned(),
-            MemberInput::Confirmed { committed: None, .. } => {
-                "learns that it does not lead".to_owned()
-            }
+            MemberInput::Role(Role::Follower { leader: None }) => "has no leader".to_owned(),
+            MemberInput::Confirmed { committed: None, .. } => "leadership not confirmed".to_owned(),
             MemberInput::Request { .. }
             | MemberInput::Confirmed { committed: Some(_), .. }
             | MemberInput::Installed(_)
@@ -489,7 +478,7 @@ impl Recorder {
             GuardNews::Lives { .. } => {
                 event.member.map_or(String::new(), |by| format!("by member {by}"))
             }
-            GuardNews::Dropped => "its lessee is gone".to_owned(),
+            GuardNews::Dropped => "its client is gone".to_owned(),
             GuardNews::Wanted { .. } | GuardNews::Looks => return,
         };
         let words = format_args!("the guard of lease {lease}: {why}");
@@ -581,7 +570,7 @@ fn of_members(fault: &Fault) -> String {
 fn power_cut_in_words(cut: Option<PowerCut>) -> String {
     let Some(cut) = cut else { return "power lost".to_owned() };
     format!(
-        "power lost; writes not synced: {}, of these kept {}, dropped {}, torn {}",
+        "power lost; unsynced writes: {}, kept {}, dropped {}, torn {}",
         cut.unsynced, cut.kept, cut.dropped, cut.torn
     )
 }
