@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::judge::Property;
+use crate::judge;
 
 /// A bug of the bank.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,7 +62,7 @@ impl Bug {
             .ok_or("there is no `diff --git` after the head; make the patch with git diff")?;
         let head: Head =
             toml::from_str(head).map_err(|error| format!("the head is wrong: {error}"))?;
-        if let Some(id) = head.breaks.iter().find(|id| Property::of_id(id).is_none()) {
+        if let Some(id) = head.breaks.iter().find(|id| judge::registry().title_of(id).is_none()) {
             return Err(format!("the head is wrong: no property is named {id}"));
         }
         let hunks = hunks(diff);

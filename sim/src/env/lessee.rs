@@ -196,7 +196,7 @@ impl Lessee {
             }
             (_, Some(Err(RequestError::Unknown | RequestError::Stopped))) => ("unanswered", again),
             (_, Some(Err(RequestError::NotPrimary { .. }))) => ("not primary", again),
-            (_, None) => ("nobody to ask", again),
+            (_, None) => ("no member reachable", again),
             (Want::Guard, Some(Ok(_))) => unreachable!("a guard is no answer"),
             (Want::Loss | Want::Nothing, Some(Ok(_))) => ("done", None),
         };

@@ -177,7 +177,7 @@ impl Loss {
             Self::Revokes => "revokes",
             Self::Checkpoints => "checkpoints",
             Self::Proposals => "proposals",
-            Self::Unsets => "checkpoints taken back",
+            Self::Unsets => "checkpoint resets",
         }
     }
 }

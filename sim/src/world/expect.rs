@@ -41,7 +41,8 @@ impl World {
                 // A deposed one that is cut off does not know; the log does.
                 let leader =
                     self.log.leader().filter(|leader| self.watch.oracle.is_primary(*leader));
-                let words = leader.map_or("nobody".to_owned(), |leader| format!("member {leader}"));
+                let words =
+                    leader.map_or("no member".to_owned(), |leader| format!("member {leader}"));
                 (leader == *expected, format!("{words} is primary"))
             }
             AtMoment::Leases(count) => {
@@ -91,7 +92,8 @@ impl World {
                 let answer = self.calls.answer_of(number);
                 if answer != *expected {
                     let found = format!("{request} was answered {}", answer.word());
-                    let words = format!("{}: {found}, not {}", step.location(), expected.word());
+                    let words =
+                        format!("{}: {found}, expected {}", step.location(), expected.word());
                     self.is_not_met(step.line, request.lease(), &found, words);
                 }
             }
@@ -161,7 +163,7 @@ impl World {
                 let location = self.scenario.steps[crashing.step].location();
                 self.findings
                     .without_effect
-                    .push(format!("{location}: the crash never came, for want of a commit"));
+                    .push(format!("{location}: no commit triggered the crash"));
             }
         }
         let left = self.log.losses_left();

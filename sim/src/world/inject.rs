@@ -42,19 +42,19 @@ impl World {
             Fault::Pause { member, span } => self.pause(fault, *member, span.0),
             Fault::Starve { member, by, .. } => {
                 let by = text::span(by.0);
-                let words = format!("its engine waits {by} for a processor whenever it is woken");
+                let words = format!("CPU starvation delays each wake-up by {by}");
                 self.begin(step, Some(*member), fault, &words)
             }
             Fault::Isolate { member, .. } => {
                 self.disturb_links(step, fault, &format!("member {member} is cut off"))
             }
             Fault::Partition { side, .. } => {
-                let side = text::list(side, "nobody");
+                let side = text::list(side, "none");
                 let words = format!("members {side} are cut off from the others");
                 self.disturb_links(step, fault, &words)
             }
             Fault::Block { from, to, .. } => {
-                let words = format!("nothing passes from member {from} to {to}");
+                let words = format!("messages from member {from} to {to} are dropped");
                 self.disturb_links(step, fault, &words)
             }
             Fault::Delay { from, to, by, .. } => {
@@ -64,7 +64,7 @@ impl World {
             }
             Fault::Noise { loss_ppm, duplicate_ppm, .. } => {
                 let (lost, doubled) = (percent(*loss_ppm), percent(*duplicate_ppm));
-                let words = format!("{lost} of all messages are lost, {doubled} come twice");
+                let words = format!("{lost} of all messages are lost, {doubled} duplicated");
                 self.disturb_links(step, fault, &words)
             }
             Fault::Heal { member } => self.heal(fault, *member),
@@ -95,15 +95,15 @@ impl World {
                 self.begin(step, Some(*member), fault, "its host does not delete keys")
             }
             Fault::LoseRequests { member, .. } => {
-                self.begin(step, Some(*member), fault, "requests of lessees do not come to it")
+                self.begin(step, Some(*member), fault, "client requests to it are dropped")
             }
             Fault::LoseAnswers { member, .. } => {
-                self.begin(step, Some(*member), fault, "its answers do not come to lessees")
+                self.begin(step, Some(*member), fault, "its responses to clients are dropped")
             }
             Fault::Jump { member, by } => self.jump(fault, *member, *by),
             Fault::Drift { member, ppm, .. } => self.drift(step, fault, *member, *ppm),
             Fault::Repeat { member, count } => {
-                let words = format!("appends and answers to come twice: {count}");
+                let words = format!("appends and responses to duplicate: {count}");
                 self.tell(Some(*member), fault, &words);
                 self.order(|raft, _| raft.repeat(*member, u64::from(*count)));
                 HasEffect::Later
@@ -283,7 +283,7 @@ impl World {
             self.machines.of_mut(member).cut_power(unsynced, seed);
             self.power_lost(member);
         } else {
-            let words = format!("is to lose its power {}", when_in_words(crash));
+            let words = format!("will lose power {}", when_in_words(crash));
             self.tell(Some(member), fault, &words);
             let crashing = Crashing { step, crash, seed };
             self.machines.of_mut(member).crashing = Some(crashing);
@@ -373,7 +373,11 @@ impl World {
         count: u32,
         power_fails: bool,
     ) -> HasEffect {
-        self.tell(None, fault, &format!("{engines} engines create a store at once, times {count}"));
+        self.tell(
+            None,
+            fault,
+            &format!("{engines} engines create a store concurrently, {count} times"),
+        );
         for _ in 0..count {
             let creation = create_at_once(engines, power_fails, self.random.next_u64());
             self.emit(None, Kind::CreatedAtOnce(&creation));
@@ -386,7 +390,7 @@ impl World {
         if !self.machines.is_up(member) {
             return HasEffect::Never;
         }
-        let words = "somebody watches it for expired leases, and reads nothing";
+        let words = "a subscriber to expired leases stalls";
         self.tell(Some(member), fault, words);
         self.injected.lasting.begin(step, fault.clone());
         self.actions.push_back(HostAction::Subscribe { member, step, leaves: then == Then::Leave });
@@ -397,7 +401,7 @@ impl World {
         if !self.machines.is_up(member) {
             return HasEffect::Never;
         }
-        self.tell(Some(member), fault, "its host has a transaction of its own open");
+        self.tell(Some(member), fault, "a host transaction blocks commits");
         self.injected.lasting.begin(step, fault.clone());
         HasEffect::Later
     }
@@ -447,7 +451,7 @@ impl World {
         count: u32,
         unsynced: Unsynced,
     ) -> HasEffect {
-        self.tell(Some(member), fault, &format!("syncs to fail: {count}"));
+        self.tell(Some(member), fault, &format!("fsyncs to fail: {count}"));
         let seed = self.random.next_u64();
         self.machines.of_mut(member).disk.fail_syncs(count, unsynced, seed);
         HasEffect::Later
@@ -459,7 +463,7 @@ impl World {
         }
         let seed = self.random.next_u64();
         let flipped = self.machines.of_mut(member).disk.rot(pages, seed);
-        self.tell(Some(member), fault, &format!("its disk rots: {flipped} bits flipped"));
+        self.tell(Some(member), fault, &format!("disk corruption: {flipped} bits flipped"));
         if flipped == 0 {
             return HasEffect::Never;
         }
@@ -479,7 +483,7 @@ impl World {
     }
 
     fn copy_disk(&mut self, fault: &Fault, member: MemberId) -> HasEffect {
-        self.tell(Some(member), fault, "its disk is copied");
+        self.tell(Some(member), fault, "its disk is backed up");
         let machine = self.machines.of_mut(member);
         machine.copy = Some((machine.disk.copy(), machine.medium));
         machine.copied_at = machine.processes;
@@ -499,7 +503,7 @@ impl World {
         let Some((copy, Medium::Sound)) = self.machines.of(member).copy.clone() else {
             return HasEffect::Never;
         };
-        self.tell(Some(member), fault, "all members begin again from the copy of its disk");
+        self.tell(Some(member), fault, "all members are restored from its backup");
         for member in self.members() {
             self.end_process(member);
             self.machines.of_mut(member).copy = Some((copy.clone(), Medium::Sound));

@@ -46,21 +46,21 @@ impl Envelope {
     pub fn in_words(&self) -> String {
         let Self { from, to: _, term, message } = self;
         let said = match message {
-            Message::Vote(of, index) => format!("vote for me, my log ends at {index} of term {of}"),
-            Message::Voted(true) => "you have my vote".to_owned(),
-            Message::Voted(false) => "you do not have my vote".to_owned(),
+            Message::Vote(of, index) => format!("RequestVote, last entry {index} of term {of}"),
+            Message::Voted(true) => "vote granted".to_owned(),
+            Message::Voted(false) => "vote rejected".to_owned(),
             Message::Append(Append { previous, entries, committed, round, .. }) => {
                 let count = entries.len();
-                format!("{count} entries behind {previous}, committed {committed}, round {round}")
+                format!("{count} entries after {previous}, committed {committed}, round {round}")
             }
             Message::Appended { matched, agrees: true, round, .. } => {
-                format!("my log is yours up to {matched}, round {round}")
+                format!("append accepted, match index {matched}, round {round}")
             }
             Message::Appended { matched, agrees: false, round, .. } => {
-                format!("my log may be yours up to {matched}, no further, round {round}")
+                format!("append rejected, hint {matched}, round {round}")
             }
             Message::Install(index, of, round) => {
-                format!("take the whole state at {index} of term {of}, round {round}")
+                format!("InstallSnapshot at {index} of term {of}, round {round}")
             }
         };
         format!("from member {from} in term {term}: {said}")
