@@ -32,21 +32,21 @@ macro_rules! clauses {
 }
 
 clauses! {
-    Answer "a request gets the right answer as soon as possible"
-    Durable "an answer waits until what it tells of is durable, and for nothing else"
+    Answer "a request gets the right response as soon as possible"
+    Durable "a response waits until what it reports is durable, and for nothing else"
     Proposal "a member proposes what was requested or is due, in its own term and in order"
-    NewId "an id that a member picks is new"
-    Question "a member confirms its leadership after each request, with one question at a time"
-    Expired "expired leases leave when they are due, in order, within the rate and the retry interval"
+    NewId "a generated ID is new"
+    Question "a member confirms its leadership after each request, with one ReadIndex in flight"
+    Expired "leases expire when they are due, in order, within the rate and the retry interval"
     Checkpoint "a checkpoint is proposed after its interval, with the remaining ttl"
     Deadline "a deadline follows from the grant, the renews and the promotion"
     Waits "a member reports each renew that waits for a revoke"
-    Role "a member is primary from the barrier to the end of its reign"
+    Role "a member is primary from the barrier until it steps down"
     State "the state follows from the log"
-    Pieces "entries are applied in order, in pieces, until none is left"
+    Pieces "entries are applied in order, in chunks, until none is left"
     Commit "a commit follows the previous one and leads to the state of the log"
-    Digest "the digest is that of the state"
-    Timer "the timer is set for the next moment at which something is due"
+    Digest "the digest matches the state"
+    Timer "the timer is set for the next deadline"
 }
 
 /// How a member does not do what a clause says.

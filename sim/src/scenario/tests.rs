@@ -99,7 +99,7 @@ fn everything_that_can_be_said_survives_the_way_through_a_file() {
 
 #[test]
 fn a_file_is_written_without_what_is_at_its_default() {
-    let text = "# Told\n#\n# in lines.\nschema = 1\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 2\nduration = \"1.5s\"\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
@@ -129,7 +129,7 @@ fn what_is_not_of_the_format_is_met_with_what_is() {
     let cases = [
         (
             of_step("grant = { lease = 7, ttll = \"10s\" }"),
-            "x.toml:6: unknown field `ttll` in grant; allowed: lease, ttl, member, lessee, answer, patience",
+            "x.toml:6: unknown field `ttll` in grant; allowed: lease, ttl, member, lessee, answer, patience, timeout",
         ),
         (
             of_step("explode = { member = 1 }"),

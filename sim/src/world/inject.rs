@@ -123,9 +123,7 @@ impl World {
             HasEffect::Now => self.injected.has_effect(fault.kind()),
             HasEffect::Later => {}
             HasEffect::Never => {
-                let of = &self.scenario.steps[step];
-                let what = format!("{}: {} had no effect", of.location(), of.action_in_words());
-                self.findings.without_effect.push(what);
+                self.findings.without_effect.push(self.no_effect(step));
                 if fault.span().is_some() {
                     self.emit(None, Kind::Over { step, fault, why: OverBy::Nothing });
                 }
@@ -134,6 +132,11 @@ impl World {
         if let Some(Span(span)) = fault.span() {
             self.agenda.plan(self.now + span, Due::Over(step));
         }
+    }
+
+    pub(super) fn no_effect(&self, step: usize) -> String {
+        let step = &self.scenario.steps[step];
+        format!("{}: {} had no effect", step.location(), step.action_in_words())
     }
 
     /// What the members are doing that a fault is about to strike.

@@ -42,6 +42,7 @@ impl World {
         let member = injection.member;
         let until = injection.span.map_or(Duration::MAX, |span| self.now.saturating_add(span.0));
         self.injected.count(name).ordered += 1;
+        self.findings.without_effect.push(self.no_effect(step));
         let (text, role) = (self.scenario.steps[step].action_in_words(), self.with_role(member));
         self.watch.recorder.record(self.now, Some(role), "fault", text);
         self.injectors.active.push(Active {
@@ -98,6 +99,8 @@ impl World {
             }
             if has_effect && !std::mem::replace(&mut active.had_effect, true) {
                 self.injected.count(active.name).effective += 1;
+                let finding = self.no_effect(active.step);
+                self.findings.without_effect.retain(|other| *other != finding);
             }
         }
         self.injectors.active = all;

@@ -73,7 +73,7 @@ fn a_bad_scenario_is_refused_with_one_sentence_and_code_2() {
 fn a_scenario_of_another_schema_cannot_be_judged() {
     let (code, message) = refused("schema = 3\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 2, but this version replays schemas 1 to 2"), "{message}");
+    assert!(message.contains("schema 3, but this version replays schemas 1 to 2"), "{message}");
 }
 
 #[test]

@@ -200,7 +200,7 @@ fn canary_an_expectation_that_is_not_met_is_found() {
 fn canary_an_answer_that_is_not_given_is_found() {
     let (verdict, findings) = verdict_of(&HEAD.replace("\"ok\"", "\"exists\""));
     assert_eq!(verdict, Verdict::Safety);
-    assert_eq!(findings, ["line 4: grant lease 7, ttl 5s was answered ok, not exists"]);
+    assert_eq!(findings, ["line 4: grant lease 7, ttl 5s was answered ok, expected exists"]);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn canary_a_fault_that_meets_nothing_makes_a_scenario_vacuous() {
     let late = "[[step]]\nat = \"19s\"\ncrash = { member = 1, when = \"before-commit\" }\n";
     let (verdict, findings) = verdict_of(&format!("{HEAD}{late}"));
     assert_eq!(verdict, Verdict::Vacuous);
-    assert_eq!(findings, ["line 7: the crash never came, for want of a commit"]);
+    assert_eq!(findings, ["line 7: no commit triggered the crash"]);
     let twice = "[[step]]\nat = \"8s\"\nrestart = { member = 1 }\n";
     assert_eq!(verdict_of(&format!("{HEAD}{twice}")).0, Verdict::Vacuous);
 }
