@@ -236,7 +236,8 @@ impl Item {
         words[..SHORT].copy_from_slice(&bytes);
         words[SHORT] = length;
         let (words, _) = words.as_chunks();
-        Some([words[0], words[1], words[2]].map(u64::from_le_bytes))
+        let word = u64::from_le_bytes;
+        Some([word(words[0]), word(words[1]), word(words[2])])
     }
 }
 
@@ -246,7 +247,9 @@ impl Ord for Item {
         match (self.words(), other.words()) {
             // Big-endian, with the length last to break ties between keys that differ by trailing zeros.
             (Some(one), Some(another)) => {
-                one.map(u64::swap_bytes).cmp(&another.map(u64::swap_bytes))
+                let swapped =
+                    |[a, b, c]: [u64; 3]| (a.swap_bytes(), b.swap_bytes(), c.swap_bytes());
+                swapped(one).cmp(&swapped(another))
             }
             _ => self.key().cmp(other.key()),
         }
@@ -313,6 +316,12 @@ impl From<&[u8]> for Item {
 /// `\u{202e}`, `\\`), bytes outside UTF-8 as `\xff`. So different keys have different texts.
 impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Escaping writes one character at a time.
+        if self.key().iter().all(|byte| matches!(byte, b' '..=b'~') && *byte != b'\\')
+            && let Ok(plain) = str::from_utf8(self.key())
+        {
+            return f.write_str(plain);
+        }
         for chunk in self.key().utf8_chunks() {
             // Quotes are no trouble outside of a literal, so they stay as they are.
             for part in chunk.valid().split_inclusive(QUOTES) {

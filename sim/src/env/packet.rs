@@ -6,7 +6,7 @@ use lessor::MemberId;
 
 use super::raft::Envelope;
 
-/// A message between two members. As text it is all that it says, for the hash of a trace.
+/// A message between two members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Packet {
     /// The number of messages up to this one. If it comes twice, both have the same.

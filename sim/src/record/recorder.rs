@@ -1,20 +1,20 @@
 //! Writes an event down as a line of the trace, as part of its hash, or both.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use lessor::{
     Change, Command, Entry, LeaseId, LogIndex, MemberId, MemberInput, Output, Request, Role,
     Transaction, Write,
 };
+use twox_hash::xxhash3_128::Hasher;
 
 use crate::env::disk::PowerCut;
+use crate::env::packet::Content;
 use crate::env::raft::Note;
 use crate::judge::oracle::Oracle;
 use crate::judge::{Asker, Event, Exchange, GuardNews, Kind, OverBy};
 use crate::model::text;
-use crate::record::debug_text;
 use crate::record::trace::{Focus, Line, Trace};
 use crate::scenario::{Fault, Herd};
 
@@ -60,21 +60,27 @@ impl Recorder {
         match &event.kind {
             Kind::Log(note) => self.note(at, member, note),
             Kind::Proposed(proposal) => {
-                let words = debug_text::proposal(proposal);
-                self.record_hash_only(at, member, format_args!("propose {words}"));
+                self.trace.absorb(at, member, "propose", proposal);
                 let leases = || text::leases_of_command(&proposal.command);
                 self.record_in_focus(at, member, "log", leases, |_| {
                     format!("receives proposal {}", text::proposal(proposal))
                 });
             }
             Kind::Confirm(confirmation) => {
-                self.record_hash_only(at, member, format_args!("confirm {confirmation:?}"));
+                self.trace.absorb(at, member, "confirm", confirmation);
                 self.record_in_focus(at, member, "log", BTreeSet::new, |_| {
                     format!("ReadIndex request {}", confirmation.0)
                 });
             }
             Kind::Heard(packet) => {
-                self.record_hash_only(at, member, format_args!("hears {packet}"));
+                match &packet.content {
+                    Content::Raft(envelope) => {
+                        self.trace.absorb(at, member, "model", &envelope.summary());
+                    }
+                    Content::Bytes { from, bytes, .. } => {
+                        self.trace.absorb(at, member, "bytes", &(from, Hasher::oneshot(bytes)));
+                    }
+                }
                 self.record_in_focus(at, member, "hears", BTreeSet::new, |_| packet.in_words());
             }
             Kind::Input(input) => self.input(at, member, input, oracle),
@@ -103,7 +109,7 @@ impl Recorder {
                 self.record(at, member, "fault", words);
             }
             Kind::Forwarded { request, .. } => {
-                self.record_hash_only(at, member, format_args!("forwarded {request}"));
+                self.trace.absorb(at, member, "forward", request);
                 let leases = || text::leases_of_request(request);
                 let words = |_: &Focus| format!("{request}, forwarded by another member");
                 self.record_in_focus(at, member, "hears", leases, words);
@@ -128,7 +134,7 @@ impl Recorder {
             }
             Kind::BatchTaken { batch, .. } => {
                 let missed = batch.is_err();
-                self.record_hash_only(at, member, format_args!("subscriber lagged: {missed}"));
+                self.trace.absorb(at, member, "batch", &missed);
             }
             Kind::Fault { words, .. } => self.record(at, member, "fault", (*words).to_owned()),
             Kind::Over { fault, why: OverBy::Time, .. } => {
@@ -171,8 +177,7 @@ impl Recorder {
                 Asker::Step { .. } | Asker::Expectation => {}
             },
             Kind::NobodyToAsk { request, outcome } => {
-                let words = format_args!("{request}");
-                self.record_aggregated(at, None, "lessees", words, outcome);
+                self.trace.aggregate(at, None, "lessees", request, outcome);
                 let leases = || text::leases_of_request(request);
                 self.record_in_focus(at, None, "lessees", leases, |_| {
                     format!("{request}: no member available")
@@ -183,8 +188,7 @@ impl Recorder {
                     self.step(at, *by, format!("{request}: {}", text::answer(answer)));
                 }
                 Asker::Herd { outcome } => {
-                    let words = format_args!("{request} {}", debug_text::answer(answer));
-                    self.record_aggregated(at, None, "lessees", words, outcome);
+                    self.trace.aggregate(at, None, "lessees", &(request, answer), outcome);
                     let leases = || text::leases_of_request(request);
                     self.record_in_focus(at, None, "lessees", leases, |_| {
                         let of = of_member(event.member);
@@ -262,8 +266,7 @@ impl Recorder {
         let (at, Some(asked)) = (event.now, event.member) else { return };
         let words = format!("{request}: {why} member {asked}");
         if matches!(by, Asker::Herd { .. }) {
-            let hashed = format_args!("{request} of {asked}");
-            self.record_aggregated(at, None, "lessees", hashed, label);
+            self.trace.aggregate(at, None, "lessees", &(request, asked), label);
             let leases = || text::leases_of_request(request);
             self.record_in_focus(at, None, "lessees", leases, |_| words);
         } else {
@@ -343,7 +346,7 @@ impl Recorder {
         input: &MemberInput,
         oracle: &Oracle,
     ) {
-        self.record_hash_only(at, member, format_args!("input {}", debug_text::input(input)));
+        self.trace.absorb(at, member, "input", input);
         if let MemberInput::Request { request: Request::Promote | Request::Demote, .. } = input {
             // It bears on every lease, so that whoever looks at one sees it.
             let primary = member.is_some_and(|(member, _)| oracle.is_primary(member));
@@ -381,7 +384,7 @@ impl Recorder {
             }
         };
         if of_herd {
-            self.record_aggregated(at, member, "apply", words, text::label(command));
+            self.trace.aggregate(at, member, "apply", entry, text::label(command));
             let leases = || text::leases_of_command(command);
             self.record_in_focus(at, member, "apply", leases, |_| words.to_string());
         } else {
@@ -391,7 +394,7 @@ impl Recorder {
 
     /// An output that is only hashed.
     fn output(&mut self, at: Duration, member: Option<WithRole>, output: &Output, oracle: &Oracle) {
-        self.record_hash_only(at, member, format_args!("output {}", debug_text::output(output)));
+        self.trace.absorb(at, member, "output", output);
         let asked = match output {
             Output::Answer { ticket, .. } | Output::Waits(ticket) if !self.focus.is_empty() => {
                 member.and_then(|(member, _)| oracle.request_of(member, *ticket))
@@ -426,7 +429,7 @@ impl Recorder {
             Change::Host(..) | Change::HostState(_) => false,
         });
         if of_herd && !self.herds.is_empty() {
-            self.record_aggregated(at, member, "commit", words, "commits");
+            self.trace.aggregate(at, member, "commit", transaction, "commits");
         } else {
             self.record(at, member, "commit", words.to_string());
             if transaction.changes.len() <= text::SHOWN {
@@ -482,7 +485,7 @@ impl Recorder {
             GuardNews::Wanted { .. } | GuardNews::Looks => return,
         };
         let words = format_args!("the guard of lease {lease}: {why}");
-        self.record_aggregated(event.now, None, "lessees", words, outcome);
+        self.trace.aggregate(event.now, None, "lessees", &(lease, &why), outcome);
         let leases = || BTreeSet::from([lease]);
         self.record_in_focus(event.now, None, "lessees", leases, |_| words.to_string());
     }
@@ -526,28 +529,6 @@ impl Recorder {
         words: String,
     ) {
         self.trace.record(Line { at, member, kind, words });
-    }
-
-    /// Notes one of many like it.
-    fn record_aggregated(
-        &mut self,
-        at: Duration,
-        member: Option<WithRole>,
-        kind: &'static str,
-        words: fmt::Arguments<'_>,
-        label: &str,
-    ) {
-        self.trace.record_aggregated(at, member, kind, words, label);
-    }
-
-    /// Notes what only the hash need know.
-    fn record_hash_only(
-        &mut self,
-        at: Duration,
-        member: Option<WithRole>,
-        words: fmt::Arguments<'_>,
-    ) {
-        self.trace.record_hash_only(at, member, "inside", words);
     }
 }
 

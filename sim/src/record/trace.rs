@@ -1,13 +1,14 @@
 //! What a run did, one aligned line an event, and a hash of all of it.
 //!
-//! The hash is the 128-bit XXH3 of every line with its time in nanoseconds, also of the lines that
-//! are too many to show. Nothing in it depends on an address, the wall clock, a path or a thread.
+//! The hash is the 128-bit XXH3 of every event with its time in nanoseconds. Events that are not shown are hashed as
+//! postcard, which is much cheaper than text. Nothing depends on an address, the wall clock, a path or a thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
+use serde::Serialize;
 use twox_hash::xxhash3_128::Hasher;
 
 /// The events of a run.
@@ -19,8 +20,8 @@ pub struct Trace {
     /// What happened too often for a line each since `second`, by member and kind.
     gathered: BTreeMap<(u64, &'static str), Gathered>,
     second: u64,
-    /// The line that is being hashed, kept for its memory.
-    buffer: String,
+    /// Encoded events that the hasher has not seen yet.
+    buffer: Vec<u8>,
 }
 
 /// Events that get one line.
@@ -110,7 +111,7 @@ impl Default for Trace {
             events: 0,
             gathered: BTreeMap::new(),
             second: 0,
-            buffer: String::new(),
+            buffer: Vec::new(),
         }
     }
 }
@@ -120,7 +121,7 @@ impl Trace {
     pub fn record(&mut self, line: Line) {
         self.pass(line.at);
         let Line { at, member, kind, words } = &line;
-        self.absorb(&Columns { at: *at, member: *member, kind, words: format_args!("{words}") });
+        self.absorb(*at, *member, kind, words);
         self.lines.push(line);
     }
 
@@ -140,8 +141,19 @@ impl Trace {
         words: fmt::Arguments<'_>,
         label: &str,
     ) {
+        self.aggregate(at, member, kind, &words.to_string(), label);
+    }
+
+    pub(super) fn aggregate(
+        &mut self,
+        at: Duration,
+        member: Option<(MemberId, char)>,
+        kind: &'static str,
+        event: &impl Serialize,
+        label: &str,
+    ) {
         self.pass(at);
-        self.absorb(&Columns { at, member, kind, words });
+        self.absorb(at, member, kind, event);
         let member = member.map_or(0, |(member, _)| member.0);
         let Gathered { counts, last } = self.gathered.entry((member, kind)).or_default();
         *last = at;
@@ -161,7 +173,7 @@ impl Trace {
         kind: &'static str,
         words: fmt::Arguments<'_>,
     ) {
-        self.absorb(&Columns { at, member, kind, words });
+        self.absorb(at, member, kind, &words.to_string());
     }
 
     /// Ends the run: afterwards [`hash`](Self::hash) covers all of it.
@@ -184,7 +196,9 @@ impl Trace {
     /// The hash, as 32 hexadecimal digits.
     #[must_use]
     pub fn hash(&self) -> String {
-        format!("{:032x}", self.hasher.finish_128())
+        let mut hasher = self.hasher.clone();
+        hasher.write(&self.buffer);
+        format!("{:032x}", hasher.finish_128())
     }
 
     /// Shows what was gathered, if its second is over: each line where the last event was that it stands for.
@@ -203,57 +217,30 @@ impl Trace {
         }
     }
 
-    fn absorb(&mut self, line: &Columns<'_>) {
+    /// Adds an event to the hash only.
+    pub(super) fn absorb(
+        &mut self,
+        at: Duration,
+        member: Option<(MemberId, char)>,
+        kind: &str,
+        event: &impl Serialize,
+    ) {
         self.events += 1;
-        self.buffer.clear();
-        self.buffer.push_str(itoa::Buffer::new().format(line.at.as_nanos()));
-        self.buffer.push(' ');
-        line.write_to(&mut self.buffer).expect("a string takes everything");
-        self.buffer.push('\n');
-        self.hasher.write(self.buffer.as_bytes());
+        let encoded =
+            postcard::to_extend(&(at, member, kind, event), std::mem::take(&mut self.buffer));
+        self.buffer = encoded.expect("every event can be encoded");
+        if self.buffer.len() >= 4_096 {
+            self.hasher.write(&self.buffer);
+            self.buffer.clear();
+        }
     }
 }
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at, member, kind, words } = self;
-        let words = format_args!("{words}");
-        let mut line = String::new();
-        Columns { at: *at, member: *member, kind, words }.write_to(&mut line)?;
-        f.write_str(&line)
-    }
-}
-
-/// A line whose words are still to be written.
-struct Columns<'w> {
-    at: Duration,
-    member: Option<(MemberId, char)>,
-    kind: &'static str,
-    words: fmt::Arguments<'w>,
-}
-
-impl Columns<'_> {
-    /// Each event is written, so all but its words goes without the machinery of formats.
-    fn write_to(&self, line: &mut String) -> fmt::Result {
-        let mut digits = itoa::Buffer::new();
-        let secs = digits.format(self.at.as_secs());
-        line.extend(std::iter::repeat_n(' ', 6_usize.saturating_sub(secs.len())));
-        line.push_str(secs);
-        line.push('.');
-        line.push_str(&digits.format(1_000 + self.at.subsec_millis())[1..]);
-        line.push_str("  ");
-        match self.member {
-            Some((member, role)) => {
-                line.push_str(digits.format(member.0));
-                line.push(' ');
-                line.push(role);
-            }
-            None => line.push_str("   "),
-        }
-        line.push_str("  ");
-        line.push_str(self.kind);
-        line.extend(std::iter::repeat_n(' ', 8_usize.saturating_sub(self.kind.len()).max(1)));
-        line.write_fmt(self.words)
+        let member = member.map(|(member, role)| format!("{member} {role}")).unwrap_or_default();
+        write!(f, "{:6}.{:03}  {member:3}  {kind:7} {words}", at.as_secs(), at.subsec_millis())
     }
 }
 

@@ -41,7 +41,25 @@ impl fmt::Display for Envelope {
 }
 
 impl Envelope {
-    /// What it says, for people: [`Display`](fmt::Display) is what the hash of a trace sees.
+    /// For the trace hash. By Raft's log matching, the last entry's index and term identify all entries.
+    pub(crate) fn summary(&self) -> (MemberId, Term, [u64; 7]) {
+        let fields = match &self.message {
+            Message::Vote(term, index) => [0, term.0, index.0, 0, 0, 0, 0],
+            Message::Voted(granted) => [1, (*granted).into(), 0, 0, 0, 0, 0],
+            Message::Append(Append { previous, previous_term, entries, committed, round }) => {
+                let (index, term) =
+                    entries.last().map_or((0, 0), |last| (last.index.0, last.term.0));
+                [2, previous.0, previous_term.0, index, term, committed.0, *round]
+            }
+            Message::Appended { matched, agrees, committed, round } => {
+                [3, matched.0, (*agrees).into(), committed.0, *round, 0, 0]
+            }
+            Message::Install(index, term, round) => [4, index.0, term.0, *round, 0, 0, 0],
+        };
+        (self.from, self.term, fields)
+    }
+
+    /// What it says, for people.
     #[must_use]
     pub fn in_words(&self) -> String {
         let Self { from, to: _, term, message } = self;
