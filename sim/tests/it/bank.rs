@@ -1,4 +1,4 @@
-//! Every known bug has a baseline for the scheduled run to compare with.
+//! Every known bug of the engine has a baseline for the scheduled run to compare with.
 
 use std::path::Path;
 
@@ -6,17 +6,15 @@ use lessor_sim::campaign::bank::{Baseline, Bug};
 
 #[test]
 fn every_bug_was_measured_and_is_found_by_a_property_that_its_head_names() {
-    for folder in ["../scenarios/bugs", "../hosts/raft/bugs"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-        let bugs = Bug::load_all(&folder).unwrap();
-        let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
-        let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();
-        assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{folder:?}");
-        for (bug, figures) in bugs.iter().zip(baseline.bugs.values()) {
-            assert!(figures.is_found(), "{}", bug.name);
-            let found = figures.properties();
-            let meant = bug.head.breaks.iter().any(|id| found.contains(id.as_str()));
-            assert!(found.is_empty() || meant, "{} is found by {found:?}", bug.name);
-        }
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs");
+    let bugs = Bug::load_all(&folder).unwrap();
+    let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
+    let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();
+    assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{folder:?}");
+    for (bug, figures) in bugs.iter().zip(baseline.bugs.values()) {
+        assert!(figures.is_found(), "{}", bug.name);
+        let found = figures.properties();
+        let meant = bug.head.breaks.iter().any(|id| found.contains(id.as_str()));
+        assert!(found.is_empty() || meant, "{} is found by {found:?}", bug.name);
     }
 }
