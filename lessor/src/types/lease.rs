@@ -236,8 +236,7 @@ impl Item {
         words[..SHORT].copy_from_slice(&bytes);
         words[SHORT] = length;
         let (words, _) = words.as_chunks();
-        let word = u64::from_le_bytes;
-        Some([word(words[0]), word(words[1]), word(words[2])])
+        Some([words[0], words[1], words[2]].map(u64::from_le_bytes))
     }
 }
 
@@ -247,9 +246,7 @@ impl Ord for Item {
         match (self.words(), other.words()) {
             // Big-endian, with the length last to break ties between keys that differ by trailing zeros.
             (Some(one), Some(another)) => {
-                let swapped =
-                    |[a, b, c]: [u64; 3]| (a.swap_bytes(), b.swap_bytes(), c.swap_bytes());
-                swapped(one).cmp(&swapped(another))
+                one.map(u64::swap_bytes).cmp(&another.map(u64::swap_bytes))
             }
             _ => self.key().cmp(other.key()),
         }
