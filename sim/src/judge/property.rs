@@ -57,10 +57,6 @@ macro_rules! catalogue {
 }
 
 impl Property {
-    /// Checked by the specification's clauses `State`, `Expired` and `Timer`: counted with `SPEC`,
-    /// and reported as it.
-    pub(super) const IN_SPEC: [Self; 5] = [Self::S3b, Self::S4c, Self::S5a, Self::L4, Self::L8];
-
     /// Whether it is a liveness property.
     #[must_use]
     pub fn is_liveness(self) -> bool {
@@ -85,14 +81,14 @@ catalogue! {
     S2b "unique ID" "" "bug 58"
     S3 "deletion safety" "" "#6102, #8185; bug 22, 23"
     S3a "complete revoke" "" "bug 14"
-    S3b "no-op entry" "at most 256 leases; reported as SPEC" "#6093, #21186"
+    S3b "no-op entry" "" "#6093, #21186"
     S4 "atomicity" "no corruption" "bug 34"
     S4a "durability" "no corruption" "bug 32, 33"
     S4b "recovery" "no corruption" "#13508; bug 26, 30; ZOOKEEPER-4837"
-    S4c "log replay" "at most 256 leases; reported as SPEC" "bug 33, 35"
+    S4c "log replay" "few leases" "bug 33, 35"
     S4d "corruption detection" "corruption" "bug 38"
     S5 "agreement" "" "#13508; bug 30"
-    S5a "replicated state" "at most 256 leases; reported as SPEC" "bug 30"
+    S5a "replicated state" "few leases" "bug 30"
     S6 "primary only" "" "bug 25"
     S6a "no follower deadlines" "few leases" "#11495, #14078; bug 24, 40"
     S6b "promotion barrier" "" "#7029"
@@ -129,12 +125,12 @@ catalogue! {
     L1 "timely revoke" "a healthy majority" "#9935, #10686; ZOOKEEPER-2355"
     L2 "lease survival" "a healthy majority, bounded drift after the faults" "#2660; Keeper #111102"
     L3 "convergence" "a healthy majority" "ZOOKEEPER-4837"
-    L4 "revoke retry" "at most 256 leases; reported as SPEC" "bug 8"
+    L4 "revoke retry" "a stable primary" "bug 8"
     L4a "prompt expiry" "a stable primary" "bug 28"
     L5 "bounded lifetime" "steady clocks" "#9888, #13294, #13491, #17132, #20273; bug 3"
     L6 "eventual response" "a healthy majority" "#10492, #14080; bug 24"
     L7 "leader election" "a healthy majority" "a gate that is too strict"
-    L8 "expiry order" "at most 256 leases; reported as SPEC" "#9360"
+    L8 "expiry order" "few leases" "#9360"
     L9 "timer rate" "" "bug 29, 48"
     L10 "start-up and shutdown" "a healthy majority" "ZOOKEEPER-2355"
     L11 "deletion retry" "host keys, a healthy majority, steady clocks" "a failed deletion forgotten at a restart"

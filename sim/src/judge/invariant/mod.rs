@@ -85,10 +85,13 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<client::linearizability::Linearizability>::default(),
         Box::<client::claim::Claims>::default(),
         Box::<expiry::monotonicity::Monotonicity>::default(),
+        Box::<expiry::expiry_order::ExpiryOrder>::default(),
         Box::<liveness::prompt_expiry::PromptExpiry>::default(),
         Box::<liveness::bounded_lifetime::BoundedLifetime>::default(),
         Box::<expiry::smoothing::Smoothing>::default(),
+        Box::<replication::log_state::LogState>::default(),
         Box::<storage::commit_order::CommitOrder>::default(),
+        Box::<replication::no_op::NoOp>::default(),
         Box::<liveness::revocation::Revocation>::default(),
         Box::<liveness::convergence::Convergence>::default(),
         Box::<liveness::progress::Progress>::default(),
@@ -142,9 +145,6 @@ mod tests {
     fn every_property_has_a_canary() {
         assert!(canaries_are_green(""), "all are green with all checks");
         for PropertyDef { id, title, .. } in registry().properties() {
-            if Property::IN_SPEC.map(Property::id).contains(&id) {
-                continue;
-            }
             assert!(!canaries_are_green(id), "{id}, {title}, has no canary");
             println!("{id:<4} {title}: green with its check, red without");
         }

@@ -263,9 +263,6 @@ impl Oracle {
         if !in_between {
             if self.watched(id).specification.is_some() {
                 self.judged.add_one(Property::SPEC);
-                for property in Property::IN_SPEC {
-                    self.judged.add_one(property);
-                }
             }
             self.judge(now, id, clock, &Fact::Stands { applied, digest });
         }

@@ -2,6 +2,7 @@
 
 mod earliest;
 pub(super) mod early_expiry;
+pub(super) mod expiry_order;
 pub(super) mod monotonicity;
 pub(super) mod rate_limit;
 pub(super) mod renew_race;
