@@ -532,7 +532,7 @@ impl World {
         clock.step(self.now, by, back);
         let ppm = clock.ppm();
         if back && self.log.modelled().is_none() {
-            self.clocks_stand_until = self.clocks_stand_until.max(self.now + by);
+            self.clocks_stand_until = self.clocks_stand_until.max(self.now) + by;
         }
         self.emit(Some(member), Kind::ClockSet { ppm, step });
         self.emit(Some(member), Kind::ClockUnsteady { ahead: !back });

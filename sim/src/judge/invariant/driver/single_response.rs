@@ -1,17 +1,35 @@
 //! S9, single response: no request gets two responses, and a graceful stop responds to all.
 //!
-//! L6, eventual response: under a stable primary, every request gets a response.
+//! L6, eventual response: under a stable primary, every request gets a response. A member's time
+//! never runs backwards, so a backward clock step delays its timeouts by as much.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::MemberId;
 
 use crate::judge::invariant::liveness::revocation::slack;
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene, Unanswered};
+use crate::judge::{Event, Kind};
 use crate::model::text;
+use crate::scenario::Fault;
 
 #[derive(Debug, Default)]
 pub(crate) struct SingleResponse {
     peak_leases: usize,
+    /// The sum of the backward steps that each process has seen.
+    stepped_back: BTreeMap<MemberId, Duration>,
 }
 
 impl Invariant for SingleResponse {
+    fn observe_fault(&mut self, event: &Event<'_>) {
+        if let Kind::Struck { fault: Fault::Jump { member, by }, .. } = event.kind
+            && by.back
+        {
+            *self.stepped_back.entry(*member).or_default() += by.span.0;
+        }
+    }
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,
@@ -39,6 +57,8 @@ impl Invariant for SingleResponse {
                 let timeout =
                     scene.config.request_timeout + slack(scene.config, self.peak_leases, end);
                 for Unanswered { member, ticket, came, request } in &end.unanswered {
+                    let timeout =
+                        timeout + self.stepped_back.get(member).copied().unwrap_or_default();
                     if scene.now >= came.max(&end.stable_since).saturating_add(timeout) {
                         let what = format!(
                             "expected a response to request {} ({request}), received at {}, \
@@ -52,6 +72,10 @@ impl Invariant for SingleResponse {
                 }
                 checks.hold(&[Property::L6])
             }
+            Fact::Gone => {
+                self.stepped_back.remove(&scene.member);
+                Ok(())
+            }
             Fact::Agreed { .. } => {
                 self.peak_leases = self.peak_leases.max(scene.state.leases.len());
                 Ok(())
@@ -63,9 +87,7 @@ impl Invariant for SingleResponse {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use lessor::{LeaseId, LogIndex, MemberId, Ticket};
+    use lessor::{LeaseId, LogIndex, Ticket};
 
     use super::*;
     use crate::judge::invariant::End;
