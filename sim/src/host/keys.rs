@@ -73,6 +73,7 @@ impl KeyHost {
         }
         if mount.len().is_ok_and(|len| len == 0) && salt().is_multiple_of(8) {
             // An earlier version has made it, whose stores have no salt.
+            disk.name_temporary();
             drop(RedbBackend::with_storage(disk.mount())?);
             disk.name_store();
         }

@@ -204,6 +204,11 @@ impl FaultyDisk {
         std::mem::take(&mut self.state().media.failures)
     }
 
+    /// Marks the disk's content as a store that is still being created.
+    pub(crate) fn name_temporary(&self) {
+        self.state().directory.cached.insert("/temporary".into());
+    }
+
     /// Links the disk's content under the path of a member's store.
     pub(crate) fn name_store(&self) {
         self.state().directory = Directory::with_store();
