@@ -43,6 +43,10 @@ impl Registry {
         self
     }
 
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.0.keys().map(ToString::to_string).collect()
+    }
+
     /// Returns the fault's name and a fresh instance.
     pub(crate) fn build(
         &self,
@@ -50,8 +54,7 @@ impl Registry {
     ) -> Result<(&'static str, Box<dyn Injector>), String> {
         let Injection { fault, parameters, .. } = injection;
         let entry = self.0.get(fault).ok_or_else(|| {
-            let known: Vec<_> = self.0.keys().map(PartName::as_str).collect();
-            format!("unknown fault \"{fault}\"; this program has: {}", known.join(", "))
+            format!("unknown fault \"{fault}\"; this program has: {}", self.names().join(", "))
         })?;
         let injector = (entry.parse)(parameters.clone()).map_err(|error| {
             format!(

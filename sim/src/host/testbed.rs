@@ -110,7 +110,7 @@ impl<H: Host> AnyHost for H {
 pub struct UnknownPart {
     /// The name of the scenario.
     pub scenario: String,
-    /// `store`, `host` or `log`.
+    /// `store`, `host` or `log`; `fault` if an `inject` step has an unknown name or invalid parameters.
     pub kind: &'static str,
     pub name: PartName,
     /// The names that there are.
@@ -174,7 +174,7 @@ impl Testbed {
         self
     }
 
-    /// As [`check`](Self::check), and also checks the names and parameters of `inject` steps.
+    /// As [`check`](Self::check), with the line and the reason of an invalid `inject` step.
     ///
     /// # Errors
     ///
@@ -183,8 +183,8 @@ impl Testbed {
         &self,
         scenario: &Scenario,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        self.check(scenario)?;
-        Ok(self.faults.validate(scenario)?)
+        self.faults.validate(scenario)?;
+        Ok(self.check(scenario)?)
     }
 
     fn add_store<B: Backend + 'static>(
@@ -319,6 +319,12 @@ impl Testbed {
             if !known.iter().any(|one| one == name.as_str()) {
                 let (scenario, name) = (scenario.name.clone(), name.clone());
                 return Err(UnknownPart { scenario, kind, name, known });
+            }
+        }
+        for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
+            if self.faults.build(&injection).is_err() {
+                let (scenario, known) = (scenario.name.clone(), self.faults.names());
+                return Err(UnknownPart { scenario, kind: "fault", name: injection.fault, known });
             }
         }
         Ok(())

@@ -1,11 +1,10 @@
-//! L8, due first, out first: no lease leaves in an expired batch before one that was due earlier,
-//! unless that one has left or is being renewed. L4, what was lost leaves again: a lease that has
-//! left and is not revoked leaves again as soon as the retry interval is over and its primary's
-//! timer has come.
+//! L8, expiry order: no lease expires before one with an earlier deadline, unless that one is being
+//! renewed.
 //!
-//! Both are judged while a member holds few leases and its clock has not stepped back. L4 is judged
-//! only while all leases fit in one batch, as others may be due before, and while none has to wait
-//! for a subscriber. L8 was broken by etcd #9360; known bug 8 breaks L4.
+//! L4, revoke retry: an expired lease that is not revoked expires again after the retry interval.
+//!
+//! Both need few leases and a clock that has not stepped back. L4 also needs all leases to fit in
+//! one batch, and no backpressure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use lessor::{Instant, LeaseId, MemberId};
 use crate::judge::invariant::waiting::{Backpressure, Renewing};
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// The reign of each member.
+/// Each primary's deadlines.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryOrder {
     leaderships: BTreeMap<MemberId, Leadership>,
@@ -25,11 +24,11 @@ pub(crate) struct ExpiryOrder {
 
 #[derive(Debug, Default)]
 struct Leadership {
-    /// When each lease is due that has not left yet, as it was last seen before that moment.
+    /// The last observed deadline of each unexpired lease.
     due: BTreeMap<LeaseId, Instant>,
     /// Whether that was after the last input.
     seen: bool,
-    /// When each of the others last left.
+    /// When each expired lease was last in a batch.
     left: BTreeMap<LeaseId, Instant>,
     /// When there last were more leases than fit in a batch, or they had to wait for a subscriber.
     crowded: Instant,
@@ -104,7 +103,9 @@ impl Invariant for ExpiryOrder {
                 if let Some((id, due)) = leadership.due.iter().find(|(id, due)| overtaken(id, due))
                 {
                     let by = last.saturating_since(*due);
-                    let what = format!("lease {id} was due {by:?} before one that has left first");
+                    let what = format!(
+                        "expected lease {id} to expire first, but one due {by:?} later did"
+                    );
                     return Err(Broken::new(Property::L8, what).about(*id));
                 }
                 return checks.hold(&[Property::L8]);
@@ -123,7 +124,9 @@ impl Invariant for ExpiryOrder {
                 for (id, left) in &leadership.left {
                     let waits = scene.clock.saturating_since(leadership.crowded.max(*left));
                     if waits > timeout {
-                        let what = format!("lease {id} has left {waits:?} ago, and not again");
+                        let what = format!(
+                            "expected a retry of the revoke of lease {id}, got none in {waits:?}"
+                        );
                         return Err(Broken::new(Property::L4, what).about(*id));
                     }
                     checks.add_one(Property::L4);
@@ -135,7 +138,7 @@ impl Invariant for ExpiryOrder {
     }
 }
 
-/// How long a core waits at most once it has let as many leave as it may.
+/// The longest delay that the rate limit adds.
 const TICK: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

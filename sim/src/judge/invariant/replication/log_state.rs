@@ -1,10 +1,9 @@
-//! S5a, the log alone decides: a member's leases, with their ttls and checkpoints, are those of the
-//! log at the index where the member stands, whatever its role, its clock and its restarts were.
-//! S4c, the log may be split anywhere: the same of a member that has recovered a part of the log
-//! from its store and has applied the rest.
+//! S5a, replicated state: a member's leases, TTLs and checkpoints are those of the log at its applied
+//! index, whatever its role and clock.
 //!
-//! Needs nothing; judged while a member holds few leases, and at each promotion. Called into
-//! question by etcd #13508, where members recovered different leases.
+//! S4c, log replay: the same after it has recovered a prefix from its store and applied the rest.
+//!
+//! Checked while a member has few leases, and at each promotion.
 
 use std::collections::BTreeMap;
 
@@ -49,11 +48,11 @@ impl Invariant for LogState {
                 by_the_log
                     .map_or("nothing".to_owned(), |lease| in_words(lease.ttl, lease.remaining)),
             );
-            let what = format!("lease {} has {there}, the log says {logged}", record.id);
+            let what = format!("expected lease {} to have {logged}, got {there}", record.id);
             return Err(Broken::new(property, what).about(record.id));
         }
         if let Some((id, _)) = by_the_log.next() {
-            let what = format!("the member does not hold lease {id}");
+            let what = format!("expected lease {id} as in the log, but it is missing");
             return Err(Broken::new(property, what).about(*id));
         }
         checks.hold(&[property])

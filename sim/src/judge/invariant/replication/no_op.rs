@@ -1,8 +1,5 @@
-//! S3b, nothing is done to what is gone: an entry without effect, such as the revoke of a lease
-//! that is gone or the detach of an item that another lease holds, leaves a member's digest
-//! unchanged.
-//!
-//! Needs nothing. Broken by etcd #6093 and #21186, which panicked.
+//! S3b, no-op entry: an entry without effect, such as the revoke of an unknown lease, leaves the
+//! digest unchanged.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +47,7 @@ impl Invariant for NoOp {
                     return Ok(());
                 };
                 if before != *digest {
-                    let what = format!("what does nothing has changed the digest at {applied}");
+                    let what = format!("expected a no-op at {applied}, but the digest changed");
                     return Err(Broken::new(Property::S3b, what));
                 }
                 return checks.hold(&[Property::S3b]);
