@@ -144,19 +144,19 @@ impl Specification {
                     if known.is_some_and(|known| known.answer == *answer) {
                         continue;
                     }
-                    let came = words::answer(answer);
+                    let came = || words::answer(answer);
                     let page = must.pages.remove(ticket);
                     if page.is_some() {
                         self.tasks.retain(|task| task.ticket() != Some(*ticket));
                     }
                     let Some(decided) = must.answers.remove(ticket).or(page) else {
                         return Err(match known {
-                            Some(known) => known.differs(Clause::Answer, *ticket, &came),
-                            None => self.is_not_due(*ticket, &came),
+                            Some(known) => known.differs(Clause::Answer, *ticket, &came()),
+                            None => self.is_not_due(*ticket, &came()),
                         });
                     };
                     if decided.answer != *answer {
-                        return Err(decided.differs(Clause::Answer, *ticket, &came));
+                        return Err(decided.differs(Clause::Answer, *ticket, &came()));
                     }
                     self.decided.insert(*ticket, decided);
                 }

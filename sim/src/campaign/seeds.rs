@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::guided::Corpus;
 use super::pool;
-use crate::host::Testbed;
+use crate::host::{Options, Testbed};
 use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
 use crate::record::source_path::portable;
@@ -272,7 +272,7 @@ fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario,
     let begin = Instant::now();
     let guided = changed.is_some();
     let scenario = changed.unwrap_or_else(|| plan.testbed.scenario(seed));
-    let report = plan.testbed.replay(&scenario);
+    let report = plan.testbed.replay_for_verdict(&scenario, &Options::default());
     let mut outcome = Outcome { guided, ..Outcome::new(&report) };
     outcome.wall_us = u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX);
     let verify = !outcome.fingerprint.is_empty() || (!guided && seed.is_multiple_of(VERIFIED));

@@ -52,7 +52,7 @@ pub fn shrink(
 ) -> Shrunk {
     let replay = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
         let options = Options { give_up: Some(give_up.clone()), ..Options::default() };
-        testbed.replay_with(candidate, &options)
+        testbed.replay_for_verdict(candidate, &options)
     };
     let fails = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
         fingerprint(&replay(candidate, give_up)) == goal && !give_up.load(Ordering::Relaxed)

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use lessor::driver::{Handle, LogEvent};
 use lessor::{LeaseId, MemberId};
-use madsim::net::Endpoint;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -20,8 +19,7 @@ use super::metrics::Exporter;
 use super::runtime::LesseeClock;
 use super::seat::{Seat, Service, Services};
 use super::testbed::Parts;
-use super::{GLANCE, Shared, TAG, TRY_AGAIN, address, raft};
-use crate::env::packet::Packet;
+use super::{GLANCE, Shared, TRY_AGAIN, raft};
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
@@ -35,20 +33,14 @@ pub(super) struct Cluster {
     pub(super) services: Services,
     /// What gives up each call that is on its way, when it is dropped.
     pub(super) calls: Arc<Mutex<BTreeMap<u64, oneshot::Sender<()>>>>,
-    /// Where each running member hears the others, and on which port.
-    pub(super) sockets: Arc<Mutex<Sockets>>,
-    /// And on which port: each process has one of its own, so that it does not hear what was meant
-    /// for the one before.
-    pub(super) ports: BTreeMap<MemberId, u16>,
-    /// The tasks of each running member: its ears and its driver.
-    pub(super) tasks: BTreeMap<MemberId, [JoinHandle<()>; 2]>,
+    /// The task of each running member.
+    pub(super) tasks: BTreeMap<MemberId, JoinHandle<()>>,
     /// The members whose engine was aborted, so that their process runs on without one.
     pub(super) aborted: BTreeSet<MemberId>,
     /// Held by who changes the group, in the order of the steps.
     operator: Arc<tokio::sync::Mutex<()>>,
 }
 
-type Sockets = BTreeMap<MemberId, (u16, Arc<Endpoint>)>;
 type EventSender = mpsc::UnboundedSender<LogEvent>;
 type MessageSender = mpsc::UnboundedSender<(MemberId, Vec<u8>)>;
 
@@ -61,8 +53,6 @@ impl Cluster {
             logs: BTreeMap::new(),
             services: Arc::default(),
             calls: Arc::default(),
-            sockets: Arc::default(),
-            ports: BTreeMap::new(),
             tasks: BTreeMap::new(),
             aborted: BTreeSet::new(),
             operator: Arc::default(),
@@ -78,12 +68,11 @@ impl Cluster {
                 let Some(action) = action else { break };
                 self.act(action);
             }
-            let deadline = self.shared.world().poll_timeout();
-            let pause = deadline.saturating_sub(self.shared.now());
+            let pause = self.shared.world().arm_timer();
             tokio::select! {
                 biased;
                 () = changed.notified() => {}
-                () = self.shared.time.sleep(pause) => {}
+                () = self.shared.time.sleep_exactly(pause) => {}
             }
             let drawn = self.shared.world().poll_fork();
             for _ in 0..drawn.unwrap_or(0) {
@@ -112,7 +101,6 @@ impl Cluster {
             HostAction::Kill(member) => {
                 self.serves_no_more(member);
                 self.logs.remove(&member);
-                self.sockets.lock().unwrap_or_else(PoisonError::into_inner).remove(&member);
                 self.aborted.remove(&member);
                 if let Some(node) = self.nodes.get(&member) {
                     supervisor.kill(node.id());
@@ -121,9 +109,7 @@ impl Cluster {
             HostAction::Abort { member, by_handle } => {
                 let service = self.service(member);
                 self.serves_no_more(member);
-                self.sockets.lock().unwrap_or_else(PoisonError::into_inner).remove(&member);
-                let [hearing, running] = self.tasks.remove(&member).expect("it is up");
-                hearing.abort();
+                let running = self.tasks.remove(&member).expect("it is up");
                 if let Some(Service::Handle(handle)) = service.filter(|_| by_handle) {
                     // Its log stays, for an engine that loses it ends anyway.
                     handle.abort();
@@ -169,7 +155,6 @@ impl Cluster {
                     let _ = events.send(event);
                 }
             }
-            HostAction::Send(packet) => self.send(packet),
             HostAction::Receive(from, to, bytes) => {
                 if let Some((_, inbox)) = self.logs.get(&to) {
                     // Its log may not listen.
@@ -309,33 +294,13 @@ impl Cluster {
         });
     }
 
-    /// Sends a message from the node of one member to that of another.
-    pub(super) fn send(&self, packet: Packet) {
-        let socket = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
-        let (from, to) = (packet.from(), packet.to());
-        // A process that has just begun does not listen yet.
-        if socket.get(&to).map(|(port, _)| port) != self.ports.get(&to) {
-            self.shared.world().unsent(from, packet.number);
-        }
-        let socket = socket.get(&from).map(|(_, socket)| socket.clone());
-        let to = self.ports.get(&to).map(|port| address(to, *port));
-        let sending =
-            Sending { shared: self.shared.clone(), from, message: packet.number, done: false };
-        if let (Some(node), Some(socket), Some(to)) = (self.nodes.get(&from), socket, to) {
-            let _sent = node.spawn(async move {
-                // Nobody may be there.
-                let _ = socket.send_to_raw(to, TAG, Box::new(packet)).await;
-                sending.ends();
-            });
-        }
-    }
-
     /// Starts a member's process: it opens its store, and runs the driver until it ends.
     pub(super) fn boot(&mut self, member: MemberId) {
         let supervisor = madsim::runtime::Handle::current();
         let node = self.nodes.entry(member).or_insert_with(|| {
             let name = format!("member {member}");
-            supervisor.create_node().name(name).ip(address(member, 1).ip()).build()
+            let number = u8::try_from(member.0).expect("members are few");
+            supervisor.create_node().name(name).ip([10, 0, 0, number].into()).build()
         });
         // An engine that was aborted leaves its process behind, and the commit that is on its way there.
         if !self.aborted.remove(&member) {
@@ -346,22 +311,6 @@ impl Cluster {
         let (to_inbox, inbox) = mpsc::unbounded_channel();
         self.logs.insert(member, (to_events, to_inbox));
         let (shared, services) = (self.shared.clone(), self.services.clone());
-        let (ears, sockets) = (self.shared.clone(), self.sockets.clone());
-        let port = self.ports.entry(member).or_default();
-        *port += 1;
-        let port = *port;
-        let hearing = node.spawn(async move {
-            let socket = Endpoint::bind(address(member, port)).await;
-            let socket = Arc::new(socket.expect("each process binds a port of its own"));
-            sockets
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(member, (port, socket.clone()));
-            while let Ok((payload, _)) = socket.recv_from_raw(TAG).await {
-                let packet = payload.downcast::<Packet>().expect("nothing else is sent");
-                ears.tell(|world| world.received(*packet));
-            }
-        });
         let (ends, stop) = (Some((events, inbox)), Arc::new(Notify::new()));
         let (parts, host) = (self.parts.clone(), self.parts.host.clone());
         let exporter = Exporter::default();
@@ -382,30 +331,8 @@ impl Cluster {
             let shown = exporter.shown();
             shared.tell(|world| world.process_ended(member, process, outcome, shown.as_ref()));
         });
-        self.tasks.insert(member, [hearing, running]);
+        self.tasks.insert(member, running);
         self.nodes.insert(member, node);
-    }
-}
-
-/// Tells the world of a message that its sender does not come to send.
-struct Sending {
-    shared: Shared,
-    from: MemberId,
-    message: u64,
-    done: bool,
-}
-
-impl Sending {
-    fn ends(mut self) {
-        self.done = true;
-    }
-}
-
-impl Drop for Sending {
-    fn drop(&mut self) {
-        if !self.done {
-            self.shared.world().unsent(self.from, self.message);
-        }
     }
 }
 

@@ -3,14 +3,12 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use lessor::{Instant, MemberId};
 use lessor_raft::Group;
-use madsim::time::TimeHandle;
 use redb::Database;
 use tokio::sync::Notify;
 
@@ -23,6 +21,7 @@ pub use crate::world::{Fork, Recording};
 use crate::world::{Recorded, World};
 
 use self::cluster::Cluster;
+use self::time::Time;
 
 mod backend;
 mod cluster;
@@ -37,6 +36,7 @@ mod runtime;
 mod seat;
 mod tap;
 mod testbed;
+mod time;
 
 /// Compiles the examples of TESTBED.md, the package's README. Cargo adjusts its path when it packages the crate.
 #[cfg(doctest)]
@@ -116,13 +116,23 @@ impl Testbed {
     ///
     /// As [`replay`](Self::replay).
     #[must_use]
-    #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
     pub fn replay_with(&self, scenario: &Scenario, options: &Options) -> Report {
+        self.run(World::new(scenario), scenario, options)
+    }
+
+    /// The same verdict and hash, without rendering the frequent lines of the trace.
+    pub(crate) fn replay_for_verdict(&self, scenario: &Scenario, options: &Options) -> Report {
+        let mut world = World::new(scenario);
+        world.hash_only();
+        self.run(world, scenario, options)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
+    fn run(&self, mut world: World, scenario: &Scenario, options: &Options) -> Report {
         if let Err(unknown) = self.validate(scenario) {
             panic!("{unknown}");
         }
         catch_panics();
-        let mut world = World::new(scenario);
         world.set_checkers(self.checkers());
         match &options.events {
             None => world.look_at(&options.focus),
@@ -241,19 +251,29 @@ fn catch_panics() {
 
 /// The world, as every task of the simulation has it.
 #[derive(Clone)]
-struct Shared {
+struct Shared(Arc<SharedState>);
+
+impl std::ops::Deref for Shared {
+    type Target = SharedState;
+
+    fn deref(&self) -> &SharedState {
+        &self.0
+    }
+}
+
+struct SharedState {
     world: Arc<Mutex<World>>,
     /// Wakes the one task that does what the world wants.
     changed: Arc<Notify>,
     /// Wakes sleepers, whose remaining time depends on the rate of a clock.
-    clock_rate_changed: Arc<Notify>,
-    time: TimeHandle,
+    clock_rate_changed: Notify,
+    time: Time,
     /// The files with leases in which the logs are too, while they are open.
-    files: Arc<Mutex<BTreeMap<MemberId, Weak<Database>>>>,
+    files: Mutex<BTreeMap<MemberId, Weak<Database>>>,
     /// The store that each engine opened last; dead once it is closed.
-    stores: Arc<Mutex<BTreeMap<MemberId, Weak<()>>>>,
+    stores: Mutex<BTreeMap<MemberId, Weak<()>>>,
     /// What changes the group of each member on Raft, while it runs.
-    groups: Arc<Mutex<BTreeMap<MemberId, Group>>>,
+    groups: Mutex<BTreeMap<MemberId, Group>>,
     /// [`Options::give_up`].
     cancelled: Arc<AtomicBool>,
 }
@@ -261,16 +281,16 @@ struct Shared {
 impl Shared {
     /// To be called inside the simulation, of which it keeps the time.
     fn new(world: Arc<Mutex<World>>, cancelled: Arc<AtomicBool>) -> Self {
-        Self {
+        Self(Arc::new(SharedState {
             world,
             changed: Arc::new(Notify::new()),
-            clock_rate_changed: Arc::default(),
-            time: TimeHandle::current(),
-            files: Arc::default(),
-            stores: Arc::default(),
-            groups: Arc::default(),
+            clock_rate_changed: Notify::default(),
+            time: Time::current(),
+            files: Mutex::default(),
+            stores: Mutex::default(),
+            groups: Mutex::default(),
             cancelled,
-        }
+        }))
     }
 
     /// Whether the caller has cancelled the replay. If so, wakes the main task to end it.
@@ -296,8 +316,11 @@ impl Shared {
 
     /// Tells the world something at this moment.
     fn tell<T>(&self, tell: impl FnOnce(&mut World) -> T) -> T {
-        let told = tell(&mut self.world());
-        self.changed.notify_one();
+        let mut world = self.world();
+        let told = tell(&mut world);
+        if world.needs_host() {
+            self.changed.notify_one();
+        }
         told
     }
 
@@ -326,15 +349,6 @@ impl Shared {
 fn lock<T>(world: &Mutex<T>) -> MutexGuard<'_, T> {
     world.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-/// Where a member hears the others.
-fn address(member: MemberId, port: u16) -> SocketAddr {
-    let number = u8::try_from(member.0).expect("members are few");
-    SocketAddr::from(([10, 0, 0, number], port))
-}
-
-/// Of messages between members; there are no others.
-const TAG: u64 = 1;
 
 /// How often somebody looks who waits for what lasts.
 const GLANCE: Duration = Duration::from_millis(20);

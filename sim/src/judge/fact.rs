@@ -17,7 +17,8 @@ use crate::model::{Applied, Difference, Metrics, State};
 
 /// Something that the oracle saw.
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
-#[derive(Debug)]
+#[derive(Debug, strum::EnumDiscriminants)]
+#[strum_discriminants(name(FactKind), vis(pub(super)), derive(strum::EnumCount))]
 pub enum Fact<'a> {
     /// The log has committed an entry.
     Agreed {

@@ -7,10 +7,12 @@ use std::time::Duration;
 use lessor::{
     Config, Entry, Instant, LeaseId, LogIndex, MemberId, Output, Request, RequestError, Response,
 };
+use strum::EnumCount as _;
 
 use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
 use crate::judge::checker::{Checkers, Input, Registry};
+use crate::judge::fact::FactKind;
 use crate::judge::{
     Broken, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property, Scene, Unanswered,
     Violation,
@@ -46,6 +48,8 @@ pub struct Oracle {
     /// When the faults ended, on the clients' clock.
     healed: Option<Duration>,
     invariants: Vec<Box<dyn Invariant>>,
+    /// The positions of the invariants that want each variant of `Fact`, once it has occurred.
+    subscribers: [Option<Vec<usize>>; FactKind::COUNT],
     checkers: Checkers,
     judged: Judgements,
     violations: Vec<Violation>,
@@ -84,6 +88,7 @@ impl Oracle {
             clocks_steady: true,
             healed: None,
             invariants: super::all(),
+            subscribers: [const { None }; FactKind::COUNT],
             checkers: Checkers::default(),
             judged: Judgements::default(),
             violations: Vec::new(),
@@ -476,8 +481,12 @@ impl Oracle {
             config,
         };
         let mut broken = Vec::new();
-        for invariant in &mut self.invariants {
-            if let Err(wrong) = invariant.observe(&scene, fact, &mut self.judged) {
+        let subscribers =
+            self.subscribers[FactKind::from(fact) as usize].get_or_insert_with(|| {
+                (0..self.invariants.len()).filter(|at| self.invariants[*at].wants(fact)).collect()
+            });
+        for at in subscribers {
+            if let Err(wrong) = self.invariants[*at].observe(&scene, fact, &mut self.judged) {
                 self.judged.add_one(wrong.property);
                 broken.push(wrong);
             }

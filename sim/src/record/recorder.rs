@@ -1,12 +1,14 @@
 //! Writes an event down as a line of the trace, as part of its hash, or both.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Display};
 use std::time::Duration;
 
 use lessor::{
     Change, Command, Entry, LeaseId, LogIndex, MemberId, MemberInput, Output, Request, Role,
     Transaction, Write,
 };
+use serde::Serialize;
 use twox_hash::xxhash3_128::Hasher;
 
 use crate::env::disk::PowerCut;
@@ -26,6 +28,8 @@ pub struct Recorder {
     focus: Focus,
     /// The herds, whose events are aggregated.
     herds: Vec<Herd>,
+    /// Whether to skip the text of frequent events.
+    pub(crate) hash_only: bool,
 }
 
 /// A member, with the letter of its role.
@@ -35,7 +39,12 @@ impl Recorder {
     /// For a run with these herds.
     #[must_use]
     pub fn new(herds: &[Herd]) -> Self {
-        Self { trace: Trace::default(), focus: Focus::default(), herds: herds.to_vec() }
+        Self {
+            trace: Trace::default(),
+            focus: Focus::default(),
+            herds: herds.to_vec(),
+            hash_only: false,
+        }
     }
 
     /// Has it show more than what is always shown.
@@ -167,7 +176,7 @@ impl Recorder {
                 self.record(at, None, "fault", words);
             }
             Kind::Asked { by, request, again, .. } => match by {
-                Asker::Step { .. } if !again => self.step(at, *by, request.to_string()),
+                Asker::Step { .. } if !again => self.step(at, *by, request, request),
                 Asker::Herd { .. } => {
                     let leases = || text::leases_of_request(request);
                     self.record_in_focus(at, None, "lessees", leases, |_| {
@@ -185,7 +194,8 @@ impl Recorder {
             }
             Kind::Answered { by, request, answer, .. } => match by {
                 Asker::Step { .. } => {
-                    self.step(at, *by, format!("{request}: {}", text::answer(answer)));
+                    let words = fmt::from_fn(|f| write!(f, "{request}: {}", text::answer(answer)));
+                    self.step(at, *by, &(request, answer), words);
                 }
                 Asker::Herd { outcome } => {
                     self.trace.aggregate(at, None, "lessees", &(request, answer), outcome);
@@ -270,7 +280,7 @@ impl Recorder {
             let leases = || text::leases_of_request(request);
             self.record_in_focus(at, None, "lessees", leases, |_| words);
         } else {
-            self.step(at, by, words);
+            self.step(at, by, &words, &words);
         }
     }
 
@@ -388,7 +398,7 @@ impl Recorder {
             let leases = || text::leases_of_command(command);
             self.record_in_focus(at, member, "apply", leases, |_| words.to_string());
         } else {
-            self.record(at, member, "apply", words.to_string());
+            self.record_typed(at, member, "apply", entry, words);
         }
     }
 
@@ -431,7 +441,7 @@ impl Recorder {
         if of_herd && !self.herds.is_empty() {
             self.trace.aggregate(at, member, "commit", transaction, "commits");
         } else {
-            self.record(at, member, "commit", words.to_string());
+            self.record_typed(at, member, "commit", transaction, words);
             if transaction.changes.len() <= text::SHOWN {
                 return;
             }
@@ -466,13 +476,27 @@ impl Recorder {
     }
 
     /// A line about the request of a step.
-    fn step(&mut self, at: Duration, by: Asker<'_>, words: String) {
-        let words = match by {
-            Asker::Step { lessee: Some(lessee), .. } => format!("{lessee}: {words}"),
-            Asker::Step { lessee: None, member, .. } => format!("{words}{}", of_member(member)),
-            Asker::Herd { .. } | Asker::Expectation => words,
-        };
-        self.record(at, None, "lessee", words);
+    fn step(&mut self, at: Duration, by: Asker<'_>, event: &impl Serialize, words: impl Display) {
+        let words = fmt::from_fn(|f| match by {
+            Asker::Step { lessee: Some(lessee), .. } => write!(f, "{lessee}: {words}"),
+            Asker::Step { lessee: None, member, .. } => write!(f, "{words}{}", of_member(member)),
+            Asker::Herd { .. } | Asker::Expectation => words.fmt(f),
+        });
+        self.record_typed(at, None, "lessee", event, words);
+    }
+
+    fn record_typed(
+        &mut self,
+        at: Duration,
+        member: Option<WithRole>,
+        kind: &'static str,
+        event: &impl Serialize,
+        words: impl Display,
+    ) {
+        self.trace.absorb(at, member, kind, event);
+        if !self.hash_only {
+            self.trace.show(Line { at, member, kind, words: words.to_string() });
+        }
     }
 
     fn guard(&mut self, event: &Event<'_>, lease: LeaseId, news: GuardNews<'_>, outcome: &str) {

@@ -5,8 +5,6 @@ use std::time::Duration;
 use lessor::driver::LogEvent;
 use lessor::{LeaseId, MemberId, Request};
 
-use crate::env::packet::Packet;
-
 /// What the world wants done.
 #[derive(Debug)]
 pub(crate) enum HostAction {
@@ -43,8 +41,6 @@ pub(crate) enum HostAction {
     Deliver(MemberId, LogEvent),
     /// Hand these bytes of the first member's log to that of the second.
     Receive(MemberId, MemberId, Vec<u8>),
-    /// Carry this over the network.
-    Send(Packet),
     /// Wait no more for the answer to the call of this number, and drop the guard that came of it.
     GiveUp(u64),
     /// Ask a member, and tell the answer under this number.

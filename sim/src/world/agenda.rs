@@ -33,6 +33,8 @@ pub(super) enum Due {
     Over(usize),
     /// A message that was slowed down goes on its way.
     Send(Packet),
+    /// A message reaches the process with this number.
+    Arrive(Packet, u64),
     /// The timer of the registered fault of this step.
     Injector(usize),
     Ending,
@@ -52,9 +54,9 @@ impl Agenda {
         self.entries.remove(&slot);
     }
 
-    /// Messages that were slowed down arrive nowhere.
+    /// Drops the messages in flight.
     pub(super) fn forget_messages(&mut self) {
-        self.entries.retain(|_, due| !matches!(due, Due::Send(_)));
+        self.entries.retain(|_, due| !matches!(due, Due::Send(_) | Due::Arrive(..)));
     }
 
     /// The next thing that is due, if one is.

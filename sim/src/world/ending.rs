@@ -129,5 +129,5 @@ const DELAY_DELETIONS: [FaultKind; 6] = [
     FaultKind::Starve,
     FaultKind::Drift,
 ];
-/// What madsim's network takes at most, besides what the scenario says.
+/// What the network takes at most, besides what the scenario says.
 const HOP: Duration = Duration::from_millis(5);

@@ -181,6 +181,11 @@ impl World {
         let machine = self.machines.of_mut(member);
         if machine.processes == process && machine.is_up() && machine.paused {
             machine.paused = false;
+            // The engine usually runs before the news of the pause reaches it.
+            let delay = Duration::from_micros(self.random.next_u64() % 4 * 50);
+            for packet in machine.inbox.drain(..) {
+                self.agenda.plan(self.now + delay, Due::Arrive(packet, process));
+            }
             self.stable_since = self.now;
             self.emit(Some(member), Kind::Resumed);
             self.actions.push_back(HostAction::Resume(member));

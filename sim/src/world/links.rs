@@ -38,6 +38,12 @@ impl Links {
         self.settings.duplicate_ppm = 0;
     }
 
+    pub(super) fn sample_latency(&mut self) -> Duration {
+        let NetworkSettings { latency, jitter, .. } = self.settings;
+        let jitter = u64::try_from(jitter.as_nanos()).unwrap_or(u64::MAX);
+        MIN_LATENCY + latency + Duration::from_nanos(self.random.next_u64() % jitter.max(1))
+    }
+
     fn loses(&mut self, link: Link) -> bool {
         self.strikes(self.settings.loss_ppm.max(link.loss_ppm))
     }
@@ -53,10 +59,14 @@ impl Links {
 }
 
 impl World {
-    /// A message has come to a member.
-    pub(crate) fn received(&mut self, packet: Packet) {
-        if self.is_dead(packet.to()) {
-            return;
+    /// Delivers a message, unless the process that it was sent to has ended.
+    pub(super) fn arrive(&mut self, packet: Packet, process: u64) {
+        let machine = self.machines.of_mut(packet.to());
+        if !machine.is_started() || machine.processes != process {
+            return self.disturb(&packet, Disturbance::Dead);
+        }
+        if machine.paused {
+            return machine.inbox.push(packet);
         }
         self.emit(Some(packet.to()), Kind::Heard(&packet));
         match (&mut self.log, packet.content) {
@@ -118,13 +128,6 @@ impl World {
         self.emit(Some(from), Kind::Disturbed { message, disturbance });
     }
 
-    /// Nobody will hear this message: the process that sends it has ended, or the one that it goes to does not
-    /// listen yet.
-    pub(crate) fn unsent(&mut self, from: MemberId, message: u64) {
-        let disturbance = Disturbance::Dead;
-        self.emit(Some(from), Kind::Disturbed { message, disturbance });
-    }
-
     fn send(&mut self, link: Link, packet: Packet) {
         if link.slower.is_zero() {
             self.hand_over(packet);
@@ -135,9 +138,13 @@ impl World {
 
     /// The network gets a message.
     pub(super) fn hand_over(&mut self, packet: Packet) {
-        if !self.machines.is_started(packet.to()) {
-            self.disturb(&packet, Disturbance::Dead);
+        if self.is_dead(packet.from()) || self.is_dead(packet.to()) {
+            return self.disturb(&packet, Disturbance::Dead);
         }
-        self.actions.push_back(HostAction::Send(packet));
+        let process = self.process_number(packet.to());
+        self.agenda.plan(self.now + self.links.sample_latency(), Due::Arrive(packet, process));
     }
 }
+
+/// Added to the scenario's latency, which may be zero.
+const MIN_LATENCY: Duration = Duration::from_millis(1);

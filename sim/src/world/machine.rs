@@ -1,17 +1,18 @@
 //! The machines that members run on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor::MemberId;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
+use crate::env::packet::Packet;
 use crate::judge::Exchange;
 use crate::model::clock::Clock;
 use crate::scenario::{Crash, CrashWhen, Scenario, Unsynced};
 
 /// The machines of all members.
-pub(super) struct Machines(BTreeMap<MemberId, Machine>);
+pub(super) struct Machines(Vec<Machine>);
 
 /// A member's computer.
 pub(super) struct Machine {
@@ -45,6 +46,8 @@ pub(super) struct Machine {
     pub(super) process: Process,
     /// Whether its process stands still.
     pub(super) paused: bool,
+    /// Messages that arrived during the pause.
+    pub(super) inbox: Vec<Packet>,
     /// Whether its process has told the log to give up leading, and not to lead since.
     pub(super) resigned: bool,
     /// How many processes it had.
@@ -158,7 +161,7 @@ pub(super) struct Crashing {
 impl Machines {
     pub(super) fn new(scenario: &Scenario) -> Self {
         let members = (1..=scenario.members.into()).map(MemberId);
-        Self(members.map(|member| (member, Machine::new(scenario, member))).collect())
+        Self(members.map(|member| Machine::new(scenario, member)).collect())
     }
 
     /// How many have not left the group.
@@ -173,25 +176,25 @@ impl Machines {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (MemberId, &Machine)> {
-        self.0.iter().map(|(member, machine)| (*member, machine))
+        (1..).map(MemberId).zip(&self.0)
     }
 
     pub(super) fn of(&self, member: MemberId) -> &Machine {
-        &self.0[&member]
+        &self.0[position(member)]
     }
 
     pub(super) fn of_mut(&mut self, member: MemberId) -> &mut Machine {
-        self.0.get_mut(&member).expect("a scenario names only its own members")
+        self.0.get_mut(position(member)).expect("a scenario names only its own members")
     }
 
     /// Whether this member takes requests.
     pub(super) fn is_up(&self, member: MemberId) -> bool {
-        self.0.get(&member).is_some_and(Machine::is_up)
+        self.0.get(position(member)).is_some_and(Machine::is_up)
     }
 
     /// Whether there is such a member, and a process of it.
     pub(super) fn is_started(&self, member: MemberId) -> bool {
-        self.0.get(&member).is_some_and(Machine::is_started)
+        self.0.get(position(member)).is_some_and(Machine::is_started)
     }
 
     /// The first member that takes requests.
@@ -201,8 +204,11 @@ impl Machines {
 
     /// The first member after this one that takes requests; itself if no other does.
     pub(super) fn next_up(&self, member: MemberId) -> Option<MemberId> {
-        let others = self.0.range(member..).chain(self.0.range(..=member)).skip(1);
-        others.filter(|(_, machine)| machine.is_up()).map(|(id, _)| *id).next()
+        self.iter()
+            .skip(position(member) + 1)
+            .find(|(_, it)| it.is_up())
+            .map(|(id, _)| id)
+            .or(self.first_up())
     }
 }
 
@@ -226,6 +232,7 @@ impl Machine {
             write_failed: false,
             process: Process::Down,
             paused: false,
+            inbox: Vec::new(),
             resigned: false,
             processes: 0,
             since: Duration::ZERO,
@@ -315,4 +322,8 @@ impl Machine {
         }
         crash.when == moment
     }
+}
+
+fn position(member: MemberId) -> usize {
+    usize::try_from(member.0.wrapping_sub(1)).unwrap_or(usize::MAX)
 }

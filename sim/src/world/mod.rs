@@ -70,6 +70,8 @@ pub(crate) struct World {
     /// After which moment chance is that of another seed, until it is.
     fork: Option<Fork>,
     agenda: Agenda,
+    /// When the host will next call `advance` by itself.
+    armed: Duration,
     actions: VecDeque<HostAction>,
 
     log: Consensus,
@@ -133,6 +135,7 @@ impl World {
             phase: Phase::Faulty,
             until: None,
             fork: None,
+            armed: Duration::ZERO,
             agenda: Agenda::default(),
             actions: VecDeque::new(),
             machines: Machines::new(scenario),
@@ -195,6 +198,10 @@ impl World {
         }
     }
 
+    pub(crate) fn hash_only(&mut self) {
+        self.watch.recorder.hash_only = true;
+    }
+
     /// Builds the registered checkers. Call it before the first event.
     pub(crate) fn set_checkers(&mut self, registry: &Registry) {
         self.watch.oracle.set_checkers(registry, &self.scenario);
@@ -246,6 +253,7 @@ impl World {
                 Due::Resume(member, process) => self.resume(member, process),
                 Due::Over(step) => self.over(step),
                 Due::Send(packet) => self.hand_over(packet),
+                Due::Arrive(packet, process) => self.arrive(packet, process),
                 Due::Injector(step) => self.wake_injector(step),
                 Due::Ending => self.begin_ending(),
                 Due::Elect => self.hold_election(),
@@ -264,9 +272,18 @@ impl World {
         }
     }
 
-    /// When to call [`advance`](Self::advance) next.
-    #[must_use]
-    pub(crate) fn poll_timeout(&self) -> Duration {
+    /// How long the host may sleep before it calls [`advance`](Self::advance).
+    pub(crate) fn arm_timer(&mut self) -> Duration {
+        self.armed = self.poll_timeout().max(self.now + Duration::from_micros(1));
+        self.armed - self.now
+    }
+
+    /// Whether the host must wake up before its timer.
+    pub(crate) fn needs_host(&self) -> bool {
+        !self.actions.is_empty() || self.has_ended() || self.poll_timeout() < self.armed
+    }
+
+    fn poll_timeout(&self) -> Duration {
         let next = self.agenda.poll_timeout().into_iter().chain(self.log.poll_timeout());
         next.chain([self.scenario.duration]).chain(self.until).min().unwrap_or_default()
     }
@@ -400,6 +417,7 @@ impl World {
         let machine = self.machines.of_mut(member);
         machine.process = Process::Down;
         machine.paused = false;
+        machine.inbox.clear();
         let ended = self.injected.lasting.process_ended(member);
         self.are_over(&ended, OverBy::Process);
         self.stable_since = self.now;

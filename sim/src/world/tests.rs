@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId, Term};
+use lessor::{LeaseId, MemberId};
 
 use super::machine::KeysLeft;
 use super::report::NEEDS_HANDLE;
 use super::{HostAction, World};
-use crate::env::packet::{Content, Packet};
-use crate::env::raft::{Envelope, Message};
+use crate::env::packet::Content;
 use crate::judge::{Property, Violation};
 use crate::record::coverage::MARKS;
 use crate::record::trace::Line;
@@ -85,29 +84,23 @@ fn old_keys_are_deleted_after_what_the_store_was_doing_but_not_after_all_that_it
 #[test]
 fn a_message_that_is_slowed_down_comes_later_and_whole() {
     let (from, to) = (MemberId(1), MemberId(2));
-    let mut world = World::new(&scenario());
+    let mut world = World::new(&Scenario { members: 2, ..scenario() });
     let by = Duration::from_secs(1);
     world.injected.lasting.begin(0, Fault::Delay { from, to, by: Span(by), span: None });
-    let vote = |term| Envelope { from, to, term: Term(term), message: Message::Voted(true) };
-    world.post(Content::Raft(vote(1)));
+    world.post(Content::Bytes { from, to, bytes: vec![1] });
     world.set_now(Duration::from_millis(500));
-    world.post(Content::Raft(vote(2)));
-    let mut sent_by = |millis| {
+    world.post(Content::Bytes { from, to, bytes: vec![2] });
+    let mut received = Vec::new();
+    for millis in 500..2_000 {
         world.set_now(Duration::from_millis(millis));
         world.advance();
-        let actions = std::iter::from_fn(|| world.poll_action());
-        let sent = actions.filter_map(|action| {
-            let HostAction::Send(Packet { content: Content::Raft(envelope), .. }) = action else {
-                return None;
-            };
-            Some(envelope.term)
-        });
-        sent.collect::<Vec<_>>()
-    };
-    assert_eq!(sent_by(999), []);
-    assert_eq!(sent_by(1_000), [Term(1)]);
-    assert_eq!(sent_by(1_499), []);
-    assert_eq!(sent_by(1_500), [Term(2)]);
+        while let Some(action) = world.poll_action() {
+            if let HostAction::Receive(_, _, bytes) = action {
+                received.push((millis, bytes));
+            }
+        }
+    }
+    assert_eq!(received, [(1_001, vec![1]), (1_501, vec![2])]);
 }
 
 fn scenario() -> Scenario {

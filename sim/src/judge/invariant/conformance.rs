@@ -16,6 +16,8 @@ use crate::model::{Metric, Metrics};
 pub(super) struct Conformance;
 
 impl Invariant for Conformance {
+    wants!(Deviated Panicked Recorded Shows Stands Twin);
+
     fn observe(
         &mut self,
         _: &Scene<'_>,

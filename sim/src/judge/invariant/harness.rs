@@ -89,6 +89,9 @@ impl<I: Invariant> History<I> {
             state,
             config,
         };
+        if !self.invariant.wants(&fact) {
+            return Ok(Checked::NotConcerned);
+        }
         let mut checks = Judgements::default();
         let verdict = self.invariant.observe(&scene, &fact, &mut checks);
         match verdict {

@@ -18,6 +18,15 @@ use super::property::Property;
 use super::violation::{Broken, Judgements};
 use crate::model::State;
 
+/// Implements [`Invariant::wants`] for these variants of [`Fact`].
+macro_rules! wants {
+    ($($variant:ident)*) => {
+        fn wants(&self, fact: &Fact<'_>) -> bool {
+            matches!(fact, $(Fact::$variant { .. })|*)
+        }
+    };
+}
+
 mod client;
 mod conformance;
 mod driver;
@@ -41,6 +50,11 @@ pub trait Invariant: Send {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Broken>;
+
+    /// Whether it observes this variant of [`Fact`]; asked once per variant. By default it observes all.
+    fn wants(&self, _fact: &Fact<'_>) -> bool {
+        true
+    }
 
     /// Notes a fault or the end of faults, for which there is no [`Fact`]. By default this does nothing.
     fn observe_fault(&mut self, _event: &super::Event<'_>) {}

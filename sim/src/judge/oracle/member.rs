@@ -9,7 +9,7 @@ use lessor::{
 
 use super::lockstep::{SPECIFIED_LEASES, beside};
 use super::recording::MemberRecording;
-use super::watched::Watched;
+use super::watched::{Inspected, Watched};
 use super::{Oracle, entry_after, lease_of};
 use crate::judge::{Fact, Property};
 use crate::model::{State, Store, named, text};
@@ -332,15 +332,18 @@ impl Oracle {
     /// Reads all of a member's leases, deadlines and items.
     fn inspect(&mut self, now: Duration, id: MemberId, clock: Instant, member: &Member) {
         let lessor = member.lessor();
-        let snapshot = lessor.snapshot();
-        let deadline = |id| lessor.remaining(clock, id).map(|left| clock.saturating_add(left));
-        let deadlines = snapshot.leases.iter().map(|record| (record.id, deadline(record.id)));
-        let (deadlines, items) = (&deadlines.collect(), &snapshot.items.iter().cloned().collect());
-        let records = &*snapshot.leases;
+        // `Member::check` verifies that the digest follows the state.
+        let cached = self.watched(id).inspected.take().filter(|it| it.digest == lessor.digest());
+        let mut inspected = cached.unwrap_or_else(|| Inspected::new(lessor));
+        for (id, deadline) in &mut inspected.deadlines {
+            *deadline = lessor.remaining(clock, *id).map(|left| clock.saturating_add(left));
+        }
+        let Inspected { records, deadlines, items, .. } = &inspected;
         // Index work is due immediately, on any member.
         let timer = lessor.poll_timeout().is_some_and(|at| at > Instant::ZERO);
         let primary = member.is_primary();
         self.judge(now, id, clock, &Fact::After { records, deadlines, timer, primary, items });
+        self.watched(id).inspected = Some(inspected);
     }
 
     /// Runs before the host executes an output.

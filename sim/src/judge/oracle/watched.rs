@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lessor::{Command, Entry, Instant, LeaseId, LogIndex, Member, Request, Response, Ticket};
+use lessor::{
+    Command, Digest, Entry, Instant, Item, LeaseId, LeaseRecord, Lessor, LogIndex, Member, Request,
+    Response, Ticket,
+};
 
 use lessor_spec::Specification;
 
@@ -25,6 +28,7 @@ pub(super) struct Watched {
     pub(super) unchecked: usize,
     /// Whether its current input is its timer.
     pub(super) timer: bool,
+    pub(super) inspected: Option<Inspected>,
     pub(super) spin: SpinDetector,
     /// The highest clock reading of this process.
     pub(super) latest: Instant,
@@ -53,6 +57,27 @@ pub(super) struct Watched {
     pub(super) taken: usize,
     /// Queued outputs per request, which a cancellation removes.
     pub(super) queued_of: BTreeMap<Ticket, usize>,
+}
+
+/// A member's leases and items as last read, reused while its digest stays the same.
+#[derive(Debug)]
+pub(super) struct Inspected {
+    pub(super) digest: Digest,
+    pub(super) records: Vec<LeaseRecord>,
+    pub(super) deadlines: BTreeMap<LeaseId, Option<Instant>>,
+    pub(super) items: BTreeMap<Item, LeaseId>,
+}
+
+impl Inspected {
+    pub(super) fn new(lessor: &Lessor) -> Self {
+        let snapshot = lessor.snapshot();
+        Self {
+            digest: lessor.digest(),
+            deadlines: snapshot.leases.iter().map(|record| (record.id, None)).collect(),
+            records: snapshot.leases,
+            items: snapshot.items.into_iter().collect(),
+        }
+    }
 }
 
 /// The index of each lease's last change.

@@ -33,6 +33,8 @@ struct Claim {
 }
 
 impl Invariant for Claims {
+    wants!(Agreed Answered);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

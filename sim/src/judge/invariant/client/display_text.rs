@@ -9,9 +9,14 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 use crate::model::text::{leases_of_command, leases_of_request};
 
 #[derive(Debug, Default)]
-pub(crate) struct DisplayText;
+pub(crate) struct DisplayText {
+    /// Leases whose renew was checked. Its text depends on nothing else.
+    renewed: BTreeSet<LeaseId>,
+}
 
 impl Invariant for DisplayText {
+    wants!(Agreed Came);
+
     fn observe(
         &mut self,
         _: &Scene<'_>,
@@ -27,6 +32,7 @@ impl Invariant for DisplayText {
                 (command.to_string(), leases_of_command(command), ttl)
             }
             Fact::Came { request, .. } => match request {
+                Request::Renew { id } if !self.renewed.insert(*id) => return Ok(()),
                 // It displays the request ID from which the lease ID derives.
                 Request::GrantOnce { ttl, .. } => {
                     (request.to_string(), BTreeSet::new(), Some(*ttl))

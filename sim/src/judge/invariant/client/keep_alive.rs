@@ -57,6 +57,11 @@ struct WatchedGuard {
 }
 
 impl Invariant for KeepAlive {
+    wants!(
+        Agreed Answered Asked BroughtBack Came Decided Ended Forgot Gone Guard Left Opened
+        Scheduled Sent Stands Told
+    );
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

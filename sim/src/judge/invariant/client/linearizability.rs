@@ -33,6 +33,8 @@ pub(crate) struct Linearizability {
 }
 
 impl Invariant for Linearizability {
+    wants!(Agreed Answered);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -26,6 +26,8 @@ pub(crate) struct TtlGuarantee {
 }
 
 impl Invariant for TtlGuarantee {
+    wants!(Agreed Answered Asked);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

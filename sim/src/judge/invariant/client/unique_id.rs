@@ -16,6 +16,8 @@ pub(crate) struct UniqueId {
 }
 
 impl Invariant for UniqueId {
+    wants!(Agreed Answered BeganAnew);
+
     fn observe(
         &mut self,
         _: &Scene<'_>,

@@ -35,6 +35,11 @@ struct Queued {
 }
 
 impl Invariant for Admission {
+    wants!(
+        Came Forgot GivenUp Left Opened Replaced Resumed Scheduled Sent Stands Stopping Timer
+        Told
+    );
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

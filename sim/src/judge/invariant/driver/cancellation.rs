@@ -27,6 +27,8 @@ struct Requests {
 }
 
 impl Invariant for Cancellation {
+    wants!(Came Forgot GivenUp Left Opened Replaced Resumed Scheduled Sent Stands Told);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -9,6 +9,8 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 pub(crate) struct Forwarding;
 
 impl Invariant for Forwarding {
+    wants!(Forwards);
+
     fn observe(
         &mut self,
         _: &Scene<'_>,

@@ -22,6 +22,8 @@ pub(crate) struct SingleResponse {
 }
 
 impl Invariant for SingleResponse {
+    wants!(Agreed Ended Gone Stopped Told);
+
     fn observe_fault(&mut self, event: &Event<'_>) {
         if let Kind::Struck { fault: Fault::Jump { member, by }, .. } = event.kind
             && by.back

@@ -57,6 +57,8 @@ impl Streams {
 }
 
 impl Invariant for Subscription {
+    wants!(Expired Heard Held Missed Opened Resumed Scheduled Stands StreamEnded Taken);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -71,6 +71,8 @@ impl Renews {
 }
 
 impl Invariant for Timeout {
+    wants!(Applied Came Decided Forgot Opened Replaced Resumed Scheduled Stands Told Waits);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -10,6 +10,8 @@ pub(crate) struct EarlyExpiry {
 }
 
 impl Invariant for EarlyExpiry {
+    wants!(Applied Demoted Expired Promoted Served);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -35,6 +35,8 @@ struct Leadership {
 }
 
 impl Invariant for ExpiryOrder {
+    wants!(After Applied Came Decided Demoted Expired Forgot Held Opened Promoted Stands Timer);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -23,6 +23,8 @@ pub(crate) struct Monotonicity {
 }
 
 impl Invariant for Monotonicity {
+    wants!(After Applied Demoted Installed Opened Promoted Served);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,
@@ -57,14 +59,11 @@ impl Invariant for Monotonicity {
                 }
             }
             Fact::After { deadlines, primary: true, .. } => {
-                let before = self.leaderships.remove(&scene.member).unwrap_or_default();
+                let before = self.leaderships.entry(scene.member).or_default();
                 if scene.latest > scene.clock {
-                    let verdict = stepped_back(scene, &before, deadlines, checks);
-                    self.leaderships.insert(scene.member, before);
-                    return verdict;
+                    return stepped_back(scene, before, deadlines, checks);
                 }
                 let most = scene.config.extend + smoothing(scene.config, *most);
-                let mut after = BTreeMap::new();
                 for (id, deadline) in *deadlines {
                     let (Some(deadline), Some(lease)) = (deadline, scene.state.leases.get(id))
                     else {
@@ -81,8 +80,8 @@ impl Invariant for Monotonicity {
                         return Err(Broken::new(Property::S13, what).about(*id));
                     }
                     // A lease that is due has nothing left, however late it is.
-                    if let Some(was) = before.get(id)
-                        && *was > scene.clock
+                    if let Some(was) = before.insert(*id, *deadline)
+                        && was > scene.clock
                         && was.saturating_since(*deadline) > Duration::ZERO
                     {
                         let by = was.saturating_since(*deadline);
@@ -90,9 +89,7 @@ impl Invariant for Monotonicity {
                             format!("expected lease {id} to keep its deadline, but it lost {by:?}");
                         return Err(Broken::new(Property::S1b, what).about(*id));
                     }
-                    after.insert(*id, *deadline);
                 }
-                self.leaderships.insert(scene.member, after);
                 return checks.hold(&[Property::S13, Property::S1b]);
             }
             _ => {}

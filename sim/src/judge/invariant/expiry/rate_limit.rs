@@ -15,6 +15,8 @@ pub(crate) struct RateLimit {
 }
 
 impl Invariant for RateLimit {
+    wants!(Expired Opened Promoted);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

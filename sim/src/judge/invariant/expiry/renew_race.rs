@@ -25,6 +25,8 @@ pub(crate) struct RenewRace {
 }
 
 impl Invariant for RenewRace {
+    wants!(Applied Asked Came Decided Demoted Expired Forgot Opened Promoted Served Timer);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

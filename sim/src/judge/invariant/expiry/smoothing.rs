@@ -18,6 +18,8 @@ pub(crate) struct Smoothing {
 }
 
 impl Invariant for Smoothing {
+    wants!(After Promoted);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -15,6 +15,8 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 pub(crate) struct UniqueDeadline;
 
 impl Invariant for UniqueDeadline {
+    wants!(After Agreed);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,
@@ -28,7 +30,9 @@ impl Invariant for UniqueDeadline {
             }
             _ => return Ok(()),
         };
-        if let Some(id) = scene.state.leases.keys().find(|id| !deadlines.contains_key(id)) {
+        if !scene.state.leases.keys().eq(deadlines.keys())
+            && let Some(id) = scene.state.leases.keys().find(|id| !deadlines.contains_key(id))
+        {
             let what = format!("expected lease {id} as in the log, but it is missing");
             return Err(Broken::new(Property::S8, what).about(*id));
         }

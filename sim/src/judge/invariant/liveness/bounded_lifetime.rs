@@ -36,6 +36,8 @@ struct Led {
 }
 
 impl Invariant for BoundedLifetime {
+    wants!(Agreed Demoted Ended Held Opened Promoted Served);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

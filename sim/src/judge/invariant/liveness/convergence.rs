@@ -21,6 +21,8 @@ pub(crate) struct Convergence {
 }
 
 impl Invariant for Convergence {
+    wants!(Agreed Ended Stands);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -23,6 +23,8 @@ struct TimedOut {
 }
 
 impl Invariant for Progress {
+    wants!(Decided Ended);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

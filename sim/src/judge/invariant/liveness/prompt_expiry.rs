@@ -32,6 +32,11 @@ struct Leadership {
 }
 
 impl Invariant for PromptExpiry {
+    wants!(
+        Applied Came Decided Demoted Expired Forgot Held Opened Promoted Resumed Scheduled
+        Stands Timer
+    );
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -30,6 +30,8 @@ pub(crate) struct Revocation {
 }
 
 impl Invariant for Revocation {
+    wants!(Applied Demoted Ended Installed Opened Promoted Scheduled Served Stands);
+
     fn observe_fault(&mut self, event: &Event<'_>) {
         let (members, span) = match event.kind {
             Kind::Healed { core, .. } => return self.core = core.to_vec(),

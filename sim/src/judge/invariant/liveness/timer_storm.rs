@@ -30,6 +30,8 @@ struct Second {
 }
 
 impl Invariant for TimerStorm {
+    wants!(Came Decided Promoted Timer);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -19,6 +19,8 @@ pub(crate) struct Agreement {
 }
 
 impl Invariant for Agreement {
+    wants!(Applied Elected Handed Stands Vanished);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

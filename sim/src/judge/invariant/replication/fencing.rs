@@ -17,6 +17,8 @@ pub(crate) struct Fencing {
 }
 
 impl Invariant for Fencing {
+    wants!(Agreed);
+
     fn observe(
         &mut self,
         _: &Scene<'_>,

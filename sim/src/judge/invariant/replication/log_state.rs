@@ -18,6 +18,8 @@ pub(crate) struct LogState {
 }
 
 impl Invariant for LogState {
+    wants!(After Opened);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

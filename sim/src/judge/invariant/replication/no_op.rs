@@ -22,6 +22,8 @@ struct Stand {
 }
 
 impl Invariant for NoOp {
+    wants!(Applied Installed Opened Stands);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

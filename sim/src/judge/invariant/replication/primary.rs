@@ -14,6 +14,8 @@ pub(crate) struct Primary {
 }
 
 impl Invariant for Primary {
+    wants!(Demoted Expired Promoted Served);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -11,6 +11,8 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 pub(crate) struct Resurrection;
 
 impl Invariant for Resurrection {
+    wants!(Expired Served);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -23,6 +23,8 @@ pub(crate) struct StaleLeader {
 }
 
 impl Invariant for StaleLeader {
+    wants!(Agreed Applied Demoted Elected Expired Leads Opened Served Vanished);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

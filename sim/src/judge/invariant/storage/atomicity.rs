@@ -23,6 +23,8 @@ pub(crate) struct Atomicity {
 }
 
 impl Invariant for Atomicity {
+    wants!(Commit Durable Opened Refused Replaced Stands Told Unreadable);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

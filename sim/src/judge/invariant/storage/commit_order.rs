@@ -21,6 +21,8 @@ pub(crate) struct CommitOrder {
 }
 
 impl Invariant for CommitOrder {
+    wants!(Commit Opened Repeated Scheduled Told WriteFailed);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,

@@ -8,6 +8,8 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 pub(crate) struct Deletion;
 
 impl Invariant for Deletion {
+    wants!(Commit);
+
     fn observe(
         &mut self,
         _: &Scene<'_>,

@@ -17,6 +17,8 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 pub(crate) struct HostKeys(BTreeSet<MemberId>);
 
 impl Invariant for HostKeys {
+    wants!(DataCompared Ended KeysLeft KeysWrong);
+
     fn observe(
         &mut self,
         scene: &Scene<'_>,
