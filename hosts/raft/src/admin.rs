@@ -4,15 +4,15 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use lessor::backend::Backend;
+use bytes::Bytes;
 use lessor::driver::{LogError, Runtime, TokioRuntime};
 use lessor::{LogIndex, MemberId, Request, RequestError};
 
 use crate::codec::{OLDEST_PROTOCOL, PROTOCOL};
+use crate::recovery::strip_log;
 use crate::storage::backup::NewFile;
-use crate::storage::disk;
 use crate::transport::handshake::{Endpoint, Hello};
-use crate::transport::platform::TokioPlatform;
+use crate::transport::platform::{Platform, TokioPlatform};
 use crate::transport::rpc::client::{Client, RpcError};
 use crate::transport::rpc::{Call, Reply};
 use crate::{GroupError, Security, Status};
@@ -27,6 +27,8 @@ pub struct Admin {
     group: String,
     member: MemberId,
     address: String,
+    /// By default the current tokio runtime.
+    platform: Option<Arc<dyn Platform>>,
 }
 
 /// Why a call of an [`Admin`] failed.
@@ -70,6 +72,7 @@ impl Admin {
             group: group.to_owned(),
             member,
             address: address.to_owned(),
+            platform: None,
         }
     }
 
@@ -141,15 +144,7 @@ impl Admin {
             runtime.run_blocking(move || Ok(NewFile::create(&name)?)).await.map_err(failed)?;
         let mut offset = 0;
         loop {
-            let Reply::Backup(chunk) = call(&client, Call::Backup { offset }).await? else {
-                return Err(unexpected().into());
-            };
-            let chunk = chunk.map_err(|why| {
-                AdminError::Backup(format!("member {}: {why}", self.member).into())
-            })?;
-            let data = chunk
-                .verify()
-                .ok_or_else(|| io::Error::other("checksum mismatch in a backup chunk"))?;
+            let data = self.backup_chunk(&client, offset).await?;
             if data.is_empty() {
                 break;
             }
@@ -158,6 +153,33 @@ impl Admin {
             copy = runtime.run_blocking(append).await.map_err(failed)?;
         }
         runtime.run_blocking(move || finish_backup(copy)).await.map_err(failed)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_platform(self, platform: Arc<dyn Platform>) -> Self {
+        Self { platform: Some(platform), ..self }
+    }
+
+    /// Copies the member's store into memory, for the simulator.
+    #[doc(hidden)]
+    pub async fn download(&self) -> Result<Vec<u8>, AdminError> {
+        let (client, mut bytes) = (self.connect(PROTOCOL), Vec::new());
+        loop {
+            match self.backup_chunk(&client, bytes.len() as u64).await? {
+                chunk if chunk.is_empty() => return Ok(bytes),
+                chunk => bytes.extend_from_slice(&chunk),
+            }
+        }
+    }
+
+    async fn backup_chunk(&self, client: &Client, offset: u64) -> Result<Bytes, AdminError> {
+        let Reply::Backup(chunk) = call(client, Call::Backup { offset }).await? else {
+            return Err(unexpected().into());
+        };
+        let failed = |why| AdminError::Backup(format!("member {}: {why}", self.member).into());
+        let data = chunk.map_err(failed)?.verify();
+        Ok(data.ok_or_else(|| io::Error::other("checksum mismatch in a backup chunk"))?)
     }
 
     async fn change(&self, change: Call) -> Result<(), AdminError> {
@@ -176,7 +198,7 @@ impl Admin {
     }
 
     fn connect(&self, protocol: u16) -> Client {
-        let platform = Arc::new(TokioPlatform::current());
+        let platform = self.platform.clone().unwrap_or_else(|| Arc::new(TokioPlatform::current()));
         let endpoint = Endpoint { platform: platform.clone(), security: self.security.clone() };
         let (hello, address) =
             (Hello::of_admin(protocol, &self.group, self.member), self.address.clone());
@@ -184,12 +206,8 @@ impl Admin {
     }
 }
 
-/// Without its log, the backup has no uncommitted entry and cannot pass for the member.
 fn finish_backup(copy: NewFile) -> Result<LogIndex, LogError> {
-    let mut store = copy.open()?;
-    disk::delete(&store.database())?;
-    let applied = store.load()?.applied;
-    drop(store);
+    let applied = strip_log(copy.open()?)?;
     copy.persist()?;
     Ok(applied)
 }

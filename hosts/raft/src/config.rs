@@ -101,6 +101,11 @@ impl Config {
         self.members.get(&self.member).cloned().ok_or(OpenError::NotAMember(self.member))
     }
 
+    /// The program may change its working directory later.
+    pub(crate) fn absolute_path(&self) -> PathBuf {
+        std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone())
+    }
+
     /// A number that only members have whose group was founded with the same name and the same list.
     pub(crate) fn group_id(&self) -> u64 {
         let founders: Vec<MemberId> = self.members.keys().copied().collect();

@@ -4,6 +4,8 @@ use lessor::{LogIndex, MemberId, Term};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::peer::Stats;
+
 /// The membership of a running group, seen from one of its members. Only the leader can change it.
 ///
 /// Each call can be repeated: what is done already is done.
@@ -16,6 +18,7 @@ pub struct Group {
 #[derive(Debug)]
 pub(crate) enum Ask {
     Change(Change),
+    Stats(oneshot::Sender<Result<Stats, GroupError>>),
     Members(oneshot::Sender<Result<Vec<GroupMember>, GroupError>>),
     Status(oneshot::Sender<Result<Status, GroupError>>),
 }
@@ -152,6 +155,11 @@ impl Group {
     /// [`GroupError::Stopped`].
     pub async fn status(&self) -> Result<Status, GroupError> {
         self.ask(Ask::Status).await
+    }
+
+    #[doc(hidden)]
+    pub async fn stats(&self) -> Result<Stats, GroupError> {
+        self.ask(Ask::Stats).await
     }
 
     async fn change(&self, member: MemberId, belongs: bool) -> Result<(), GroupError> {

@@ -40,6 +40,7 @@ mod metrics;
 mod open;
 mod peer;
 mod recovery;
+mod startup;
 mod storage;
 mod transport;
 
@@ -58,6 +59,17 @@ pub use self::transport::tls::{Tls, TlsError};
 
 /// The version of redb whose types appear in this crate's API.
 pub use redb;
+
+/// What `lessor-sim` needs to run this crate on a simulated machine. Not a stable API.
+#[doc(hidden)]
+pub mod simulation {
+    pub use crate::peer::Stats;
+    pub use crate::recovery::{detach, strip_log};
+    pub use crate::startup::{Server, Startup};
+    pub use crate::storage::backend::StreamingBackend;
+    pub use crate::storage::snapshot::Spools;
+    pub use crate::transport::platform::{ByteStream, Callback, Listener, Platform, Stream};
+}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use lessor::backend::RedbBackend;
 use lessor::driver::{Driver, Handle, Runtime, TokioRuntime};
-use tracing::{Instrument as _, info_span, warn};
+use tracing::{Instrument as _, info_span};
 
+use crate::startup::Startup;
 use crate::storage::backend::StreamingBackend;
-use crate::storage::backup::BackupSource;
 use crate::storage::spool::directory_of;
-use crate::transport::rpc::forward::Forwarder;
-use crate::transport::rpc::server::Service;
-use crate::{Config, Group, OpenError, RaftLog, Settings, Tcp};
+use crate::transport::platform::TokioPlatform;
+use crate::{Config, Group, OpenError};
 
 /// Opens a member of a group, and runs it on the current tokio runtime until it is [stopped](Handle::stop) or its last
 /// handle is dropped.
@@ -43,59 +42,24 @@ pub async fn open(config: Config) -> Result<Handle, OpenError> {
 ///
 /// As [`open`] does.
 pub async fn open_with_group(config: Config) -> Result<(Handle, Group), OpenError> {
-    let (address, group_id) = (config.check()?, config.group_id());
-    let Config { member, path, members, group, tick, joins, cache_bytes, .. } = config;
-    if members.len() % 2 == 0 && !joins {
-        warn!(
-            members = members.len(),
-            "an even cluster size adds no fault tolerance; use an odd number of members"
-        );
-    }
-    let span = info_span!("member", group, member = member.0);
-    let (leases, runtime) = (config.leases.with_drawn_keys(), TokioRuntime::new());
+    // Not the salt of the leases, which a program may have fixed.
+    let seed = lessor::Config::default().with_drawn_keys().id_salt.unwrap_or(config.member.0);
+    let startup = Startup::new(config.clone(), Arc::new(TokioPlatform::current()), seed)?;
+    let span = info_span!("member", group = config.group, member = config.member.0);
+    let (runtime, absolute) = (TokioRuntime::new(), config.absolute_path());
 
-    let file = path.clone();
-    let backend =
-        runtime.run_blocking(move || RedbBackend::open_with_cache(file, cache_bytes)).await?;
-    let backend = (config.store)(backend).synced_by_host();
-    let database = backend.database();
-    // The program may change its working directory.
-    let absolute = std::path::absolute(&path).unwrap_or_else(|_| path.clone());
-    let (backend, spools) = StreamingBackend::new(backend, directory_of(&absolute));
-    let store = BackupSource { database: Arc::downgrade(&database), path: absolute };
+    let open_store = move || RedbBackend::open_with_cache(config.path, config.cache_bytes);
+    let store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
+    let database = store.database();
+    let (backend, spools) = StreamingBackend::new(store, Some(directory_of(&absolute)));
 
-    let listen = config.listen.unwrap_or_else(|| address.clone());
-    let others = members.clone().into_iter().filter(|(other, _)| *other != member);
-    let transport = Tcp::bind(config.security, &group, member, &listen, &address, others);
-    let transport = transport.instrument(span.clone()).await;
-    let transport = transport.map_err(|error| OpenError::Listen { address: listen, error })?;
-    let (route, service) = (Arc::downgrade(&transport.route), transport.service.clone());
-
-    let settings = Settings {
-        member,
-        founders: members.into_keys().filter(|_| !joins).collect(),
-        group: group_id,
-        election_ticks: 10,
-        keep: 10_000,
-        // Not the salt of the leases, which a program may have fixed.
-        seed: lessor::Config::default().with_drawn_keys().id_salt.unwrap_or(member.0),
-    };
-    let of_log = runtime.clone();
-    let log = runtime
-        .run_blocking(move || RaftLog::open(of_log, transport, database, settings, tick))
-        .await;
-    let log = log.map_err(|error| OpenError::Log { path, error })?;
-    let log = log
-        .with_max_log_bytes(config.max_log_bytes)
-        .with_request_timeout(leases.request_timeout)
-        .with_spools(spools);
-    let group = log.group();
+    let (transport, of_log) = (startup.bind().instrument(span.clone()).await?, runtime.clone());
+    let open_log = move || startup.open_log(of_log, transport, database, spools);
+    let (log, server) = runtime.run_blocking(open_log).await?;
+    let (group, leases) = (log.group(), config.leases.with_drawn_keys());
 
     let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
     // The handles report how it ends.
     drop(tokio::spawn(driver.run().instrument(span)));
-    let handle = handle.with_max_request_bytes(config.max_request_bytes);
-    service.get_or_init(|| Service { handle: handle.downgrade(), group: group.clone(), store });
-    let forwarder = Forwarder { route, request_timeout: leases.request_timeout };
-    Ok((if config.forwards { handle.forwarding(forwarder) } else { handle }, group))
+    Ok((server.serve(handle), group))
 }

@@ -88,7 +88,7 @@ fn failed<E: Into<LogError>>(path: &Path) -> impl FnOnce(E) -> OpenError {
 }
 
 /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
-fn detach(leases: RedbBackend, min_index: LogIndex) -> Result<LogIndex, LogError> {
+pub fn detach(leases: RedbBackend, min_index: LogIndex) -> Result<LogIndex, LogError> {
     let mut leases = leases.synced_by_host();
     let database = leases.database();
     if let Some(saved) = disk::load(&database)? {
@@ -99,6 +99,13 @@ fn detach(leases: RedbBackend, min_index: LogIndex) -> Result<LogIndex, LogError
     leases.commit(Transaction { after, applied, digest, reset: false, changes: Vec::new() })?;
     disk::delete(&database)?;
     Ok(applied)
+}
+
+/// Turns a copy of a store into a backup, and returns its index. Without its log, it has no uncommitted entry and
+/// cannot pass for the member.
+pub fn strip_log(mut store: RedbBackend) -> Result<LogIndex, LogError> {
+    disk::delete(&store.database())?;
+    Ok(store.load()?.applied)
 }
 
 /// Brings leases to the end of their log.

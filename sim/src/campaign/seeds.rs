@@ -501,7 +501,8 @@ impl Tally {
         }
         let large = self.seeds.len() >= ENOUGH_FOR_MARKS;
         let shown = |name: &String| !self.hidden.contains(name);
-        let expected = |name: &String| shown(name) && (large || !RARE.contains(&name.as_str()));
+        let expected =
+            |name: &String| shown(name) && (large || RARE.split(' ').all(|rare| rare != name));
         let faults = self.faults.iter().filter(|(_, injected)| injected.effective == 0);
         let faults = faults.filter(|(kind, _)| expected(kind));
         let faults = faults.map(|(kind, injected)| {
@@ -548,9 +549,8 @@ const VERIFIED: u64 = 20;
 const ENOUGH_SEEDS: usize = 100;
 /// And from so many on it must have been everywhere.
 const ENOUGH_FOR_MARKS: usize = 1_500;
-/// In a few seeds of a hundred: a primary with few leases whose clock steps back, a subscriber that waits for its
-/// patience, and a host that does not delete the keys of a lease that ends.
-const RARE: [&str; 4] = ["S16", "S19", "L11", "refuse-deletion"];
+/// What only a few seeds in a hundred reach, most of it because it needs the Raft host.
+const RARE: &str = "S16 S19 S25 S26 S27 L11 L13 L14 L15 L16 L17 L18 refuse-deletion join leave";
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@ use super::{deadline, pool};
 use crate::host::{Options, Testbed};
 use crate::scenario::{
     Action, Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault,
-    Herd, NetworkSettings, PartName, Scenario, Signed, Span, Unsynced, Upkeep,
+    Herd, Injection, NetworkSettings, PartName, Scenario, Signed, Span, Unsynced, Upkeep,
 };
 
 /// How long to try, and on how many cores.
@@ -55,7 +55,9 @@ pub fn shrink(
         testbed.replay_for_verdict(candidate, &options)
     };
     let fails = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
-        fingerprint(&replay(candidate, give_up)) == goal && !give_up.load(Ordering::Relaxed)
+        testbed.check(candidate).is_ok()
+            && fingerprint(&replay(candidate, give_up)) == goal
+            && !give_up.load(Ordering::Relaxed)
     };
     deadline::within(budget.time, &budget.interrupted, |over| {
         let mut search = Search::new(scenario, budget.jobs, over, fails, progress);
@@ -304,9 +306,8 @@ fn weaker(scenario: &Scenario, position: usize) -> Vec<Scenario> {
 }
 
 fn weaker_than(action: &Action) -> Vec<Action> {
-    if let Some(mut injection) = action.injection() {
-        injection.span = injection.span.filter(|span| *span > SECOND).map(half);
-        return injection.span.map(|_| injection.to_action()).into_iter().collect();
+    if let Some(injection) = action.injection() {
+        return injection.simpler().iter().map(Injection::to_action).collect();
     }
     let fault = |fault| vec![Action::Fault(fault)];
     match action {

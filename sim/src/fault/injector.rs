@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 
+use super::Operation;
 use crate::env::active_faults::Link;
 use crate::env::packet::Packet;
 use crate::generate::draw::Draw;
@@ -40,7 +41,9 @@ pub trait Injector: Send + 'static {
 pub struct Context {
     pub(crate) now: Duration,
     pub(crate) member: MemberId,
+    pub(crate) members: u8,
     pub(crate) actions: Vec<Action>,
+    pub(crate) operation: Option<Operation>,
     pub(crate) wake_after: Option<Duration>,
 }
 
@@ -63,9 +66,14 @@ impl Context {
         self.actions.push(Action::Fault(fault));
     }
 
-    /// Sends a client request to the member. Ignores host commands unless the scenario has some.
+    /// Sends a client request to the member. Ignores host commands unless the scenario has some, and grants and
+    /// renews of a lease that a keep-alive guard holds.
     pub fn request(&mut self, request: Request) {
-        let member = Some(self.member);
+        self.request_at(Some(self.member), request);
+    }
+
+    /// `None` stands for the leader.
+    pub(super) fn request_at(&mut self, member: Option<MemberId>, request: Request) {
         self.actions.push(Action::Ask {
             request,
             member,

@@ -2,12 +2,28 @@
 
 mod flap;
 mod injector;
+mod load;
+mod operation;
 mod registry;
+mod trigger;
 
 pub use self::injector::{Context, Injector, Rng};
+pub(crate) use self::operation::{Condition, Operation, Tuning};
 pub(crate) use self::registry::Registry;
 
 /// The built-in injectors.
 pub(crate) fn registry() -> Registry {
-    Registry::default().with::<flap::Flap>("flap")
+    Registry::default()
+        .with::<flap::Flap>("flap")
+        .with::<load::Load>("load")
+        .with::<load::Retry>("retry")
+        .with::<operation::Move>("move")
+        .with::<operation::Oversized>("oversized")
+        .with::<operation::Rebuild>("rebuild")
+        .with::<operation::Refuse>("refuse")
+        .with::<operation::Reset>("reset")
+        .with::<operation::Throttle>("throttle")
+        .with::<operation::ThrottleDisk>("throttle-disk")
+        .with::<operation::Tuning>("tune")
+        .with::<trigger::Trigger>("trigger")
 }

@@ -9,7 +9,7 @@ use toml::Table;
 
 use super::injector::{Injector, Rng};
 use crate::generate::draw::Draw;
-use crate::scenario::{Action, Fault, Injection, PartName, Scenario, Span, Step};
+use crate::scenario::{Fault, Injection, PartName, Scenario, Span, Step};
 
 /// The faults that `inject` steps may name.
 #[derive(Clone, Default)]
@@ -77,10 +77,7 @@ impl Registry {
 
     /// Adds `inject` steps to a generated scenario, unless it was meant to have no faults but elections.
     pub(crate) fn generate(&self, scenario: &mut Scenario) {
-        let is_calm = |step: &Step| {
-            matches!(step.action, Action::Ask { .. } | Action::Fault(Fault::Elect { .. }))
-        };
-        if scenario.steps.iter().all(is_calm) {
+        if scenario.is_calm() {
             return;
         }
         let until = scenario.ending.as_ref().map_or(scenario.duration, |ending| ending.at);

@@ -67,7 +67,7 @@ impl FaultKind {
     pub(super) fn strike(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) {
         let at = draw.moment(limits.until);
         let member = draw.member(limits.members);
-        let lasts = draw.span_ms(200, 20_000);
+        let lasts = draw.span_ms(200, if limits.until.as_secs() < 25 { 8_000 } else { 20_000 });
         let span = Some(Span(lasts));
         let mut then = |fault| {
             let at = at + lasts;

@@ -468,22 +468,18 @@ pub(super) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
     herds
 }
 
-/// Lets each herd leave once it has shown what it can: a few seconds of a thousand leases show what minutes of them do.
-pub(super) fn enough(scenario: &mut Scenario) {
+/// Lets each herd leave after so many renews: a few seconds of a thousand leases show what minutes of them do.
+pub(super) fn enough(scenario: &mut Scenario, renews: u32) {
     let Configs { all, own } = &scenario.config;
     let checkpoints = own.values().chain([all]).map(|config| config.checkpoint_interval).min();
     for herd in &mut scenario.herds {
         let Some(every) = herd.renew_every else { continue };
         let busy = checkpoints.map_or(every, |interval| interval.min(every));
-        let stay = (busy * (ENOUGH / herd.leases)).max(every * 2);
+        let stay = (busy * (renews / herd.leases)).max(every * 2);
         let leave = herd.until.unwrap_or(scenario.duration).min(herd.start + herd.over + stay);
         herd.until = Some(leave).filter(|leave| *leave < scenario.duration);
     }
 }
-
-/// How many renews or checkpoints of one herd. Without a limit, a tenth of all seeds took more than half of a
-/// campaign's time, and found less than the others.
-const ENOUGH: u32 = 1_000;
 
 /// What lessees attach one by one.
 const ITEMS: [&str; 4] = ["a", "b", "c", "d"];

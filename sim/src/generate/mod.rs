@@ -13,15 +13,20 @@ use lessor::{Config, MemberId, Request};
 use self::draw::Draw;
 use self::faults::Limits;
 use crate::scenario::{
-    Action, Clocks, Configs, Delays, Disks, Ending, FaultKind, MemberClock, NetworkSettings,
-    PartName, Scenario, Step, Upkeep,
+    Action, Clocks, Configs, Delays, Disks, Ending, FaultKind, Injection, MemberClock,
+    NetworkSettings, PartName, Scenario, Span, Step, Upkeep,
 };
 
 mod alone;
 pub(crate) mod draw;
 mod faults;
 mod lessees;
+mod operations;
 mod succession;
+mod triggers;
+
+pub(crate) use self::operations::{is_raft_seed, on_raft};
+pub(crate) use self::triggers::add_triggers;
 
 /// The scenario of a seed. Its name is `seed-` and the number.
 #[must_use]
@@ -38,24 +43,15 @@ pub fn generate_alone(seed: u64) -> Scenario {
     alone::on_local_log(&mut Draw::stream(seed, "local"), draw_scenario(seed, true))
 }
 
-/// The same for a group on Raft, to which members are added in some seeds, and from which some are removed.
-pub(crate) fn change_groups(seed: u64, mut scenario: Scenario) -> Scenario {
-    let mut draw = Draw::stream(seed, "groups");
-    let all_heal = scenario.ending.as_ref().filter(|ending| ending.core.is_empty());
-    if let Some(Ending { at, .. }) = all_heal.filter(|_| draw.chance(50)) {
-        faults::change_group(&mut draw, scenario.members, *at, &mut scenario.steps);
-        scenario.steps.sort_by_key(|step| step.at);
-    }
-    scenario
-}
-
 fn draw_scenario(seed: u64, alone: bool) -> Scenario {
     let stream = |name| Draw::stream(seed, name);
     let mut sizes = stream("sizes");
     let members = sizes.weighted(&[(18, 1), (12, 2), (50, 3), (6, 4), (12, 5), (2, 7)]);
     let members = if alone { 1 } else { members };
-    let unrest = sizes.span(10, 120);
-    let rest = sizes.span(60, 150);
+    // The same faults in less time meet each other more often, and few leases get the strictest checks.
+    let is_dense = sizes.chance(80);
+    let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 120) };
+    let rest = sizes.span(60, if is_dense { 70 } else { 150 });
     let ending = ending(&mut stream("ending"), members, unrest);
     let upkeep = upkeep(&mut stream("upkeep"));
     let mut scenario = Scenario {
@@ -89,6 +85,9 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
         herds: lessees::herds(&mut stream("herds"), unrest),
         expects: Vec::new(),
     };
+    for herd in scenario.herds.iter_mut().filter(|_| is_dense) {
+        herd.leases = 1 + herd.leases % 6;
+    }
     extremes(&mut stream("extremes"), &mut scenario.config.all);
     let mut keys = stream("keys");
     if scenario.store == PartName::REDB && keys.chance(40) {
@@ -134,7 +133,7 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
         faults::promotions(&mut promotions, &limits, steps);
     }
     let mut turns = stream("succession");
-    if !alone && turns.chance(3) {
+    if !alone && !is_dense && turns.chance(8) {
         succession::rotate_leaders(&mut turns, &mut scenario);
     } else {
         own_configs(&mut stream("own-configs"), &mut scenario);
@@ -143,7 +142,7 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
     if members > 2 && overtaken.chance(4) {
         faults::overtake(&mut overtaken, &limits, &mut scenario);
     }
-    lessees::enough(&mut scenario);
+    lessees::enough(&mut scenario, if is_dense { 50 } else { 1_000 });
     lessees::before_pauses(&mut stream("before-pauses"), &mut scenario);
     lessees::in_starvation(&mut stream("in-starvation"), &mut scenario);
     lessees::long_keys(&mut stream("long-keys"), &mut scenario);
@@ -275,7 +274,17 @@ fn step(at: Duration, action: Action) -> Step {
     Step { at, line: 0, action }
 }
 
-/// Somebody asks whoever leads, and waits for ever.
+fn inject(
+    fault: &str,
+    member: MemberId,
+    span: Option<Duration>,
+    parameters: toml::Table,
+) -> Action {
+    let fault = PartName::new(fault).expect("it is a valid name");
+    Injection { fault, member, span: span.map(Span), parameters }.to_action()
+}
+
+/// A request to the leader, without a timeout.
 fn ask(request: Request) -> Action {
     ask_of(None, request)
 }
@@ -312,7 +321,7 @@ mod tests {
         for seed in 0..200 {
             let scenario = generate(seed);
             members.insert(scenario.members);
-            let in_group = change_groups(seed, scenario.clone().on_log(PartName::RAFT));
+            let in_group = on_raft(scenario.clone());
             for step in scenario.steps.iter().chain(&in_group.steps) {
                 if let Action::Fault(fault) = &step.action {
                     seen.insert(fault.kind());

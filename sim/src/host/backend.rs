@@ -35,7 +35,14 @@ impl SimBackend {
 
     /// Compares all that is in the store with what should be.
     fn read_back(&mut self) {
-        if let Ok(state) = self.store.whole_state() {
+        // A streaming store would spool its state for the log.
+        let has_streams = self.shared.world().has_streams();
+        let state = if has_streams {
+            self.store.load().map(StateAt::from)
+        } else {
+            self.store.whole_state()
+        };
+        if let Ok(state) = state {
             self.shared.world().read_back(self.member, &state);
         }
     }

@@ -14,12 +14,13 @@ use madsim::task::JoinHandle;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::backend::SimBackend;
-use super::forward::Way;
+use super::forward::Forwarder;
 use super::metrics::Exporter;
+use super::operator::Operator;
 use super::runtime::LesseeClock;
 use super::seat::{Seat, Service, Services};
 use super::testbed::Parts;
-use super::{GLANCE, Shared, TRY_AGAIN, raft};
+use super::{GLANCE, Shared, TRY_AGAIN, lock};
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
@@ -89,6 +90,8 @@ impl Cluster {
         let (handle, time) = (madsim::runtime::Handle::current(), self.shared.time.clone());
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.nodes.values().for_each(|node| handle.kill(node.id()));
+        lock(&self.shared.raft).clear();
+        self.shared.world().abandon();
         drop(self);
         // Whoever waits for the end of a fault, or a while, has done so by then.
         time.sleep(Duration::from_secs(3_600)).await;
@@ -129,7 +132,7 @@ impl Cluster {
             HostAction::EndLog(member) => drop(self.logs.remove(&member)),
             // An engine closes its store shortly before it ends.
             HostAction::OpenAgain(member)
-                if super::lock(&self.shared.stores)
+                if lock(&self.shared.stores)
                     .get(&member)
                     .is_some_and(|store| store.strong_count() == 0) => {}
             HostAction::OpenAgain(member) => {
@@ -191,13 +194,20 @@ impl Cluster {
                 self.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
             }
             HostAction::ChangeGroup { member, joins, after } => {
-                let (shared, services) = (self.shared.clone(), self.services.clone());
-                let operator = self.operator.clone();
+                let (operator, turn) = (self.operator(), self.operator.clone());
                 madsim::task::spawn(async move {
-                    shared.time.sleep(after).await;
-                    let _one_by_one = operator.lock().await;
-                    raft::change_group(shared, services, member, joins).await;
+                    operator.shared.time.sleep(after).await;
+                    let _one_by_one = turn.lock().await;
+                    operator.change_group(member, joins).await;
                 });
+            }
+            HostAction::Rebuild { member, from_backup } => {
+                let operator = self.operator();
+                madsim::task::spawn(async move { operator.rebuild(member, from_backup).await });
+            }
+            HostAction::SendOversized(member) => {
+                let operator = self.operator();
+                madsim::task::spawn(async move { operator.send_oversized(member).await });
             }
             HostAction::Stop(member) => {
                 if let Some(service) = self.service(member) {
@@ -205,6 +215,10 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    fn operator(&self) -> Operator {
+        Operator { shared: self.shared.clone(), services: self.services.clone() }
     }
 
     /// Who answers for a member, if it runs.
@@ -227,7 +241,8 @@ impl Cluster {
             return handle;
         }
         let (shared, services) = (self.shared.clone(), self.services.clone());
-        let handle = handle.forwarding(Way { shared, services, from, call });
+        let rpc = lock(&shared.raft).get(&from).and_then(|process| process.forwarder.clone());
+        let handle = handle.forwarding(Forwarder { shared, services, from, call, rpc });
         // Some callers keep a weak one until they need it.
         handle.downgrade().upgrade().expect("there is a strong one")
     }
@@ -346,6 +361,10 @@ async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Outpu
             return Poll::Pending;
         }
         if wait.is_none() {
+            if shared.world().has_pending_injection() {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let span = shared.world().processor_wait(member);
             wait = (!span.is_zero()).then(|| Box::pin(shared.time.sleep(span)));
         }

@@ -1,5 +1,6 @@
-//! The way of a request from the member that was asked to the one that leads, as `lessor-raft` takes it there: over a
-//! connection, which waits while the link is blocked.
+//! Forwarding to the leader: by the RPC of `lessor-raft`, or by a model for the logs that have none.
+
+use std::sync::Arc;
 
 use lessor::driver::{Forward, Forwarded};
 use lessor::{MemberId, Request, RequestError, Response};
@@ -8,34 +9,46 @@ use tokio::sync::oneshot;
 use super::seat::Services;
 use super::{GLANCE, Shared, lock};
 
-/// The way of one call.
+/// Forwards one call, and reports its progress.
 #[derive(Clone)]
-pub(super) struct Way {
+pub(super) struct Forwarder {
     pub(super) shared: Shared,
     pub(super) services: Services,
     /// The member that was asked.
     pub(super) from: MemberId,
     pub(super) call: u64,
+    pub(super) rpc: Option<Arc<dyn Forward>>,
 }
 
 type Answer = Result<Response, RequestError>;
 
-impl Forward for Way {
+impl Forward for Forwarder {
     fn forward(&self, leader: MemberId, request: Request) -> Forwarded<'_> {
+        if let Some(rpc) = &self.rpc {
+            return Box::pin(async move {
+                let sent = self.shared.tell(|world| world.forwarding_begins(self.call, leader));
+                let answer = rpc.forward(leader, request.clone()).await;
+                self.shared.tell(|world| {
+                    world.forward_returned(self.from, leader, sent);
+                    world.brought_back(self.from, &request, &answer);
+                });
+                answer
+            });
+        }
         let (reply, answer) = oneshot::channel();
         madsim::task::spawn(self.clone().carry(leader, request, reply));
-        let patience = self.shared.world().config(self.from).request_timeout;
+        let timeout = self.shared.world().config(self.from).request_timeout;
         Box::pin(async move {
             tokio::select! {
                 biased;
                 answer = answer => answer.unwrap_or(Err(RequestError::Unknown)),
-                () = self.shared.time.sleep(patience) => Err(RequestError::Unknown),
+                () = self.shared.time.sleep(timeout) => Err(RequestError::Unknown),
             }
         })
     }
 }
 
-impl Way {
+impl Forwarder {
     /// Takes a request there and its answer back. Nothing comes back if nobody is there.
     async fn carry(self, leader: MemberId, request: Request, mut reply: oneshot::Sender<Answer>) {
         self.travel(self.from, leader).await;

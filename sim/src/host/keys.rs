@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use lessor::backend::{Backend, BackendError, RedbBackend, Stored, Undeleted};
 use lessor::{Change, Item, LeaseId, LogIndex, MemberId, RangeDelete, Transaction, Write};
+use lessor_raft::simulation::StreamingBackend;
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend,
     Table, TableDefinition,
@@ -62,6 +63,17 @@ impl KeyHost {
         }
         lock(&self.shared.files).insert(self.member, Arc::downgrade(&store.database()));
         Ok(store.synced_by_host())
+    }
+
+    /// Wraps the store as `lessor_raft::open` does, if the member runs that way.
+    pub(super) fn open_streaming(&self, mount: &Mount) -> Result<Box<dyn Backend>, BackendError> {
+        let store = self.open(mount)?;
+        if !self.shared.world().has_streams() {
+            return Ok(Box::new(store));
+        }
+        let (store, spools) = StreamingBackend::new(store, None);
+        lock(&self.shared.raft).entry(self.member).or_default().spools = spools;
+        Ok(Box::new(store))
     }
 
     /// Opens or creates the file of the store by its name, with all the steps that this takes on a real machine.

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use lessor::{Instant, MemberId};
-use lessor_raft::Group;
 use redb::Database;
 use tokio::sync::Notify;
 
@@ -31,9 +30,12 @@ mod forward;
 mod keys;
 mod log;
 mod metrics;
+mod operator;
+mod platform;
 mod raft;
 mod runtime;
 mod seat;
+mod socket;
 mod tap;
 mod testbed;
 mod time;
@@ -272,8 +274,9 @@ struct SharedState {
     files: Mutex<BTreeMap<MemberId, Weak<Database>>>,
     /// The store that each engine opened last; dead once it is closed.
     stores: Mutex<BTreeMap<MemberId, Weak<()>>>,
-    /// What changes the group of each member on Raft, while it runs.
-    groups: Mutex<BTreeMap<MemberId, Group>>,
+    raft: Mutex<BTreeMap<MemberId, raft::RaftProcess>>,
+    /// By address.
+    listeners: Mutex<BTreeMap<String, platform::Listening>>,
     /// [`Options::give_up`].
     cancelled: Arc<AtomicBool>,
 }
@@ -288,7 +291,8 @@ impl Shared {
             time: Time::current(),
             files: Mutex::default(),
             stores: Mutex::default(),
-            groups: Mutex::default(),
+            raft: Mutex::default(),
+            listeners: Mutex::default(),
             cancelled,
         }))
     }

@@ -1,65 +1,75 @@
-//! The log of `lessor-raft` on a simulated machine: the same code as in production, on a network, a disk and a
-//! clock that fail.
+//! `lessor-raft` on a simulated machine.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use lessor::MemberId;
 use lessor::backend::RedbBackend;
-use lessor::{MemberId, Request};
-use lessor_raft::{GroupError, RaftLog, Settings, Transport};
+use lessor::driver::{Forward, Handle};
+use lessor_raft::simulation::{Server, Spools, Startup};
+use lessor_raft::{Config, Group, RaftLog, Transport};
 
-use super::log::{LogSeat, Network};
-use super::seat::Services;
-use super::{HostError, Shared, SimRuntime, lock};
+use super::log::{AnyLog, LogSeat, Network};
+use super::platform::SimPlatform;
+use super::{HostError, Mount, Shared, lock};
+use crate::env::creation::finish;
 
-/// Opens the log of a member.
-pub(super) fn open(mut seat: LogSeat) -> Result<RaftLog<SimRuntime, Network>, HostError> {
-    let settings = Settings {
-        member: seat.member(),
-        founders: seat.members().collect(),
-        group: 1,
-        election_ticks: 10,
-        // So few that members fall behind and need the whole state.
-        keep: 20 + seat.random() % 200,
-        seed: seat.random(),
-    };
+/// What the stages of a member's start-up leave for each other.
+#[derive(Default)]
+pub(super) struct RaftProcess {
+    pub(super) spools: Spools,
+    server: Option<Server>,
+    pub(super) forwarder: Option<Arc<dyn Forward>>,
+    pub(super) group: Option<Group>,
+}
+
+/// Opens a member's log as `lessor_raft::open` does, or as a host with its own transport does.
+pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
+    let (shared, member) = (seat.shared.clone(), seat.member);
+    let tuning = shared.world().tuning();
+    let mut config = Config::new(member, Mount::STORE, shared.world().configured_members(member));
+    config.joins = seat.members().all(|founder| founder != member);
+    config.leases = shared.world().config(member).clone();
+    config.forwards = shared.world().forwards();
+    config.max_log_bytes = tuning.max_log_bytes;
+    let (tick, request_timeout) = (config.tick, config.leases.request_timeout);
+    let mut startup = Startup::new(config, SimPlatform::of_member(&shared, member), seat.random())?;
+    startup.settings.keep = tuning.keep;
     let database = match seat.store() {
         Some(store) => store,
         // It also begins anew a file that a loss of power left half created.
         None => RedbBackend::with_storage(seat.disk())?.database(),
     };
-    let log = RaftLog::open(seat.runtime(), seat.network(), database, settings, TICK)?;
-    // The lower limits split messages and snapshots, and fill the windows.
-    let log = log.with_max_log_bytes((256 << 10) << (seat.random() % 8));
-    let log = log.with_request_timeout(seat.shared.world().config(seat.member()).request_timeout);
-    lock(&seat.shared.groups).insert(seat.member(), log.group());
+    let mut process = lock(&shared.raft).remove(&member).unwrap_or_default();
+    let has_streams = shared.world().has_streams();
+    let (group, log): (_, Box<dyn AnyLog>) = if has_streams {
+        let transport = finish(startup.bind())?;
+        let (log, server) =
+            startup.open_log(seat.runtime(), transport, database, process.spools.clone())?;
+        (process.forwarder, process.server) = (Some(server.forwarder()), Some(server));
+        (log.group(), Box::new(log))
+    } else {
+        let log = RaftLog::open(seat.runtime(), seat.network(), database, startup.settings, tick)?;
+        let log =
+            log.with_max_log_bytes(tuning.max_log_bytes).with_request_timeout(request_timeout);
+        (log.group(), Box::new(log))
+    };
+    process.group = Some(group.clone());
+    lock(&shared.raft).insert(member, process);
+    madsim::task::spawn(async move {
+        while let Ok(stats) = group.stats().await {
+            shared.tell(|world| world.resources_sampled(member, stats));
+            shared.time.sleep(SAMPLE_INTERVAL).await;
+        }
+    });
     Ok(log)
 }
 
-/// Adds a member to the group or removes it, as somebody does who does not know who leads: asks all again and again.
-pub(super) async fn change_group(
-    shared: Shared,
-    services: Services,
-    member: MemberId,
-    joins: bool,
-) {
-    while !shared.world().has_ended() {
-        let groups = lock(&shared.groups).clone();
-        for (asked, group) in groups {
-            let change =
-                async { if joins { group.add(member).await } else { group.remove(member).await } };
-            match madsim::time::timeout(PATIENCE, change).await {
-                Ok(Ok(())) => return shared.tell(|world| world.group_changed(member, joins)),
-                Ok(Err(GroupError::Leads)) => {
-                    let service = lock(&services).get(&asked).cloned();
-                    if let Some(service) = service {
-                        let demote = service.request(Request::Demote);
-                        let _ = madsim::time::timeout(PATIENCE, demote).await;
-                    }
-                }
-                Ok(Err(_)) | Err(_) => {}
-            }
-        }
-        shared.time.sleep(PATIENCE / 10).await;
+/// Connects an engine to the member's RPC server, if it has one.
+pub(super) fn serve(shared: &Shared, member: MemberId, handle: Handle) -> Handle {
+    match lock(&shared.raft).get_mut(&member).and_then(|process| process.server.take()) {
+        Some(server) => server.serve(handle),
+        None => handle,
     }
 }
 
@@ -73,6 +83,4 @@ impl Transport for Network {
     }
 }
 
-const TICK: Duration = Duration::from_millis(100);
-/// How long somebody waits for a change of the group before they ask somebody else.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

@@ -37,6 +37,9 @@ impl Runtime for SimRuntime {
         let task = madsim::task::spawn(async move {
             let process = shared.world().process_number(member);
             shared.world().blocked(member, process, true);
+            while !shared.check_cancelled() && shared.world().has_pending_injection() {
+                madsim::task::yield_now().await;
+            }
             while shared.world().store_is_held(member) {
                 shared.time.sleep(GLANCE).await;
             }

@@ -186,7 +186,7 @@ impl Seat {
 
     /// From now on this handle answers the requests that are sent to the member.
     pub fn serve(&self, handle: Handle) {
-        self.serve_by(Service::Handle(handle));
+        self.serve_by(Service::Handle(super::raft::serve(&self.shared, self.member, handle)));
     }
 
     /// From now on this answers the requests that are sent to the member. A dropped future is a request that

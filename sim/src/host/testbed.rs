@@ -20,7 +20,7 @@ use super::raft;
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
-use crate::generate::{change_groups, generate, generate_alone};
+use crate::generate::{add_triggers, generate, generate_alone, is_raft_seed, on_raft};
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario};
 
@@ -135,12 +135,12 @@ impl Testbed {
             checkers: registry(),
         };
         none.add_store(PartName::REDB_KEYS.as_str(), |disk, host| KeyedStore::open(&disk, host));
-        none.add_store(PartName::REDB.as_str(), |disk, host| host.open(&disk));
+        none.add_store(PartName::REDB.as_str(), |disk, host| host.open_streaming(&disk));
+        none.logs.insert(PartName::RAFT, Some(Arc::new(raft::open)));
         let parts = none
             .backend(PartName::JOURNAL.as_str(), JournalBackend::new)
             .host(PartName::DRIVER.as_str(), DriverHost)
-            .log(PartName::LOCAL.as_str(), |_| Ok(LocalLog::new()))
-            .log(PartName::RAFT.as_str(), raft::open);
+            .log(PartName::LOCAL.as_str(), |_| Ok(LocalLog::new()));
         Self { store: None, host: None, log: None, ..parts }
     }
 
@@ -293,13 +293,14 @@ impl Testbed {
             scenario.store = PartName::REDB;
         }
         scenario.leave_out_what_its_host_lacks();
+        let is_built_in = self.store.is_none() && self.host.is_none();
         let mut scenario = match &self.log {
-            Some(log) if *log == PartName::RAFT => {
-                change_groups(seed, scenario.on_log(log.clone()))
-            }
+            Some(log) if *log == PartName::RAFT => on_raft(scenario),
+            None if is_built_in && is_raft_seed(&scenario) => on_raft(scenario),
             Some(log) => scenario.on_log(log.clone()),
             None => scenario,
         };
+        add_triggers(&mut scenario);
         self.faults.generate(&mut scenario);
         scenario
     }

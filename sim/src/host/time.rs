@@ -30,6 +30,15 @@ impl Time {
         Sleep { timer: self.0.sleep(duration), slot: None }
     }
 
+    /// Sets a timer that no task owns.
+    pub(super) fn wake_at(&self, at: Duration, slot: &Arc<WakerSlot>) {
+        let mut sleep = self.sleep_exactly(at.saturating_sub(self.elapsed()));
+        let waker = Waker::from(slot.clone());
+        if Pin::new(&mut sleep.timer).poll(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+    }
+
     pub(super) fn sleep_exactly(&self, duration: Duration) -> Sleep {
         let mut sleep = self.sleep(duration);
         if duration < Duration::from_millis(1) {

@@ -2,10 +2,11 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
-use super::{Broken, Event, Fact, Judgements, Scene};
+use super::{Broken, ClusterEvent, Event, Fact, Judgements, Scene};
 use crate::compat;
 use crate::scenario::Scenario;
 
@@ -32,6 +33,11 @@ pub trait Checker: Send + 'static {
 
     /// Checks a fact that the oracle derived from the log or a member's inputs and outputs.
     fn on_fact(&mut self, _scene: &Scene<'_>, _fact: &Fact<'_>) -> Check {
+        Check::skip()
+    }
+
+    #[doc(hidden)]
+    fn on_cluster_event(&mut self, _now: Duration, _event: &ClusterEvent<'_>) -> Check {
         Check::skip()
     }
 }
@@ -123,6 +129,7 @@ type CheckFn = dyn FnMut(Input<'_>) -> Check + Send;
 #[derive(Clone, Copy)]
 pub(super) enum Input<'a> {
     Event(&'a Event<'a>),
+    Cluster(Duration, &'a ClusterEvent<'a>),
     Fact(&'a Scene<'a>, &'a Fact<'a>),
 }
 
@@ -144,6 +151,7 @@ impl Registry {
             let mut checker = Some(new(scenario)).filter(C::applies)?;
             Some(Box::new(move |input| match input {
                 Input::Event(event) => checker.on_event(event),
+                Input::Cluster(now, event) => checker.on_cluster_event(now, event),
                 Input::Fact(scene, fact) => checker.on_fact(scene, fact),
             }))
         };
@@ -166,19 +174,28 @@ impl Registry {
         for (property, _) in &self.0 {
             checks.add_open(property.id, 0);
         }
-        Checkers(self.0.iter().map(|(property, new)| (*property, new(scenario))).collect())
+        let mut checkers = Checkers::default();
+        for (property, new) in &self.0 {
+            match new(scenario) {
+                Some(check) => checkers.active.push((*property, check)),
+                None => checkers.inapplicable.push(property.id),
+            }
+        }
+        checkers
     }
 }
 
-/// The checkers of one run; `None` for those that do not apply.
+/// The checkers of one run.
 #[derive(Default)]
-pub(super) struct Checkers(Vec<(PropertyDef, Option<Box<CheckFn>>)>);
+pub(super) struct Checkers {
+    active: Vec<(PropertyDef, Box<CheckFn>)>,
+    inapplicable: Vec<&'static str>,
+}
 
 impl Checkers {
     pub(super) fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Vec<Broken> {
         let mut failures = Vec::new();
-        for (property, checker) in &mut self.0 {
-            let Some(check) = checker else { continue };
+        for (property, check) in &mut self.active {
             match check(input).0 {
                 Outcome::Skipped => continue,
                 Outcome::Passed => {}
@@ -196,6 +213,6 @@ impl Checkers {
     }
 
     pub(super) fn inapplicable(&self) -> impl Iterator<Item = &'static str> {
-        self.0.iter().filter(|(_, checker)| checker.is_none()).map(|(property, _)| property.id)
+        self.inapplicable.iter().copied()
     }
 }

@@ -1,6 +1,7 @@
 //! Checks a run against the guarantees of docs/SEMANTICS.md.
 
 mod checker;
+mod cluster_event;
 mod event;
 mod fact;
 mod invariant;
@@ -11,6 +12,8 @@ mod violation;
 
 pub(crate) use self::checker::Registry;
 pub use self::checker::{Check, Checker, PropertyDef};
+#[doc(hidden)]
+pub use self::cluster_event::{ClusterEvent, Health, Severity};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
 pub(crate) use self::invariant::registry;

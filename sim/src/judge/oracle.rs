@@ -14,8 +14,8 @@ use crate::env::raft::Note;
 use crate::judge::checker::{Checkers, Input, Registry};
 use crate::judge::fact::FactKind;
 use crate::judge::{
-    Broken, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property, Scene, Unanswered,
-    Violation,
+    Broken, ClusterEvent, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property,
+    Scene, Unanswered, Violation,
 };
 use crate::model::text;
 use crate::model::{Difference, State};
@@ -309,6 +309,17 @@ impl Oracle {
         }
         if let Kind::Ended(_) = event.kind {
             self.tell_deviation();
+        }
+    }
+
+    pub(crate) fn observe_cluster(
+        &mut self,
+        now: Duration,
+        member: Option<MemberId>,
+        event: &ClusterEvent<'_>,
+    ) {
+        for broken in self.checkers.check(Input::Cluster(now, event), &mut self.judged) {
+            self.report_violation(now, member.unwrap_or(NO_MEMBER), broken);
         }
     }
 

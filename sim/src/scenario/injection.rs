@@ -1,5 +1,7 @@
 //! The step that starts a registered fault.
 
+use std::time::Duration;
+
 use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 
@@ -15,4 +17,27 @@ pub(crate) struct Injection {
     pub(crate) span: Option<Span>,
     #[serde(flatten)]
     pub(crate) parameters: toml::Table,
+}
+
+impl Injection {
+    /// Candidates for shrinking: without a parameter or a list element, or for half as long. Some may be invalid.
+    pub(crate) fn simpler(&self) -> Vec<Self> {
+        let mut simpler = Vec::new();
+        for (name, value) in &self.parameters {
+            let mut without = self.clone();
+            without.parameters.remove(name);
+            simpler.push(without);
+            let list =
+                value.as_array().filter(|list| list.len() > 1).map_or(&[][..], Vec::as_slice);
+            for at in 0..list.len() {
+                let mut shorter = self.clone();
+                shorter.parameters[name] = [&list[..at], &list[at + 1..]].concat().into();
+                simpler.push(shorter);
+            }
+        }
+        if let Some(secs @ 2..) = self.span.map(|span| span.0.as_secs()) {
+            simpler.push(Self { span: Some(Span(Duration::from_secs(secs / 2))), ..self.clone() });
+        }
+        simpler
+    }
 }

@@ -22,6 +22,7 @@ mod span;
 mod step;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trigger;
 mod write;
 
 pub use self::check::DELAYS;
@@ -286,6 +287,14 @@ impl Scenario {
         Self::parse("", &self.to_toml()).is_ok_and(|loaded| Self { name, story, ..loaded } == *self)
     }
 
+    /// Whether its only primitive faults are elections.
+    pub(crate) fn is_calm(&self) -> bool {
+        let is_calm = |step: &Step| {
+            matches!(step.action, Action::Ask { .. } | Action::Fault(Fault::Elect { .. }))
+        };
+        self.steps.iter().all(is_calm)
+    }
+
     /// Whether there are commands of the host.
     pub(crate) fn has_host_commands(&self) -> bool {
         self.steps.iter().any(|step| step.action.is_host_command())
@@ -311,6 +320,11 @@ impl Scenario {
     pub(crate) fn log_is_in_store(&self) -> bool {
         self.log_name == PartName::RAFT
             && [PartName::REDB, PartName::REDB_KEYS].contains(&self.store)
+    }
+
+    /// Whether members consist of the parts that `lessor_raft::open` uses.
+    pub(crate) fn runs_raft_host(&self) -> bool {
+        self.log_is_in_store() && self.host == PartName::DRIVER
     }
 
     /// The members that found the group: all that no step adds to it.

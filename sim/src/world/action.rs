@@ -13,7 +13,10 @@ pub(crate) enum HostAction {
     /// End this member's process at once.
     Kill(MemberId),
     /// Drop this member's driver, or end it by its handle, and nothing else of its process.
-    Abort { member: MemberId, by_handle: bool },
+    Abort {
+        member: MemberId,
+        by_handle: bool,
+    },
     /// End this member's log, which tells its engine so.
     EndLog(MemberId),
     /// Open this member's store once more.
@@ -28,7 +31,17 @@ pub(crate) enum HostAction {
         leaves: bool,
     },
     /// Have whoever leads add a member to the group, or remove it, and tell when that is done.
-    ChangeGroup { member: MemberId, joins: bool, after: Duration },
+    ChangeGroup {
+        member: MemberId,
+        joins: bool,
+        after: Duration,
+    },
+    /// Prepare a store from which the cluster can be rebuilt.
+    Rebuild {
+        member: MemberId,
+        from_backup: bool,
+    },
+    SendOversized(MemberId),
     /// Stop this member's driver, gracefully.
     Stop(MemberId),
     /// Let this member's process stand still.
@@ -44,8 +57,17 @@ pub(crate) enum HostAction {
     /// Wait no more for the answer to the call of this number, and drop the guard that came of it.
     GiveUp(u64),
     /// Ask a member, and tell the answer under this number.
-    Call { call: u64, member: MemberId, request: Request },
+    Call {
+        call: u64,
+        member: MemberId,
+        request: Request,
+    },
     /// Have a member's handle keep a lease alive, and tell under this number that the guard lives, why it does
     /// not, and when it has lost its lease.
-    KeepAlive { call: u64, member: MemberId, lease: LeaseId, lessee: usize },
+    KeepAlive {
+        call: u64,
+        member: MemberId,
+        lease: LeaseId,
+        lessee: usize,
+    },
 }

@@ -37,6 +37,7 @@ pub(super) enum Due {
     Arrive(Packet, u64),
     /// The timer of the registered fault of this step.
     Injector(usize),
+    Health,
     Ending,
     Elect,
     Revive(MemberId),

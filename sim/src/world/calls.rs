@@ -49,6 +49,8 @@ pub(super) struct Call {
     lost: bool,
     /// Whether the member that was asked has taken it to the one that leads.
     forwarded: bool,
+    /// The member to which an RPC is carrying it.
+    in_transit: Option<MemberId>,
 }
 
 /// Who asks: a step, a lessee of a herd, or an expectation, by its position.
@@ -165,6 +167,25 @@ impl World {
                 self.agenda.plan(self.now, Due::AskAgain(step));
             }
         }
+    }
+
+    /// A call is handed to the forwarding RPC. Returns the time.
+    pub(crate) fn forwarding_begins(&mut self, call: u64, leader: MemberId) -> Duration {
+        if let Some(call) = self.calls.on_their_way.get_mut(&call) {
+            (call.forwarded, call.in_transit) = (true, Some(leader));
+        }
+        self.now
+    }
+
+    /// A request arrives by RPC. Returns the number of the oldest call that matches, or else a new one.
+    pub(crate) fn remote_request(&mut self, member: MemberId, request: &Request) -> u64 {
+        let known = self.calls.on_their_way.iter_mut().find_map(|(number, call)| {
+            call.in_transit.take_if(|to| *to == member && call.request == *request).map(|_| *number)
+        });
+        self.calls.last += u64::from(known.is_none());
+        let call = known.unwrap_or(self.calls.last);
+        self.emit(Some(member), Kind::Forwarded { call, request });
+        call
     }
 
     /// The member that was asked has taken a call to this one.
@@ -293,8 +314,17 @@ impl World {
             patience.map(|patience| self.agenda.plan(self.now + patience, Due::GiveUp(call)));
         let (sent, of_call) = (self.now, request.clone());
         let (lost, forwarded) = (false, false);
-        let of_call =
-            Call { asker, request: of_call, member, process, sent, given_up, lost, forwarded };
+        let of_call = Call {
+            asker,
+            request: of_call,
+            member,
+            process,
+            sent,
+            given_up,
+            lost,
+            forwarded,
+            in_transit: None,
+        };
         self.calls.on_their_way.insert(call, of_call);
         let is_lost = self.injected.lasting.has(FaultKind::LoseRequests, member)
             && self.goes_by_link(asker, &request);

@@ -24,6 +24,7 @@ impl World {
         self.stable_since = self.now;
         self.phase = Phase::Healed;
         self.links.heal();
+        self.deployment.conditions.clear();
         let all = core.len() >= self.machines.len();
         self.emit(None, Kind::Healed { core: &core, all });
         let ended = self.injected.lasting.end_for(&core);

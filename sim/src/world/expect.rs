@@ -145,13 +145,14 @@ impl World {
         let log = self.scenario.log;
         let change = log.commit + log.apply + log.confirm + self.scenario.disks.latency;
         let losses = self.injected.effective(FaultKind::Lose);
+        let limited = self.deployment.conditions.iter().map(|(.., until)| self.now.min(*until));
         let end = End {
             owed,
             unsettled: self.unsettled(),
             with_old_keys: self.core().into_iter().find(|member| self.keys_are_overdue(*member)),
             primary: leader,
             connected,
-            stable_since: self.stable_since.max(self.clocks_stand_until),
+            stable_since: limited.fold(self.stable_since.max(self.clocks_stand_until), Ord::max),
             clock: leader.map_or(lessor::Instant::ZERO, |leader| self.clock(leader).read(self.now)),
             losses: u32::try_from(losses).unwrap_or(u32::MAX),
             unanswered: Vec::new(),

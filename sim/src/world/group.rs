@@ -57,13 +57,25 @@ impl World {
             return HasEffect::Never;
         }
         self.tell(Some(member), fault, words);
-        self.actions.push_back(HostAction::ChangeGroup { member, joins, after });
+        self.request_change(member, joins, after);
         HasEffect::Later
+    }
+
+    pub(super) fn request_change(&mut self, member: MemberId, joins: bool, after: Duration) {
+        self.deployment.voters.remove(&member);
+        self.deployment.changing.push(member);
+        self.actions.push_back(HostAction::ChangeGroup { member, joins, after });
     }
 
     /// The group has taken a member in, or let it go, whose machine is not needed any more then.
     pub(crate) fn group_changed(&mut self, member: MemberId, joins: bool) {
         self.stable_since = self.now;
+        let changing = &mut self.deployment.changing;
+        changing
+            .remove(changing.iter().position(|other| *other == member).expect("it was requested"));
+        if joins && !changing.contains(&member) {
+            self.deployment.voters.insert(member);
+        }
         if joins {
             self.emit(Some(member), Kind::GroupChanged { joins });
             self.injected.has_effect(FaultKind::Join);

@@ -533,6 +533,8 @@ impl World {
         let (step, Signed { span: Span(by), back }) = (Some(by), by);
         let (way, span) = (if back { "back" } else { "ahead" }, text::span(by));
         self.tell(Some(member), fault, &format!("its clock steps {way} by {span}"));
+        self.deployment.is_disturbed = true;
+        self.machines.of_mut(member).clock_stepped_back |= back;
         let clock = &mut self.machines.of_mut(member).clock;
         clock.step(self.now, by, back);
         let ppm = clock.ppm();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{MemberId, Request};
 
 use super::agenda::Due;
 use super::{Phase, World};
@@ -17,6 +17,8 @@ pub(super) struct Injectors {
     active: Vec<Active>,
     /// How many steps they have appended to the scenario.
     added_steps: usize,
+    /// How many of those have not run.
+    pub(super) pending_steps: usize,
     /// Tells the host that the agenda has changed, since any event can cause that.
     wake_host: Option<Box<dyn Fn() + Send>>,
 }
@@ -79,11 +81,17 @@ impl World {
             let mut context = Context {
                 now: self.now,
                 member: active.member,
+                members: self.scenario.members,
                 actions: Vec::new(),
+                operation: None,
                 wake_after: None,
             };
             let mut has_effect = call(&mut *active.injector, &mut context);
+            if let Some(operation) = context.operation {
+                has_effect |= self.operate(active.member, operation, active.until);
+            }
             if has_effect {
+                self.deployment.is_disturbed = true;
                 self.stable_since = self.now;
             }
             for action in context.actions {
@@ -106,6 +114,11 @@ impl World {
         self.injectors.active = all;
     }
 
+    /// Whether an injector's action has yet to run. Members wait for it, so that it lands in the window it aims at.
+    pub(crate) fn has_pending_injection(&self) -> bool {
+        self.injectors.pending_steps > 0 && !self.has_ended()
+    }
+
     /// The number of steps that the scenario started with.
     pub(super) fn original_steps(&self) -> usize {
         self.scenario.steps.len() - self.injectors.added_steps
@@ -120,6 +133,11 @@ impl World {
                     && fault.is_possible_on(&scenario.log_name)
                     && fault.mistake(scenario.members).is_none()
             }
+            // The keep-alive checker relies on a guard being the only one to renew its lease.
+            Action::Ask {
+                request: Request::Renew { id } | Request::Grant { id: Some(id), .. },
+                ..
+            } => !scenario.herds.iter().any(|herd| herd.keep_alive && herd.has(*id)),
             request @ Action::Ask { .. } => {
                 !request.is_host_command() || scenario.has_host_commands()
             }
@@ -127,6 +145,7 @@ impl World {
         if is_valid {
             scenario.steps.push(step);
             self.injectors.added_steps += 1;
+            self.injectors.pending_steps += 1;
             self.plan_and_wake(Duration::ZERO, Due::Step(self.scenario.steps.len() - 1));
         }
         is_valid

@@ -44,11 +44,11 @@ impl Links {
         MIN_LATENCY + latency + Duration::from_nanos(self.random.next_u64() % jitter.max(1))
     }
 
-    fn loses(&mut self, link: Link) -> bool {
+    pub(super) fn loses(&mut self, link: Link) -> bool {
         self.strikes(self.settings.loss_ppm.max(link.loss_ppm))
     }
 
-    fn doubles(&mut self, link: Link) -> bool {
+    pub(super) fn doubles(&mut self, link: Link) -> bool {
         self.strikes(self.settings.duplicate_ppm.max(link.duplicate_ppm))
     }
 
@@ -82,8 +82,8 @@ impl World {
         self.settle();
     }
 
-    /// Sends a message, or loses it.
-    pub(super) fn post(&mut self, content: Content) {
+    /// Numbers a message, and finds the state of its link.
+    pub(super) fn route(&mut self, content: Content) -> (Packet, Link) {
         self.links.sent += 1;
         let packet = Packet { number: self.links.sent, content };
         let (from, to) = (packet.from(), packet.to());
@@ -94,6 +94,13 @@ impl World {
             link != before
         });
         self.emit(Some(from), Kind::Posted(&packet));
+        (packet, link)
+    }
+
+    /// Sends a message, or loses it.
+    pub(super) fn post(&mut self, content: Content) {
+        let (packet, link) = self.route(content);
+        let (from, to) = (packet.from(), packet.to());
         if link.blocked {
             self.disturb(&packet, Disturbance::Blocked);
             return self.injected.meets(|fault| fault.blocks(from, to));
@@ -123,7 +130,7 @@ impl World {
         is_open.then(|| self.scenario.network.latency + link.slower)
     }
 
-    fn disturb(&mut self, packet: &Packet, disturbance: Disturbance) {
+    pub(super) fn disturb(&mut self, packet: &Packet, disturbance: Disturbance) {
         let (from, message) = (packet.from(), packet.number);
         self.emit(Some(from), Kind::Disturbed { message, disturbance });
     }

@@ -57,6 +57,16 @@ pub(super) struct Machine {
     /// A power cut that waits.
     pub(super) crashing: Option<Crashing>,
     pub(super) keys: KeysLeft,
+    /// How often its address has changed.
+    pub(super) moves: u32,
+    /// Connections older than this break at their next write.
+    pub(super) reset_at: Duration,
+    /// When the slow disk operations in flight end, and those of them that count as a hang.
+    pub(super) slow_until: Duration,
+    pub(super) hung_until: Duration,
+    /// The bytes whose writing was already timed.
+    pub(super) bytes_timed: u64,
+    pub(super) clock_stepped_back: bool,
 }
 
 /// The keys of a member's host whose leases have ended, and when the host must be asked again to delete them: a second
@@ -240,6 +250,12 @@ impl Machine {
             keys: KeysLeft::default(),
             has_lost_its_log: false,
             log_fails: false,
+            moves: 0,
+            reset_at: Duration::ZERO,
+            slow_until: Duration::ZERO,
+            hung_until: Duration::ZERO,
+            bytes_timed: 0,
+            clock_stepped_back: false,
         }
     }
 
@@ -284,6 +300,7 @@ impl Machine {
     /// Its process ends at once, and what that had begun does not go on.
     pub(super) fn loses_its_process(&mut self) {
         self.committing = 0;
+        (self.slow_until, self.hung_until) = (Duration::ZERO, Duration::ZERO);
         self.write_failed = false;
     }
 

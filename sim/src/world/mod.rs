@@ -25,6 +25,7 @@ use crate::scenario::{self, Expectation, FaultKind, PartName, Scenario};
 
 use self::agenda::{Agenda, Due};
 use self::calls::Calls;
+use self::deployment::Deployment;
 use self::elections::Elections;
 use self::guard::Herds;
 use self::injected::Injected;
@@ -37,11 +38,13 @@ use self::watch::Watch;
 mod action;
 mod agenda;
 mod calls;
+mod deployment;
 mod elections;
 mod ending;
 mod expect;
 mod group;
 mod guard;
+mod health;
 mod inject;
 mod injected;
 mod injectors;
@@ -51,13 +54,16 @@ mod member;
 mod process;
 mod recorded;
 mod report;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod watch;
 
 pub(crate) use self::action::HostAction;
+pub(crate) use self::deployment::Restored;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
+pub(crate) use self::streams::{Pipe, Readable, Written};
 
 /// A scenario that is being replayed.
 pub(crate) struct World {
@@ -77,6 +83,7 @@ pub(crate) struct World {
     log: Consensus,
     machines: Machines,
     links: Links,
+    deployment: Deployment,
     herds: Herds,
     calls: Calls,
     injected: Injected,
@@ -140,6 +147,7 @@ impl World {
             actions: VecDeque::new(),
             machines: Machines::new(scenario),
             links: Links::new(scenario.network, stream(scenario.seed, NETWORK)),
+            deployment: Deployment::new(scenario),
             herds: Herds::default(),
             calls: Calls::default(),
             injected: Injected::default(),
@@ -178,6 +186,9 @@ impl World {
         for (number, (at, lessee)) in lessees.enumerate() {
             self.agenda.plan(at, Due::Lessee(number));
             self.herds.lessees.push(lessee);
+        }
+        if scenario.runs_raft_host() {
+            self.agenda.plan(Duration::ZERO, Due::Health);
         }
         if let Some(ending) = &scenario.ending {
             self.agenda.plan(ending.at, Due::Ending);
@@ -255,6 +266,10 @@ impl World {
                 Due::Send(packet) => self.hand_over(packet),
                 Due::Arrive(packet, process) => self.arrive(packet, process),
                 Due::Injector(step) => self.wake_injector(step),
+                Due::Health => {
+                    self.sample_health();
+                    self.agenda.plan(self.now + health::SAMPLE_INTERVAL, Due::Health);
+                }
                 Due::Ending => self.begin_ending(),
                 Due::Elect => self.hold_election(),
                 Due::Revive(member) => self.revive(member),
@@ -286,6 +301,11 @@ impl World {
     fn poll_timeout(&self) -> Duration {
         let next = self.agenda.poll_timeout().into_iter().chain(self.log.poll_timeout());
         next.chain([self.scenario.duration]).chain(self.until).min().unwrap_or_default()
+    }
+
+    /// Ends a run that was cancelled, so that its tasks end too.
+    pub(crate) fn abandon(&mut self) {
+        self.phase = Phase::Over;
     }
 
     /// The next thing to be done.
@@ -331,7 +351,7 @@ impl World {
     /// Those that found the group.
     #[must_use]
     pub(crate) fn founders(&self) -> Vec<MemberId> {
-        self.scenario.founders().collect()
+        self.deployment.founders.clone()
     }
 
     /// Whether a member's machine has lost its power.
@@ -388,14 +408,18 @@ impl World {
         if let Some(injection) = self.scenario.steps[step].action.injection() {
             return self.start_injector(step, &injection);
         }
-        if step >= self.original_steps() && self.phase != Phase::Faulty {
-            return;
+        if step >= self.original_steps() {
+            self.injectors.pending_steps -= 1;
+            if self.phase != Phase::Faulty {
+                return;
+            }
         }
         match self.scenario.steps[step].action.clone() {
             scenario::Action::Ask { .. } => self.ask_of_step(step, false),
             scenario::Action::Fault(fault) => {
                 self.stable_since = self.now;
                 self.fault(step, &fault);
+                self.sample_health();
             }
         }
         self.settle();
@@ -409,6 +433,7 @@ impl World {
         machine.inherited = machine.committing;
         (machine.resigned, machine.log_fails) = (false, false);
         machine.heard_by.clear();
+        machine.clock_stepped_back = false;
         machine.keys.are_forgotten();
         self.actions.push_back(HostAction::Boot(member));
     }
@@ -424,6 +449,7 @@ impl World {
         let all_down = self.machines.iter().all(|(_, machine)| !machine.is_started());
         self.emit(Some(member), Kind::Down { all: all_down && self.machines.len() > 1 });
         self.log.crash(self.now, member);
+        self.sample_health();
         if self.phase != Phase::Faulty {
             self.agenda.plan(self.now + REVIVAL, Due::Revive(member));
         }
@@ -506,5 +532,6 @@ const ELECTIONS: u64 = 3;
 const NETWORK: u64 = 4;
 const LOGS: u64 = 5;
 const STORES: u64 = 6;
+const TUNING: u64 = 7;
 /// After this time a member of the core that ended is started again.
 const REVIVAL: Duration = Duration::from_millis(500);

@@ -24,8 +24,13 @@ use crate::scenario::{CrashWhen, Fault, FaultKind, Unsynced};
 impl World {
     /// How long a member's disk takes for what it is asked.
     pub(crate) fn disk_latency(&mut self, member: MemberId) -> Duration {
-        let slower = self.injected.lasting.slower_disk(member);
+        let slower = self.injected.lasting.slower_disk(member) + self.write_time(member);
         if !slower.is_zero() {
+            let machine = self.machines.of_mut(member);
+            machine.slow_until = machine.slow_until.max(self.now + slower);
+            if slower >= super::health::HANG {
+                machine.hung_until = machine.slow_until;
+            }
             self.emit(Some(member), Kind::SlowDisk(slower));
             self.injected.meets_member(FaultKind::SlowDisk, member);
         }
@@ -91,7 +96,7 @@ impl World {
     }
 
     /// All members were restored from this state: what came later in the log is gone.
-    fn begin_log_anew(&mut self, stored: &Stored, data: Option<&HostData>) {
+    pub(super) fn begin_log_anew(&mut self, stored: &Stored, data: Option<&HostData>) {
         let Stored { applied, snapshot, .. } = stored;
         let mut term = Term(0);
         self.order(|raft, _| term = raft.begin_anew(*applied));

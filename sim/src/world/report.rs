@@ -98,6 +98,7 @@ impl World {
             .chain(NEEDS_KEYS.into_iter().filter(|_| self.scenario.store != PartName::REDB_KEYS))
             .filter(|name| *name != Property::S20.id() || !self.scenario.has_host_commands())
             .chain(["commit-gone"].into_iter().filter(|_| !self.scenario.log_is_in_store()))
+            .chain(["blocked", "doubled", "lost"].into_iter().filter(|_| self.has_streams()))
             .chain(NEEDS_RAFT.into_iter().filter(|_| self.scenario.log_name != PartName::RAFT))
             .chain(NEEDS_OTHERS.into_iter().filter(|_| self.machines.len() == 1))
             .collect()

@@ -67,15 +67,24 @@ pub(crate) struct Peer {
     /// The index of a snapshot that format 1 left in the log.
     inline_snapshot: Option<u64>,
     disk_stalls: u64,
+    largest_message: u64,
 }
 
-/// What the metrics report besides the status.
-#[derive(Clone, Copy, Default)]
-#[cfg_attr(not(feature = "metrics"), expect(dead_code))]
-pub(crate) struct Stats {
-    pub(crate) disk_stalls: u64,
-    pub(crate) snapshots_sent: u64,
-    pub(crate) log_bytes: u64,
+/// Counters and resource use, for the metrics and the simulator.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stats {
+    /// Saves that took longer than an election timeout.
+    pub disk_stalls: u64,
+    /// Snapshot transfers started.
+    pub snapshots_sent: u64,
+    /// The size of the uncompacted log.
+    pub log_bytes: u64,
+    /// The part of it that is not applied.
+    pub unapplied_bytes: u64,
+    /// The part of it that waits for the disk.
+    pub unsaved_bytes: u64,
+    /// The size of the largest message received.
+    pub largest_message: u64,
 }
 
 impl Peer {
@@ -136,6 +145,7 @@ impl Peer {
             receiver: SnapshotReceiver::new(spools),
             inline_snapshot: saved.inline_snapshot.map(|snapshot| snapshot.get_metadata().index),
             disk_stalls: 0,
+            largest_message: 0,
         };
         match first_event {
             // The leases must not know of a log that a power loss could take away.
@@ -211,6 +221,7 @@ impl Peer {
     ///
     /// This member has lost some of its log or is of a different group, so it must not vote again.
     pub(crate) fn handle_message(&mut self, from: MemberId, bytes: &[u8]) -> Result<(), RaftError> {
+        self.largest_message = self.largest_message.max(bytes.len() as u64);
         let Some(Envelope { stores, protocol, control, message }) = codec::decode(bytes) else {
             debug!(member = from.0, "dropped a malformed message");
             return Ok(());
@@ -376,12 +387,14 @@ impl Peer {
         self.node.raft.state == StateRole::Leader
     }
 
-    #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
     pub(crate) fn stats(&self) -> Stats {
         Stats {
             disk_stalls: self.disk_stalls,
             snapshots_sent: self.sender.started(),
             log_bytes: self.node.store().bytes_after(0),
+            unapplied_bytes: self.node.store().bytes_after(self.applied.0),
+            unsaved_bytes: self.node.store().bytes_after(self.node.raft.raft_log.persisted),
+            largest_message: self.largest_message,
         }
     }
 

@@ -11,16 +11,18 @@ use super::snapshot::{self, Exchange, Spools};
 use super::spool::{BUFFER_BYTES, Spool};
 use crate::lock;
 
-pub(crate) struct StreamingBackend {
+/// A store whose snapshots go through spools.
+pub struct StreamingBackend {
     store: RedbBackend,
     exchange: Arc<Exchange>,
 }
 
 impl StreamingBackend {
-    /// The log of the same member must use the returned spools.
-    pub(crate) fn new(store: RedbBackend, directory: &Path) -> (Self, Spools) {
+    /// The log of the same member must use the returned spools. Without a directory they are in memory.
+    pub fn new(store: RedbBackend, directory: Option<&Path>) -> (Self, Spools) {
         let (outgoing, incoming) = (Mutex::default(), Mutex::default());
-        let exchange = Arc::new(Exchange { directory: directory.to_owned(), outgoing, incoming });
+        let exchange =
+            Arc::new(Exchange { directory: directory.map(Path::to_owned), outgoing, incoming });
         (Self { store, exchange: exchange.clone() }, Spools::shared(exchange))
     }
 }
@@ -42,14 +44,14 @@ impl Backend for StreamingBackend {
 
     /// Leaves the snapshot in the exchange, and returns only its index.
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
-        let directory = &*self.exchange.directory;
+        let directory = self.exchange.directory.as_deref();
         let failed = |error| {
             BackendError::other(format!(
                 "{}: cannot spool a snapshot: {error}",
-                directory.display()
+                directory.unwrap_or(Path::new("memory")).display()
             ))
         };
-        let spool = Spool::new(Some(directory));
+        let spool = Spool::new(directory);
         let mut image = snapshot::encode(&self.store.load()?.into(), spool).map_err(failed)?;
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, image.spool.clone());
         self.store.write_host_state(&mut out)?;
@@ -58,6 +60,10 @@ impl Backend for StreamingBackend {
         let applied = LogIndex(image.index);
         *lock(&self.exchange.outgoing) = Some(image);
         Ok(StateAt { applied, ..StateAt::default() })
+    }
+
+    fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        self.store.host_state()
     }
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {

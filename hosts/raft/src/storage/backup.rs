@@ -11,24 +11,27 @@ use redb::Database;
 use tempfile::NamedTempFile;
 
 use super::disk;
+use super::snapshot::Spools;
 use super::spool::{BUFFER_BYTES, Spool, directory_of};
+use crate::transport::platform::Platform;
 
 /// The store of a running member.
 #[derive(Clone)]
 pub(crate) struct BackupSource {
     pub(crate) database: Weak<Database>,
     pub(crate) path: PathBuf,
+    pub(crate) spools: Spools,
 }
 
 impl BackupSource {
     /// Copies the file with everything applied so far. Writes wait for this local copy, but not for the download.
-    pub(crate) fn capture(&self) -> Result<Spool, LogError> {
+    pub(crate) fn capture(&self, platform: &dyn Platform) -> Result<Spool, LogError> {
         let database = self.database.upgrade().ok_or("the member has stopped")?;
         // Applied entries reach the file with the next durable commit.
         disk::commit(&database, |_| Ok(()))?;
         let _write_lock = database.begin_write()?;
-        let mut spool = Spool::new(Some(directory_of(&self.path)));
-        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, File::open(&self.path)?), &mut spool)?;
+        let (file, mut spool) = (platform.open_file(&self.path)?, self.spools.create());
+        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut spool)?;
         Ok(spool)
     }
 }

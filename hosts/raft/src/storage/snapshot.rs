@@ -41,11 +41,11 @@ pub(crate) enum JobResult {
 
 /// Where snapshots are spooled. By default in memory, and the host's bytes travel in [`StateAt`].
 #[derive(Clone, Default)]
-pub(crate) struct Spools(Option<Arc<Exchange>>);
+pub struct Spools(Option<Arc<Exchange>>);
 
 /// Passes spools between the log and a [`StreamingBackend`](super::backend::StreamingBackend), past the driver.
 pub(super) struct Exchange {
-    pub(super) directory: PathBuf,
+    pub(super) directory: Option<PathBuf>,
     pub(super) outgoing: Mutex<Option<Image>>,
     /// Positioned at the host's bytes; `None` if there are none.
     pub(super) incoming: Mutex<Option<Spool>>,
@@ -57,7 +57,7 @@ impl Spools {
     }
 
     pub(crate) fn create(&self) -> Spool {
-        Spool::new(self.0.as_ref().map(|exchange| &*exchange.directory))
+        Spool::new(self.0.as_ref().and_then(|exchange| exchange.directory.as_deref()))
     }
 
     pub(crate) fn run(&self, job: Job) -> JobResult {

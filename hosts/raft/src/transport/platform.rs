@@ -1,25 +1,49 @@
 //! Byte streams, timers and tasks: all that the transport needs from the system, and all that a simulation replaces.
 
+use std::fmt::Debug;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use lessor::Request;
+use lessor::driver::{Runtime, TokioRuntime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
-pub(crate) trait Platform: Send + Sync {
+/// The operating system of a member.
+pub trait Platform: Debug + Send + Sync {
+    /// Opens a connection.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
+    /// Accepts connections.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
+    /// Waits, on a monotonic clock.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
+    /// Starts a task.
     fn spawn_detached(&self, task: BoxFuture<'static, ()>);
+    /// Runs work that blocks.
+    fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()>;
+    /// Opens a file for reading. This blocks.
+    fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>>;
+
+    /// Notes a remote request. The callback runs when it has a response, and is dropped if it is cancelled.
+    fn observe_request(&self, _request: &Request) -> Option<Callback> {
+        None
+    }
 }
 
-pub(crate) type Stream = Box<dyn ByteStream>;
-pub(crate) type Listener = BoxStream<'static, io::Result<Stream>>;
+/// A function to call once.
+pub type Callback = Box<dyn FnOnce() + Send>;
+/// A connection.
+pub type Stream = Box<dyn ByteStream>;
+/// Incoming connections.
+pub type Listener = BoxStream<'static, io::Result<Stream>>;
 
-pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// Both directions of a connection.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
@@ -64,6 +88,16 @@ pub(crate) async fn timeout<T>(
     }
 }
 
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    platform: &dyn Platform,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let (sender, result) = oneshot::channel();
+    platform.run_blocking(Box::new(move || drop(sender.send(work())))).await;
+    result.await.expect("the work has run")
+}
+
+#[derive(Debug)]
 pub(crate) struct TokioPlatform(tokio::runtime::Handle);
 
 impl TokioPlatform {
@@ -89,6 +123,14 @@ impl Platform for TokioPlatform {
 
     fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
         drop(self.0.spawn(task));
+    }
+
+    fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
+        Box::pin(TokioRuntime::new().run_blocking(work))
+    }
+
+    fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>> {
+        Ok(Box::new(std::fs::File::open(path)?))
     }
 }
 

@@ -56,8 +56,16 @@ impl Tcp {
         others: impl IntoIterator<Item = (MemberId, String)>,
     ) -> io::Result<Self> {
         let endpoint = Endpoint { platform: Arc::new(TokioPlatform::current()), security };
+        Self::bind_on(endpoint, Hello::of_member(group, member, address), listen, others).await
+    }
+
+    pub(crate) async fn bind_on(
+        endpoint: Endpoint,
+        own: Hello,
+        listen: &str,
+        others: impl IntoIterator<Item = (MemberId, String)>,
+    ) -> io::Result<Self> {
         let listener = endpoint.platform.listen(listen).await?;
-        let own = Hello::of_member(group, member, address);
         let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
         let ((sender, inbox), service) = (mpsc::channel(QUEUE), Arc::new(OnceLock::new()));
         let acceptor =

@@ -181,7 +181,6 @@ fn is_blind(id: &str) -> bool {
 }
 
 /// What the canary of a [`Checker`] asserts, so that `every_property_has_a_canary` sees it.
-#[allow(dead_code, reason = "the registry may be empty")]
 pub(crate) fn fails<C: Checker>(check: &Check) -> bool {
     check.is_failure() && !is_blind(C::PROPERTY.id)
 }

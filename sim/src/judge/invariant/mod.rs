@@ -28,6 +28,7 @@ macro_rules! wants {
 }
 
 mod client;
+mod cluster;
 mod conformance;
 mod driver;
 mod expiry;
@@ -68,6 +69,15 @@ pub trait Invariant: Send {
 /// The built-in [`Checker`](super::Checker)s. Add one with a line `.with(subject::file::Type::new)`.
 pub(crate) fn registry() -> Registry {
     Registry::default()
+        .with(cluster::resources::Resources::new)
+        .with(cluster::membership::Membership::new)
+        .with(cluster::backup::Backup::new)
+        .with(cluster::availability::Availability::new)
+        .with(cluster::availability::Service::new)
+        .with(cluster::handover::Handover::new)
+        .with(cluster::stability::Stability::new)
+        .with(cluster::catch_up::CatchUp::new)
+        .with(cluster::redirect::Redirect::new)
 }
 
 /// The checkers of [`Property`], in the order in which they run.

@@ -65,6 +65,14 @@ impl Oracle {
         &self.agreed
     }
 
+    pub(crate) fn state_at(&self, index: LogIndex) -> State {
+        let mut state = State::default();
+        for entry in self.log.iter().take_while(|entry| entry.index <= index) {
+            state.apply(entry);
+        }
+        state
+    }
+
     /// The last entry that the log has committed.
     #[must_use]
     pub fn last_committed(&self) -> LogIndex {

@@ -64,6 +64,7 @@ impl Route {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Forwarder {
     /// Weak, so that a handle keeps no connection open after its member has ended.
     pub(crate) route: Weak<Route>,

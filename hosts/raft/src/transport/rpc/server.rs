@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
-use lessor::driver::{LogError, Runtime, TokioRuntime, WeakHandle};
+use lessor::driver::{LogError, WeakHandle};
 use lessor::{Request, RequestError, Response};
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::unconstrained;
@@ -19,6 +19,7 @@ use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::QUEUE;
 use crate::transport::frame::Connection;
+use crate::transport::platform::{Platform, run_blocking};
 
 const BACKUP_CHUNK_BYTES: u64 = 1 << 20;
 const NO_LEADER: RequestError = RequestError::NotPrimary { leader: None };
@@ -28,6 +29,7 @@ pub(crate) struct Service {
     pub(crate) handle: WeakHandle,
     pub(crate) group: Group,
     pub(crate) store: BackupSource,
+    pub(crate) platform: Arc<dyn Platform>,
 }
 
 /// Returns when the connection ends, which cancels its calls.
@@ -97,14 +99,13 @@ async fn dispatch(service: Option<&Service>, call: Call, backup: &OnceCell<Spool
 
 impl Service {
     async fn request(&self, request: Request) -> Result<Response, RequestError> {
-        match self
-            .handle
-            .upgrade()
-            .ok_or(NO_LEADER)?
-            .request(request)
-            .await
-            .map_err(RequestError::from)
-        {
+        let handle = self.handle.upgrade().ok_or(NO_LEADER)?;
+        let on_response = self.platform.observe_request(&request);
+        let response = handle.request(request).await;
+        if let Some(callback) = on_response {
+            callback();
+        }
+        match response.map_err(RequestError::from) {
             // A caller of protocol 4 would take this for the end of its own member.
             Err(RequestError::Stopped) => Err(NO_LEADER),
             response => response,
@@ -112,11 +113,10 @@ impl Service {
     }
 
     async fn backup(&self, backup: &OnceCell<Spool>, offset: u64) -> Result<Checksummed, LogError> {
-        let (runtime, store) = (TokioRuntime::new(), self.store.clone());
-        let spool =
-            backup.get_or_try_init(|| runtime.run_blocking(move || store.capture())).await?.clone();
-        Ok(Checksummed::new(
-            runtime.run_blocking(move || spool.read_at(offset, BACKUP_CHUNK_BYTES)).await?,
-        ))
+        let (platform, store) = (self.platform.clone(), self.store.clone());
+        let capture = || run_blocking(&*self.platform, move || store.capture(&*platform));
+        let spool = backup.get_or_try_init(capture).await?.clone();
+        let read = move || spool.read_at(offset, BACKUP_CHUNK_BYTES);
+        Ok(Checksummed::new(run_blocking(&*self.platform, read).await?))
     }
 }

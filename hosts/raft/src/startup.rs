@@ -1,0 +1,108 @@
+//! The stages of [`open`](crate::open), on any platform.
+
+use std::sync::{Arc, OnceLock};
+
+use lessor::driver::{Forward, Handle, Runtime};
+use redb::Database;
+use tracing::warn;
+
+use crate::storage::backup::BackupSource;
+use crate::storage::snapshot::Spools;
+use crate::transport::handshake::{Endpoint, Hello};
+use crate::transport::platform::Platform;
+use crate::transport::rpc::forward::Forwarder;
+use crate::transport::rpc::server::Service;
+use crate::{Config, Group, OpenError, RaftLog, Settings, Tcp};
+
+/// A member whose configuration is valid.
+pub struct Startup {
+    /// The settings of its log.
+    pub settings: Settings,
+    config: Config,
+    platform: Arc<dyn Platform>,
+    address: String,
+}
+
+impl Startup {
+    /// Checks the configuration. `seed` is [`Settings::seed`].
+    pub fn new(config: Config, platform: Arc<dyn Platform>, seed: u64) -> Result<Self, OpenError> {
+        let address = config.check()?;
+        if config.members.len().is_multiple_of(2) && !config.joins {
+            warn!(
+                members = config.members.len(),
+                "an even cluster size adds no fault tolerance; use an odd number of members"
+            );
+        }
+        let settings = Settings {
+            member: config.member,
+            founders: config.members.keys().copied().filter(|_| !config.joins).collect(),
+            group: config.group_id(),
+            election_ticks: 10,
+            keep: 10_000,
+            seed,
+        };
+        Ok(Self { settings, config, platform, address })
+    }
+
+    /// Listens, and starts to dial the other members.
+    pub async fn bind(&self) -> Result<Tcp, OpenError> {
+        let Config { member, members, group, listen, security, .. } = &self.config;
+        let listen = listen.as_ref().unwrap_or(&self.address);
+        let others = members.clone().into_iter().filter(|(other, _)| other != member);
+        let endpoint = Endpoint { platform: self.platform.clone(), security: security.clone() };
+        let own = Hello::of_member(group, *member, &self.address);
+        let transport = Tcp::bind_on(endpoint, own, listen, others).await;
+        transport.map_err(|error| OpenError::Listen { address: listen.clone(), error })
+    }
+
+    /// Reads the log. This blocks.
+    pub fn open_log<R: Runtime>(
+        self,
+        runtime: R,
+        transport: Tcp,
+        database: Arc<Database>,
+        spools: Spools,
+    ) -> Result<(RaftLog<R, Tcp>, Server), OpenError> {
+        let Self { settings, config, platform, .. } = self;
+        let request_timeout = config.leases.request_timeout;
+        let forwarder = Forwarder { route: Arc::downgrade(&transport.route), request_timeout };
+        let service = transport.service.clone();
+        let store = BackupSource {
+            database: Arc::downgrade(&database),
+            path: config.absolute_path(),
+            spools: spools.clone(),
+        };
+        let log = RaftLog::open(runtime, transport, database, settings, config.tick)
+            .map_err(|error| OpenError::Log { path: config.path.clone(), error })?
+            .with_max_log_bytes(config.max_log_bytes)
+            .with_request_timeout(request_timeout)
+            .with_spools(spools);
+        let server = Server { group: log.group(), config, platform, forwarder, service, store };
+        Ok((log, server))
+    }
+}
+
+/// The RPC server of a member whose engine is not open yet.
+pub struct Server {
+    config: Config,
+    platform: Arc<dyn Platform>,
+    forwarder: Forwarder,
+    service: Arc<OnceLock<Service>>,
+    store: BackupSource,
+    group: Group,
+}
+
+impl Server {
+    /// What forwards this member's requests.
+    pub fn forwarder(&self) -> Arc<dyn Forward> {
+        Arc::new(self.forwarder.clone())
+    }
+
+    /// Starts to serve calls, and returns the handle for local callers.
+    pub fn serve(self, handle: Handle) -> Handle {
+        let Self { config, platform, forwarder, service, store, group } = self;
+        let handle = handle.with_max_request_bytes(config.max_request_bytes);
+        service.get_or_init(|| Service { handle: handle.downgrade(), group, store, platform });
+        if config.forwards { handle.forwarding(forwarder) } else { handle }
+    }
+}

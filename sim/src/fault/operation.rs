@@ -1,0 +1,129 @@
+//! Faults that change how members are deployed, for which [`Fault`] has no variant.
+
+use std::num::NonZeroU32;
+
+use serde::{Deserialize, Serialize};
+
+use super::injector::{Context, Injector};
+use crate::scenario::Fault;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Operation {
+    Tune(Tuning),
+    Impose(Condition),
+    ResetConnections,
+    Move,
+    Rebuild { from_backup: bool },
+    SendOversized,
+}
+
+/// Lasts as long as its step. Rates are in bytes per second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Condition {
+    Bandwidth(NonZeroU32),
+    DiskThroughput(NonZeroU32),
+    Refusing,
+}
+
+/// The limits and the transport of all Raft members.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Tuning {
+    pub(crate) max_log_bytes: u64,
+    pub(crate) keep: u64,
+    /// Uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
+    #[serde(default)]
+    pub(crate) datagrams: bool,
+}
+
+impl Injector for Tuning {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Tune(*self));
+    }
+}
+
+/// Limits each of a member's connections.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Throttle {
+    bytes_per_second: NonZeroU32,
+}
+
+impl Injector for Throttle {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Impose(Condition::Bandwidth(self.bytes_per_second)));
+    }
+}
+
+/// Limits the writes to a member's disk.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ThrottleDisk {
+    bytes_per_second: NonZeroU32,
+}
+
+impl Injector for ThrottleDisk {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation =
+            Some(Operation::Impose(Condition::DiskThroughput(self.bytes_per_second)));
+    }
+}
+
+/// A member refuses new connections.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Refuse {}
+
+impl Injector for Refuse {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Impose(Condition::Refusing));
+    }
+}
+
+/// Each of a member's connections breaks in the middle of its next write.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Reset {}
+
+impl Injector for Reset {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::ResetConnections);
+    }
+}
+
+/// A member restarts at a new address.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Move {}
+
+impl Injector for Move {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Move);
+        context.inject(Fault::Kill { member: context.member() });
+        context.inject(Fault::Restart { member: context.member() });
+    }
+}
+
+/// The cluster is rebuilt from a member's backup, or else by `leave_group` on its store.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rebuild {
+    from_backup: bool,
+}
+
+impl Injector for Rebuild {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Rebuild { from_backup: self.from_backup });
+    }
+}
+
+/// A client sends a request over `max_request_bytes`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Oversized {}
+
+impl Injector for Oversized {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::SendOversized);
+    }
+}

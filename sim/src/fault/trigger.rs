@@ -1,0 +1,217 @@
+//! Requests and faults that an event sets off, to reach windows that are too short for the clock to hit.
+#![expect(clippy::wildcard_enum_match_arm, reason = "few events open a window")]
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lessor::{
+    Change, Command, Item, LeaseId, LeaseOrder, MemberId, MemberInput, Output, Request, Role, Ttl,
+};
+use serde::{Deserialize, Serialize};
+
+use super::injector::{Context, Injector};
+use crate::judge::{Event, Kind};
+use crate::model::text;
+use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
+use crate::scenario::{Fault, Span};
+
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Trigger {
+    spec: TriggerSpec,
+    #[serde(skip)]
+    state: State,
+}
+
+#[derive(Default)]
+struct State {
+    fired: u32,
+    /// The member under a burst, and the number of the next action.
+    burst: Option<(MemberId, usize)>,
+    /// What members last dealt with.
+    lease: Option<LeaseId>,
+    items: Vec<Item>,
+    leaders: BTreeSet<MemberId>,
+    primaries: BTreeSet<MemberId>,
+}
+
+impl Injector for Trigger {
+    fn on_event(&mut self, context: &mut Context, event: &Event<'_>) {
+        let is_spent = self.state.fired >= self.spec.times.unwrap_or(1);
+        let Some(member) = event.member.filter(|_| !is_spent) else { return };
+        self.state.track_role(member, &event.kind);
+        if self.state.burst.is_some() {
+            return;
+        }
+        self.state.track_subject(&event.kind);
+        if opens(self.spec.on, &event.kind)
+            && self
+                .spec
+                .role
+                .map_or(member == context.member(), |role| self.state.has_role(member, role))
+        {
+            self.state.fired += 1;
+            self.state.burst = Some((member, 0));
+            if let Some(span) = self.spec.hold {
+                hold(self.spec.on, member, span, context);
+            }
+            self.on_wake(context);
+        }
+    }
+
+    fn on_wake(&mut self, context: &mut Context) {
+        let TriggerSpec { requests, faults, gap, restart_after, hold, .. } = &self.spec;
+        while let Some((member, next)) = self.state.burst {
+            self.state.burst = Some((member, next + 1));
+            if let Some(related) = requests.get(next) {
+                context.request_at(Some(member), self.state.request(*related));
+            } else if let Some(fault) = faults.get(next - requests.len()) {
+                context.inject(swapped(fault.clone(), context.member(), member));
+            } else if next == requests.len() + faults.len() {
+                return context
+                    .wake_after(restart_after.or(*hold).map_or(Duration::ZERO, |span| span.0));
+            } else {
+                self.state.burst = None;
+                if restart_after.is_some() {
+                    context.inject(Fault::Restart { member });
+                }
+                return;
+            }
+            if let Some(Span(gap)) = gap {
+                return context.wake_after(*gap);
+            }
+        }
+    }
+}
+
+fn opens(window: Window, kind: &Kind<'_>) -> bool {
+    match (window, kind) {
+        (Window::Promotion, Kind::Handled { member, was_primary: false, .. }) => {
+            member.is_primary()
+        }
+        (Window::Demotion, Kind::Handled { member, was_primary: true, .. }) => !member.is_primary(),
+        (Window::ChunkedApply, Kind::Handled { member, .. }) => member.is_applying(),
+        (Window::Checkpoint, Kind::Proposed(proposal)) => {
+            matches!(proposal.command, Command::Checkpoint { .. })
+        }
+        (Window::Deletion, Kind::Output(Output::Commit(transaction))) => {
+            transaction.changes.iter().any(|change| matches!(change, Change::RangeDelete(_)))
+        }
+        (Window::Open, Kind::Restarted)
+        | (Window::Election, Kind::Input(MemberInput::Role(Role::Leader { .. })))
+        | (Window::Request, Kind::Input(MemberInput::Request { .. }))
+        | (Window::ReadIndex, Kind::Confirm(_))
+        | (
+            Window::Listing,
+            Kind::Input(MemberInput::Request { request: Request::Leases { .. }, .. }),
+        )
+        | (Window::Proposal, Kind::Proposed(_))
+        | (Window::Expiry, Kind::Output(Output::Expired(_)))
+        | (Window::WaitingRenew, Kind::Output(Output::Waits(_)))
+        | (Window::Commit, Kind::Output(Output::Commit(_)))
+        | (Window::Snapshot, Kind::Input(MemberInput::Installed(_)))
+        | (Window::Pause, Kind::Fault { fault: Fault::Pause { .. }, .. })
+        | (Window::Stop, Kind::Fault { fault: Fault::Stop { .. }, .. }) => true,
+        _ => false,
+    }
+}
+
+/// Slows whatever the activity waits for: the disk, the CPU or the other members.
+fn hold(window: Window, member: MemberId, by: Span, context: &mut Context) {
+    let span = Some(by);
+    match window {
+        Window::Open | Window::Commit | Window::Deletion | Window::Snapshot | Window::Stop => {
+            context.inject(Fault::SlowDisk { member, by, span });
+        }
+        Window::ChunkedApply | Window::Listing => {
+            context.inject(Fault::Starve { member, by: Span(by.0 / 4), span });
+        }
+        Window::Pause => {}
+        _ => {
+            for from in (1..=context.members.into()).map(MemberId).filter(|from| *from != member) {
+                context.inject(Fault::Delay { from, to: member, by, span });
+            }
+        }
+    }
+}
+
+fn swapped(mut fault: Fault, one: MemberId, other: MemberId) -> Fault {
+    for member in fault.members_mut().into_iter().filter(|member| [one, other].contains(member)) {
+        *member = if *member == one { other } else { one };
+    }
+    fault
+}
+
+impl State {
+    fn track_role(&mut self, id: MemberId, kind: &Kind<'_>) {
+        let (leads, is_primary) = match kind {
+            Kind::Handled { member, .. } => (member.term().is_some(), member.is_primary()),
+            Kind::Input(MemberInput::Role(Role::Leader { .. })) => (true, false),
+            Kind::Down { .. } => (false, false),
+            _ => return,
+        };
+        for (set, belongs) in [(&mut self.leaders, leads), (&mut self.primaries, is_primary)] {
+            if belongs {
+                set.insert(id)
+            } else {
+                set.remove(&id)
+            };
+        }
+    }
+
+    fn has_role(&self, member: MemberId, role: RoleFilter) -> bool {
+        match role {
+            RoleFilter::Any => true,
+            RoleFilter::Primary => self.primaries.contains(&member),
+            RoleFilter::Leader => {
+                self.leaders.contains(&member) && !self.primaries.contains(&member)
+            }
+            RoleFilter::Follower => !self.leaders.contains(&member),
+        }
+    }
+
+    fn track_subject(&mut self, kind: &Kind<'_>) {
+        let command = match kind {
+            Kind::Proposed(proposal) => Some(&proposal.command),
+            Kind::Input(MemberInput::Committed(entries)) => {
+                entries.iter().find_map(|entry| Some(&entry.proposal.as_ref()?.command))
+            }
+            _ => None,
+        };
+        if let Some(
+            Command::Attach { items, .. }
+            | Command::Detach { items, .. }
+            | Command::Claim { items, .. },
+        ) = command
+        {
+            self.items = items.iter().rev().take(3).cloned().collect();
+        }
+        let lease = match kind {
+            Kind::Input(MemberInput::Request { request, .. }) => request.lease(),
+            Kind::Output(Output::Expired(batch)) => batch.leases.first().copied(),
+            _ => command.and_then(|command| text::leases_of_command(command).pop_first()),
+        };
+        self.lease = lease.or(self.lease);
+    }
+
+    fn request(&self, related: Related) -> Request {
+        let (id, ttl) = (self.lease.or(LeaseId::new(7)).expect("it is not 0"), Ttl::from_secs(2));
+        let items =
+            if self.items.is_empty() { vec!["a".into(), "b".into()] } else { self.items.clone() };
+        match related {
+            Related::Grant => Request::Grant { id: Some(id), ttl },
+            Related::GrantNew => Request::Grant { id: None, ttl },
+            Related::Renew => Request::Renew { id },
+            Related::Revoke => Request::Revoke { id },
+            Related::Attach => Request::Attach { id, items },
+            Related::Detach => Request::Detach { id, items },
+            Related::Claim => Request::Claim { id, items },
+            Related::Lookup => Request::Lookup { id },
+            Related::Items => Request::Items { id, after: None, limit: 5 },
+            Related::LeaseOf => Request::LeaseOf { item: items[0].clone() },
+            Related::Leases => Request::Leases { order: LeaseOrder::Expiry, after: None, limit: 5 },
+            Related::Promote => Request::Promote,
+            Related::Demote => Request::Demote,
+        }
+    }
+}

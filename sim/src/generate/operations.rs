@@ -1,0 +1,243 @@
+//! Scenarios for the Raft host. Half have the usual swarm of faults. The others have one or two incidents or
+//! procedures on an otherwise healthy cluster, which then owes availability.
+
+use std::time::Duration;
+
+use lessor::{Config, MemberId, Request};
+use toml::{Table, toml};
+
+use super::draw::Draw;
+use super::{ask, ask_of, faults, inject, lessees, step};
+use crate::scenario::{Action, Ending, Fault, NetworkSettings, PartName, Scenario, Span, Step};
+
+/// Whether a campaign without `--log` runs this scenario on Raft.
+pub(crate) fn is_raft_seed(scenario: &Scenario) -> bool {
+    scenario.members > 1 && Draw::stream(scenario.seed, "raft").chance(10)
+}
+
+pub(crate) fn on_raft(scenario: Scenario) -> Scenario {
+    let mut scenario = scenario.on_log(PartName::RAFT);
+    let draw = &mut Draw::stream(scenario.seed, "operations");
+    if scenario.runs_raft_host() && draw.chance(50) {
+        operate(draw, &mut scenario);
+    } else {
+        swarm(draw, &mut scenario);
+    }
+    scenario.steps.sort_by_key(|step| step.at);
+    scenario
+}
+
+fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
+    let Some(Ending { at: until, core }) = scenario.ending.clone() else { return };
+    if core.is_empty() && draw.chance(50) {
+        faults::change_group(draw, scenario.members, until, &mut scenario.steps);
+    }
+    let datagrams = draw.chance(30) || !scenario.runs_raft_host();
+    scenario.steps.push(tune((256 << 10) << draw.below(8), 20 + draw.below(200), datagrams));
+    for _ in 0..if datagrams { 0 } else { draw.below(6) } {
+        let (fault, parameters) = match draw.below(4) {
+            0 => ("refuse", Table::new()),
+            1 => ("throttle", rate(4_000 << draw.below(8))),
+            _ => ("reset", Table::new()),
+        };
+        let (member, span) = (draw.member(scenario.members), draw.span_ms(200, 8_000));
+        scenario
+            .steps
+            .push(step(draw.moment(until), inject(fault, member, Some(span), parameters)));
+    }
+}
+
+fn operate(draw: &mut Draw, scenario: &mut Scenario) {
+    let members = draw.weighted(&[(6, 3), (2, 4), (1, 5)]);
+    let max_log_bytes = (32 << 10) << draw.below(3);
+    let steps = vec![tune(max_log_bytes, draw.pick(&[5, 20, 10_000]), false)];
+    let mut plan = Plan { draw, members, max_log_bytes, start: Duration::from_secs(4), steps };
+    if plan.draw.chance(35) {
+        plan.incident();
+    }
+    if plan.draw.chance(55) {
+        plan.incident();
+    } else {
+        plan.procedure();
+    }
+    let Plan { start: until, steps, .. } = plan;
+
+    scenario.story = format!(
+        "Drawn from seed {}. A healthy cluster meets an incident or an operator.",
+        scenario.seed
+    );
+    (scenario.members, scenario.store, scenario.steps) = (members, PartName::REDB, steps);
+    scenario.ending = Some(Ending { at: until, core: Vec::new() });
+    scenario.duration = until + Duration::from_secs(25);
+    scenario.forwards = draw.chance(80);
+    scenario.config.own.clear();
+    scenario.config.all =
+        Config::default().with_hash_key(0).with_chunk_size(scenario.config.all.piece);
+    scenario.clocks.members.truncate(members.into());
+    scenario.disks.latency = draw.span_ms(1, 5);
+    scenario.network = NetworkSettings {
+        latency: draw.span_ms(1, 10),
+        jitter: draw.span_ms(0, 5),
+        ..NetworkSettings::default()
+    };
+    scenario.herds = lessees::herds(draw, until);
+    for herd in &mut scenario.herds {
+        (herd.leases, herd.until) = (1 + herd.leases % 3, Some(until));
+    }
+    scenario.steps.extend(lessees::one_by_one(draw, members, until).into_iter().take(40));
+    if draw.chance(50) {
+        lessees::host_commands(draw, until, scenario);
+        scenario.upkeep.compact_every = None;
+    }
+}
+
+struct Plan<'a> {
+    draw: &'a mut Draw,
+    members: u8,
+    max_log_bytes: u32,
+    /// Of the current episode.
+    start: Duration,
+    steps: Vec<Step>,
+}
+
+impl Plan<'_> {
+    /// Something fails for longer than a failover may take.
+    fn incident(&mut self) {
+        let leader = self.draw.member(self.members);
+        let follower = self.draw.other(leader, self.members);
+        self.add(0, ask_of(Some(leader), Request::Promote));
+        self.start += self.draw.span_ms(6_000, 7_000);
+        let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
+        let span = Some(by);
+        match self.draw.below(10) {
+            0 | 1 => {
+                self.fault(
+                    0,
+                    Fault::SlowDisk { member, by, span: Some(Span(Duration::from_secs(1))) },
+                );
+                self.load(0);
+            }
+            2 => {
+                let by = Span(self.draw.span_ms(1_000, 4_000));
+                for member in self.all().filter(|member| *member != leader) {
+                    self.fault(0, Fault::SlowDisk { member, by, span: Some(Span(EPISODE / 2)) });
+                }
+            }
+            3 => self.fault(0, Fault::Pause { member: leader, span: by }),
+            4 => {
+                let is_inbound = self.draw.chance(50);
+                for other in self.all().filter(|other| *other != member) {
+                    let (from, to) = if is_inbound { (other, member) } else { (member, other) };
+                    self.fault(0, Fault::Block { from, to, span });
+                }
+            }
+            5 | 6 => {
+                self.fault(0, Fault::Kill { member: follower });
+                self.load(0);
+                self.fault(4_000, Fault::Restart { member: follower });
+                self.throttle(follower);
+            }
+            7 => {
+                // A rolling restart.
+                for (turn, member) in (0..)
+                    .zip([leader].into_iter().chain(self.all().filter(|member| *member != leader)))
+                {
+                    self.fault(turn * 3_000, Fault::Stop { member });
+                    self.fault(turn * 3_000 + 1_500, Fault::Restart { member });
+                }
+            }
+            8 => {
+                self.add(0, ask(Request::Demote));
+                self.add(3_000, inject("oversized", member, None, Table::new()));
+            }
+            _ => {
+                let parameters = rate(20_000 << self.draw.below(6));
+                self.add(0, inject("throttle-disk", member, Some(EPISODE / 2), parameters));
+                self.load(0);
+            }
+        }
+        self.start += EPISODE + Duration::from_secs(1);
+    }
+
+    /// An operator changes the cluster for good. Member 1 stays, at its address.
+    fn procedure(&mut self) {
+        let (second, last) = (MemberId(2), MemberId(self.members.into()));
+        let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
+        match self.draw.below(4) {
+            0 => {
+                self.load(0);
+                self.throttle(last);
+                if self.draw.chance(50) {
+                    let member = self.draw.pick(&[second, last]);
+                    self.fault(3_000, Fault::Kill { member });
+                }
+                self.fault(4_000, Fault::Join { member: last });
+            }
+            1 => {
+                self.fault(0, Fault::Kill { member: second });
+                let member = self.draw.pick(&[second, last]);
+                self.fault(4_000, leave(member));
+            }
+            2 => {
+                self.add(0, inject("move", second, None, Table::new()));
+                self.add(5_000, inject("move", last, None, Table::new()));
+                self.fault(10_000, Fault::Kill { member: second });
+                self.fault(10_500, Fault::Restart { member: second });
+                self.add(14_000, ask_of(Some(last), Request::Promote));
+            }
+            _ => {
+                let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(60));
+                self.add(
+                    6_000,
+                    inject("rebuild", member, None, toml! { from_backup = from_backup }),
+                );
+            }
+        }
+        self.start += EPISODE + Duration::from_secs(1);
+    }
+
+    /// Writes that fill the log several times over, or hardly at all.
+    fn load(&mut self, at_ms: u64) {
+        let (lease, keys) = (960_000 + i64::from(self.draw.below(1_000)), self.draw.pick(&[4, 40]));
+        let key_bytes = self.max_log_bytes / self.draw.pick(&[20, 400]);
+        let parameters = toml! {
+            lease = lease
+            every = "100ms"
+            keys = keys
+            key_bytes = key_bytes
+        };
+        self.add(at_ms, inject("load", MemberId(1), Some(Duration::from_secs(10)), parameters));
+    }
+
+    fn throttle(&mut self, member: MemberId) {
+        let parameters = rate((self.max_log_bytes / 8) << self.draw.below(3));
+        self.add(0, inject("throttle", member, Some(EPISODE), parameters));
+    }
+
+    fn all(&self) -> impl Iterator<Item = MemberId> + use<> {
+        (1..=self.members.into()).map(MemberId)
+    }
+
+    fn fault(&mut self, at_ms: u64, fault: Fault) {
+        self.add(at_ms, Action::Fault(fault));
+    }
+
+    fn add(&mut self, at_ms: u64, action: Action) {
+        self.steps.push(step(self.start + Duration::from_millis(at_ms), action));
+    }
+}
+
+fn tune(max_log_bytes: u32, keep: u32, datagrams: bool) -> Step {
+    let parameters = toml! {
+        max_log_bytes = max_log_bytes
+        keep = keep
+        datagrams = datagrams
+    };
+    step(Duration::ZERO, inject("tune", MemberId(1), None, parameters))
+}
+
+fn rate(bytes_per_second: u32) -> Table {
+    toml! { bytes_per_second = bytes_per_second }
+}
+
+const EPISODE: Duration = Duration::from_secs(16);

@@ -1,0 +1,89 @@
+//! Triggers: random pairs of a window and a burst.
+#![expect(clippy::wildcard_enum_match_arm, reason = "most windows imply a role")]
+
+use std::time::Duration;
+
+use lessor::MemberId;
+use strum::VariantArray;
+
+use super::draw::Draw;
+use super::faults::Limits;
+use super::{inject, step};
+use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
+use crate::scenario::{Action, Fault, FaultKind, PartName, Scenario, Span};
+
+/// Adds triggers to a generated scenario, unless it was meant to have no faults but elections.
+pub(crate) fn add_triggers(scenario: &mut Scenario) {
+    let Some(until) =
+        scenario.ending.as_ref().map(|ending| ending.at).filter(|_| !scenario.is_calm())
+    else {
+        return;
+    };
+    let draw = &mut Draw::stream(scenario.seed, "triggers");
+    let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
+    let limits = Limits { members: scenario.members, until, operations };
+    // A cluster must be left alone for a while to owe availability.
+    let none = if scenario.log_name == PartName::RAFT { 8 } else { 1 };
+    for _ in 0..draw.weighted(&[(none, 0), (3, 3), (5, 8)]) {
+        let mut spec = trigger(draw, &limits);
+        spec.faults.retain(|fault| fault.is_possible_on(&scenario.log_name));
+        let parameters = toml::Table::try_from(spec).expect("it is a struct");
+        let at = if draw.chance(30) { Duration::ZERO } else { draw.moment(until) };
+        scenario.steps.push(step(at, inject("trigger", MemberId(1), None, parameters)));
+    }
+    scenario.steps.sort_by_key(|step| step.at);
+}
+
+fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
+    let on = if draw.chance(25) {
+        draw.pick(&[Window::Commit, Window::Deletion])
+    } else {
+        draw.pick(Window::VARIANTS)
+    };
+    let role = match on {
+        Window::Request | Window::ChunkedApply | Window::Commit | Window::Deletion => draw
+            .weighted(&[
+                (3, RoleFilter::Any),
+                (4, RoleFilter::Primary),
+                (2, RoleFilter::Leader),
+                (1, RoleFilter::Follower),
+            ]),
+        _ => RoleFilter::Any,
+    };
+    let request = |draw: &mut Draw| {
+        if draw.chance(25) { Related::Renew } else { draw.pick(Related::VARIANTS) }
+    };
+    let requests = (0..draw.below(6)).map(|_| request(draw)).collect();
+    let count = draw.weighted(&[(4, 0), (4, 1), (2, 2)]);
+    let faults: Vec<_> = (0..count).filter_map(|_| fault(draw, limits)).collect();
+    TriggerSpec {
+        on,
+        role: Some(role),
+        hold: draw.chance(70).then(|| Span(draw.span_ms(20, 1_200))),
+        gap: draw.chance(50).then(|| Span(draw.span_ms(1, 100))),
+        restart_after: (!faults.is_empty()).then(|| Span(draw.span_ms(50, 2_000))),
+        times: draw.chance(50).then(|| 2 + draw.below(3)),
+        requests,
+        faults,
+    }
+}
+
+/// A fault of member 1. Most end or suspend the process, since that leaves an activity half done.
+fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
+    use FaultKind::{Abort, Crash, Depose, FailLog, FailSync, Pause, Stop};
+    let kind = if draw.chance(60) {
+        draw.pick(&[Crash, Crash, Crash, Stop, Pause, FailLog, FailSync, Abort, Depose])
+    } else {
+        draw.pick(FaultKind::VARIANTS)
+    };
+    if limits.members == 1 && kind.is_of_links() || kind == FaultKind::CreateAtOnce {
+        return None;
+    }
+    let mut steps = Vec::new();
+    kind.strike(draw, limits, &mut steps);
+    let Action::Fault(mut fault) = steps.pop()?.action else { return None };
+    if let [member] = &mut fault.members_mut()[..] {
+        **member = MemberId(1);
+    }
+    Some(fault)
+}

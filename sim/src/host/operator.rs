@@ -1,0 +1,114 @@
+//! An operator's procedures on a Raft cluster, through `Admin` and the recovery functions.
+
+use std::time::Duration;
+
+use lessor::backend::{Backend, RedbBackend};
+use lessor::{LeaseId, LogIndex, MemberId, Request};
+use lessor_raft::simulation::{detach, strip_log};
+use lessor_raft::{Admin, AdminError, GroupError, Security};
+
+use super::platform::SimPlatform;
+use super::seat::{Service, Services};
+use super::{HostError, Shared, data, lock};
+use crate::env::disk::FaultyDisk;
+use crate::model::HostData;
+use crate::world::Restored;
+
+#[derive(Clone)]
+pub(super) struct Operator {
+    pub(super) shared: Shared,
+    pub(super) services: Services,
+}
+
+impl Operator {
+    /// Adds or removes a member. It tries all members in turn until one succeeds.
+    pub(super) async fn change_group(&self, member: MemberId, joins: bool) {
+        while !self.shared.world().has_ended() {
+            let members = self.shared.world().members();
+            for at in members {
+                if self.within_timeout(self.try_change(at, member, joins)).await == Some(true) {
+                    return self.shared.tell(|world| world.group_changed(member, joins));
+                }
+            }
+            self.shared.time.sleep(TIMEOUT / 10).await;
+        }
+    }
+
+    async fn try_change(&self, at: MemberId, member: MemberId, joins: bool) -> bool {
+        let has_streams = self.shared.world().has_streams();
+        if has_streams {
+            let admin = self.admin(at);
+            if !admin.status().await.is_ok_and(|status| status.leader == Some(at)) {
+                return false;
+            }
+            let result = if joins { admin.add(member).await } else { admin.remove(member).await };
+            if let Err(AdminError::Group(GroupError::Leads)) = result {
+                let _ = admin.demote().await;
+            }
+            return result.is_ok();
+        }
+        let group = lock(&self.shared.raft).get(&at).and_then(|process| process.group.clone());
+        let Some((group, service)) = group.zip(self.service(at)) else { return false };
+        let result = if joins { group.add(member).await } else { group.remove(member).await };
+        if result == Err(GroupError::Leads) {
+            let _ = service.request(Request::Demote).await;
+        }
+        result.is_ok()
+    }
+
+    /// Rebuilds the cluster from one member: from its backup, or by `leave_group` on its store.
+    pub(super) async fn rebuild(&self, member: MemberId, from_backup: bool) {
+        let (disk, persisted) = (FaultyDisk::new(), self.shared.world().persisted(member));
+        let copy = if from_backup {
+            self.within_timeout(self.admin(member).download()).await.and_then(Result::ok)
+        } else {
+            Some(self.shared.world().disk(member).copy()).filter(|_| persisted > LogIndex(0))
+        };
+        let Some(copy) = copy else { return };
+        disk.put_back(&copy);
+        let has_commands = self.shared.world().host_has_commands();
+        let min_index = self.shared.world().unused_index();
+        let open = || {
+            let store = RedbBackend::with_storage(disk.mount());
+            store.map(|store| if has_commands { data::in_store(store) } else { store })
+        };
+        let restore = || -> Result<_, HostError> {
+            let backup_index = if from_backup { Some(strip_log(open()?)?) } else { None };
+            detach(open()?, if from_backup { min_index } else { LogIndex(0) })?;
+            let mut store = open()?;
+            let (stored, data) = (store.load()?, HostData::decode(&store.host_state()?));
+            drop(store);
+            Ok(Restored { file: disk.copy(), stored, data, backup_index, persisted })
+        };
+        let restored = restore().map_err(|error| error.to_string());
+        self.shared.tell(|world| world.rebuild(member, restored));
+    }
+
+    /// Sends a request just over the default limit. A checker fails if it is proposed.
+    pub(super) async fn send_oversized(&self, member: MemberId) {
+        let (id, items) = (LeaseId::new(1).expect("it is not 0"), vec![vec![b'x'; 8 << 20].into()]);
+        if let Some(service) = self.service(member) {
+            self.within_timeout(service.request(Request::Attach { id, items })).await;
+        }
+    }
+
+    fn service(&self, member: MemberId) -> Option<Service> {
+        lock(&self.services).get(&member).cloned()
+    }
+
+    fn admin(&self, member: MemberId) -> Admin {
+        let address = self.shared.world().address(member);
+        Admin::new(&Security::None, "leases", member, &address)
+            .with_platform(SimPlatform::of_operator(&self.shared, member))
+    }
+
+    async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = self.shared.time.sleep(TIMEOUT) => None,
+        }
+    }
+}
+
+const TIMEOUT: Duration = Duration::from_secs(5);

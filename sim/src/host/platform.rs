@@ -1,0 +1,134 @@
+//! The operating system under `lessor-raft`: sockets, timers, tasks and the store's file.
+
+use std::future::{pending, ready};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt as _};
+use lessor::{MemberId, Request};
+use lessor_raft::simulation::{Callback, Listener, Platform, Stream};
+use madsim::runtime::NodeHandle;
+use tokio::sync::mpsc;
+
+use super::socket::Socket;
+use super::{Shared, lock};
+
+pub(super) struct SimPlatform {
+    shared: Shared,
+    member: MemberId,
+    /// The node and number of the member's process. `None` for an operator's command on its machine.
+    process: Option<(NodeHandle, u64)>,
+}
+
+/// Who listens at an address, and the queue of its incoming connections.
+pub(super) type Listening = (MemberId, mpsc::UnboundedSender<Stream>);
+
+impl SimPlatform {
+    /// Call it from the member's process.
+    pub(super) fn of_member(shared: &Shared, member: MemberId) -> Arc<Self> {
+        let node = madsim::runtime::Handle::current().get_node(madsim::plugin::node());
+        let process = Some((node.expect("it is running"), shared.world().process_number(member)));
+        Arc::new(Self { shared: shared.clone(), member, process })
+    }
+
+    pub(super) fn of_operator(shared: &Shared, member: MemberId) -> Arc<Self> {
+        Arc::new(Self { shared: shared.clone(), member, process: None })
+    }
+}
+
+impl Platform for SimPlatform {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
+            let (to, backlog) =
+                lock(&self.shared.listeners).get(address).cloned().ok_or_else(refused)?;
+            loop {
+                let round_trip = self.shared.world().send_syn(self.member, to, address);
+                self.shared.time.sleep(round_trip.unwrap_or(SYN_TIMEOUT)).await;
+                if round_trip.is_some() {
+                    break;
+                }
+            }
+            if backlog.is_closed() || self.shared.world().refuses_connections(to) {
+                return Err(refused());
+            }
+            let [near, far] = Socket::pair(&self.shared, self.member, to);
+            backlog.send(Box::new(far)).map_err(|_| refused())?;
+            Ok(Box::new(near) as Stream)
+        })
+    }
+
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        let (backlog, mut incoming) = mpsc::unbounded_channel();
+        lock(&self.shared.listeners).insert(address.to_owned(), (self.member, backlog));
+        Box::pin(ready(Ok(stream::poll_fn(move |cx| incoming.poll_recv(cx)).map(Ok).boxed())))
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(self.shared.time.sleep(duration))
+    }
+
+    fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
+        let Some((node, process)) = &self.process else { return drop(madsim::task::spawn(task)) };
+        // A client may still hold the handle of a process that was killed.
+        let is_running = self.shared.world().is_running(self.member, *process);
+        if is_running {
+            drop(node.spawn(task));
+        }
+    }
+
+    fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
+        work();
+        if self.shared.world().power_is_off(self.member) {
+            self.shared.tell(|world| world.power_lost(self.member));
+            return Box::pin(pending());
+        }
+        self.sleep(Duration::ZERO)
+    }
+
+    fn open_file(&self, _: &Path) -> io::Result<Box<dyn io::Read>> {
+        Ok(Box::new(io::Cursor::new(self.shared.world().disk(self.member).copy())))
+    }
+
+    fn observe_request(&self, request: &Request) -> Option<Callback> {
+        let (shared, member, request) = (self.shared.clone(), self.member, request.clone());
+        let call = shared.tell(|world| world.remote_request(member, &request));
+        let call = RemoteCall { shared, member, call, request, is_cancelled: true };
+        Some(Box::new(move || call.complete()))
+    }
+}
+
+impl fmt::Debug for SimPlatform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the machine of member {}", self.member)
+    }
+}
+
+/// Reports the end of a remote request when dropped.
+struct RemoteCall {
+    shared: Shared,
+    member: MemberId,
+    call: u64,
+    request: Request,
+    is_cancelled: bool,
+}
+
+impl RemoteCall {
+    fn complete(mut self) {
+        self.is_cancelled = false;
+    }
+}
+
+impl Drop for RemoteCall {
+    fn drop(&mut self) {
+        let mut world = self.shared.world();
+        if !world.has_ended() && !std::thread::panicking() {
+            world.forwarding_ended(self.call, self.member, &self.request, self.is_cancelled);
+        }
+    }
+}
+
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);

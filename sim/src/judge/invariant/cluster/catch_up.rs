@@ -1,0 +1,78 @@
+//! L17, catch-up: a connected member gets no second snapshot from one leader, unless the writes
+//! since the first exceed the log's limit.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::{LogIndex, MemberId};
+
+use super::{entry_bytes, is_fast_cluster};
+use crate::env::raft::Note;
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::scenario::Scenario;
+
+#[derive(Default)]
+pub(crate) struct CatchUp {
+    applies: bool,
+    max_log_bytes: u64,
+    is_connected: bool,
+    /// The size of the log up to each entry.
+    offsets: BTreeMap<LogIndex, u64>,
+    proposed_bytes: u64,
+    /// The offset of each member's last snapshot.
+    installed: BTreeMap<MemberId, u64>,
+}
+
+impl CatchUp {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        Self { applies: is_fast_cluster(scenario), ..Self::default() }
+    }
+}
+
+impl Checker for CatchUp {
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L17", "catch-up");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        match event.kind {
+            Kind::Proposed(proposal) => self.proposed_bytes += entry_bytes(Some(proposal)),
+            Kind::Committed(entry) => {
+                let offset = self.offsets.values().next_back().unwrap_or(&0)
+                    + entry_bytes(entry.proposal.as_ref());
+                self.offsets.insert(entry.index, offset);
+                self.proposed_bytes = self.proposed_bytes.max(offset);
+            }
+            Kind::Log(Note::Installed { member, index }) if self.is_connected => {
+                let offset = self.offsets.get(index).copied().unwrap_or(0);
+                return match self
+                    .installed
+                    .insert(*member, offset)
+                    .map(|first| self.proposed_bytes - first)
+                {
+                    Some(written) if written < self.max_log_bytes => Check::fail(
+                        format_args!("the {written} bytes since its snapshot as entries"),
+                        "another snapshot",
+                    ),
+                    _ => Check::pass(),
+                };
+            }
+            Kind::Log(_) => self.installed.clear(),
+            _ => {}
+        }
+        Check::skip()
+    }
+
+    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
+        if let ClusterEvent::Health(health) = event {
+            (self.max_log_bytes, self.is_connected) =
+                (health.max_log_bytes, health.severity <= Severity::Connected);
+            if !self.is_connected {
+                self.installed.clear();
+            }
+        }
+        Check::skip()
+    }
+}

@@ -1,0 +1,85 @@
+//! L15, handover: when the primary of a settled cluster is stopped or demoted, a successor leads in
+//! less than an election timeout, and before `demote` returns.
+
+use std::time::Duration;
+
+use lessor::{MemberId, MemberInput, Request};
+
+use super::stability::Settled;
+use super::{is_fast_cluster, requests_role_change};
+use crate::env::raft::Note;
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::scenario::{Fault, Scenario};
+
+#[derive(Default)]
+pub(crate) struct Handover {
+    applies: bool,
+    settled: Settled,
+    primary: Option<MemberId>,
+    /// The member that hands over, and since when.
+    pending: Option<(MemberId, Duration)>,
+}
+
+impl Handover {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        Self {
+            applies: is_fast_cluster(scenario)
+                && scenario
+                    .config
+                    .own
+                    .values()
+                    .chain([&scenario.config.all])
+                    .all(|config| config.request_timeout >= 2 * LIMIT),
+            ..Self::default()
+        }
+    }
+}
+
+impl Checker for Handover {
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L15", "handover");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        let was_settled = self.settled.is_settled;
+        self.settled.on_event(event);
+        let leaving = match &event.kind {
+            Kind::Struck { fault: Fault::Stop { member }, .. } => Some(*member),
+            Kind::Input(MemberInput::Request { request: Request::Demote, .. }) => event.member,
+            Kind::Log(Note::Elected { .. }) if self.pending.take().is_some() => {
+                return Check::pass();
+            }
+            Kind::Answered { request: Request::Demote, answer: Ok(_), .. }
+                if self.pending.is_some_and(|(member, _)| Some(member) == event.member) =>
+            {
+                return Check::fail("a successor before `demote` returns", "none");
+            }
+            Kind::Struck { .. } | Kind::WriteFailed | Kind::PowerLost { .. } => None,
+            kind if requests_role_change(kind) => None,
+            _ => return Check::skip(),
+        };
+        self.pending = leaving
+            .filter(|_| was_settled && leaving == self.primary)
+            .map(|member| (member, event.now));
+        Check::skip()
+    }
+
+    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
+        self.settled.on_cluster_event(now, event, Severity::Calm);
+        let ClusterEvent::Health(health) = event else { return Check::skip() };
+        self.primary = health.primary;
+        match self.pending {
+            Some(_) if health.is_disturbed => self.pending = None,
+            Some((member, since)) if now > since + LIMIT => {
+                return Check::fail(format_args!("a successor within {LIMIT:?}"), "none")
+                    .with_member(member);
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
+}
+
+const LIMIT: Duration = Duration::from_millis(800);

@@ -1,0 +1,48 @@
+//! Availability and resource use of the Raft host, checked while faults are active.
+
+use std::time::Duration;
+
+use lessor::{MemberInput, Proposal, Request};
+use postcard::ser_flavors::Size;
+
+use crate::judge::Kind;
+use crate::scenario::Scenario;
+
+pub(super) mod availability;
+pub(super) mod backup;
+pub(super) mod catch_up;
+pub(super) mod handover;
+pub(super) mod membership;
+pub(super) mod redirect;
+pub(super) mod resources;
+pub(super) mod stability;
+#[cfg(test)]
+mod tests;
+
+/// How long a cluster is left alone before it counts as settled.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+/// One message and one fsync.
+fn hop(scenario: &Scenario) -> Duration {
+    scenario.network.latency + scenario.network.jitter + scenario.disks.latency
+}
+
+/// Whether it runs the Raft host with round trips well below a tick, and without packet loss.
+fn is_fast_cluster(scenario: &Scenario) -> bool {
+    scenario.runs_raft_host()
+        && hop(scenario) <= Duration::from_millis(25)
+        && scenario.network.loss_ppm == 0
+        && scenario.clocks.bound_ppm <= 20_000
+}
+
+fn requests_role_change(kind: &Kind<'_>) -> bool {
+    matches!(
+        kind,
+        Kind::Input(MemberInput::Request { request: Request::Promote | Request::Demote, .. })
+    )
+}
+
+/// What an entry counts against the log's limits, at most.
+fn entry_bytes(proposal: Option<&Proposal>) -> u64 {
+    160 + postcard::serialize_with_flavor(&proposal, Size::default()).unwrap_or(0) as u64
+}

@@ -1,0 +1,60 @@
+//! L18, forward release: a forwarded request returns as soon as its member learns that the leader
+//! has changed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::{MemberId, MemberInput, Role};
+
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::scenario::Scenario;
+
+#[derive(Default)]
+pub(crate) struct Redirect {
+    applies: bool,
+    /// The last leader that each member was told of, and when.
+    told: BTreeMap<MemberId, (Option<MemberId>, Duration)>,
+}
+
+impl Redirect {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        Self { applies: scenario.runs_raft_host() && scenario.forwards, ..Self::default() }
+    }
+}
+
+impl Checker for Redirect {
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L18", "forward release");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        match (event.member, &event.kind) {
+            (Some(member), Kind::Input(MemberInput::Role(role))) => {
+                let leader = if let Role::Follower { leader } = role { *leader } else { None };
+                self.told.insert(member, (leader, event.now));
+            }
+            // A pause or a crash may come between the news and the release.
+            (Some(member), Kind::Fault { .. } | Kind::Down { .. }) => {
+                self.told.remove(&member);
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
+
+    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
+        let ClusterEvent::ForwardReturned { member, leader, sent } = event else {
+            return Check::skip();
+        };
+        match self.told.get(member).filter(|(other, at)| *other != Some(*leader) && at > sent) {
+            None => Check::skip(),
+            Some((_, at)) if now - *at <= Duration::from_millis(100) => Check::pass(),
+            Some((_, at)) => Check::fail(
+                format_args!("a request to return when member {leader} stopped leading"),
+                format_args!("a wait of {:?}", now - *at),
+            ),
+        }
+    }
+}

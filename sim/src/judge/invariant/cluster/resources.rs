@@ -1,0 +1,70 @@
+//! S25, resource bounds: messages, entries in flight to a disk, and the applied log stay within
+//! what `max_log_bytes` allows. No entry exceeds `max_request_bytes`.
+
+use std::time::Duration;
+
+use lessor::Command;
+
+use super::entry_bytes;
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::scenario::Scenario;
+
+#[derive(Default)]
+pub(crate) struct Resources {
+    applies: bool,
+    largest_entry: u64,
+}
+
+impl Resources {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        Self { applies: scenario.runs_raft_host(), ..Self::default() }
+    }
+}
+
+impl Checker for Resources {
+    const PROPERTY: PropertyDef = PropertyDef::safety("S25", "resource bounds");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        let Kind::Proposed(proposal) = event.kind else { return Check::skip() };
+        self.largest_entry = self.largest_entry.max(entry_bytes(Some(proposal)));
+        match &proposal.command {
+            Command::Attach { items, .. }
+                if items.iter().any(|item| item.key().len() >= 8 << 20) =>
+            {
+                Check::fail("a request over 8 MiB to be refused", "a proposal")
+            }
+            _ => Check::skip(),
+        }
+    }
+
+    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
+        let ClusterEvent::Resources { stats, max_log_bytes } = *event else { return Check::skip() };
+        let message = (max_log_bytes / 128).clamp(16, 256 << 10);
+        let bounds = [
+            ("in a message", stats.largest_message, message + self.largest_entry + HEADER_BYTES),
+            // Two windows of 16 messages from its time as leader, and one from its successor.
+            (
+                "of unsaved entries",
+                stats.unsaved_bytes,
+                48 * message + 4 * (self.largest_entry + HEADER_BYTES),
+            ),
+            (
+                "of applied entries",
+                stats.log_bytes - stats.unapplied_bytes,
+                max_log_bytes.saturating_mul(3),
+            ),
+        ];
+        match bounds.into_iter().find(|(_, bytes, limit)| bytes > limit) {
+            Some((what, bytes, limit)) => {
+                Check::fail(format_args!("at most {limit} bytes {what}"), bytes)
+            }
+            None => Check::pass(),
+        }
+    }
+}
+
+const HEADER_BYTES: u64 = 1 << 10;

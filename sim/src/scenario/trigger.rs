@@ -1,0 +1,78 @@
+//! The parameters of the `trigger` fault.
+
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
+
+use super::{Fault, Span};
+
+/// When a window opens, holds it open and runs a burst of requests and faults.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TriggerSpec {
+    pub(crate) on: Window,
+    /// Fires at whichever member has this role, which then takes the place of the step's member in `faults`.
+    pub(crate) role: Option<RoleFilter>,
+    pub(crate) hold: Option<Span>,
+    /// The pause after each action of the burst.
+    pub(crate) gap: Option<Span>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) requests: Vec<Related>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) faults: Vec<Fault>,
+    /// After the burst.
+    pub(crate) restart_after: Option<Span>,
+    /// How often it fires; by default once.
+    pub(crate) times: Option<u32>,
+}
+
+/// An activity of a member that takes several steps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Window {
+    Open,
+    Election,
+    Promotion,
+    Demotion,
+    Request,
+    ReadIndex,
+    Listing,
+    Proposal,
+    Checkpoint,
+    Expiry,
+    WaitingRenew,
+    ChunkedApply,
+    Commit,
+    Deletion,
+    Snapshot,
+    Pause,
+    Stop,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum RoleFilter {
+    Any,
+    Primary,
+    /// Elected and not yet promoted.
+    Leader,
+    Follower,
+}
+
+/// A request about the lease and the items that the member last dealt with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Related {
+    Grant,
+    GrantNew,
+    Renew,
+    Revoke,
+    Attach,
+    Detach,
+    Claim,
+    Lookup,
+    Items,
+    LeaseOf,
+    Leases,
+    Promote,
+    Demote,
+}

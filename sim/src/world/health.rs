@@ -1,0 +1,150 @@
+//! Decides from the active faults alone which members of a Raft cluster are healthy.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor_raft::simulation::Stats;
+
+use super::World;
+use super::machine::Process;
+use crate::env::active_faults::Link;
+use crate::fault::Condition;
+use crate::judge::{ClusterEvent, Health, Severity};
+use crate::scenario::FaultKind;
+
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// A disk operation that takes this long is a failure that the cluster must route around.
+pub(super) const HANG: Duration = Duration::from_secs(5);
+
+impl World {
+    pub(super) fn sample_health(&mut self) {
+        if !self.scenario.runs_raft_host() {
+            return;
+        }
+        let primary = self.log.leader().filter(|leader| self.watch.oracle.is_primary(*leader));
+        let is_disturbed = std::mem::take(&mut self.deployment.is_disturbed);
+        let responsive: Vec<_> =
+            self.members().filter(|member| !is_disturbed && self.is_responsive(*member)).collect();
+        let quorum = self.healthy_quorum(&responsive);
+        let severity = if responsive.len() < self.machines.len() || !self.are_linked(&responsive) {
+            Severity::Faulty
+        } else if !self.deployment.changing.is_empty()
+            || responsive.iter().any(|member| self.is_throttled(*member))
+            || primary.is_none_or(|primary| self.has_slow_disk(primary))
+        {
+            Severity::Connected
+        } else if responsive.iter().any(|member| self.has_slow_disk(*member)) {
+            Severity::SlowFollowers
+        } else {
+            Severity::Calm
+        };
+        let since = &mut self.deployment.calm_since;
+        *since = since.or(Some(self.now)).filter(|_| severity == Severity::Calm);
+        if since.is_some_and(|since| self.now - since > GOSSIP_TIME) && self.has_streams() {
+            for member in &self.deployment.voters {
+                self.machines.of_mut(*member).heard_by.clone_from(&self.deployment.voters);
+            }
+        }
+        let is_alone = |member: &MemberId| {
+            !self.machines.members().any(|other| other != *member && self.hears(*member, other))
+        };
+        let voters = &self.deployment.voters;
+        let cut_off = voters.iter().copied().filter(is_alone).collect();
+        let health = Health {
+            quorum,
+            severity,
+            is_disturbed,
+            primary,
+            cut_off,
+            voters: voters.len(),
+            changing: self.deployment.changing.len(),
+            max_log_bytes: self.tuning().max_log_bytes,
+        };
+        self.observe_cluster(None, &ClusterEvent::Health(&health));
+    }
+
+    /// The largest set of healthy, connected voters, if it is a majority however the changes in progress end.
+    fn healthy_quorum(&self, responsive: &[MemberId]) -> Vec<MemberId> {
+        let voters = &self.deployment.voters;
+        let is_healthy = |member: &MemberId| {
+            voters.contains(member) && !self.has_slow_disk(*member) && !self.is_throttled(*member)
+        };
+        let healthy: Vec<_> = responsive.iter().copied().filter(is_healthy).collect();
+        let mut quorum = Vec::new();
+        for mask in (1..1_u32 << healthy.len()).rev() {
+            if mask.count_ones() as usize > quorum.len() {
+                let subset: Vec<_> = (0..healthy.len())
+                    .filter(|at| mask >> at & 1 == 1)
+                    .map(|at| healthy[at])
+                    .collect();
+                if self.are_linked(&subset) {
+                    quorum = subset;
+                }
+            }
+        }
+        let may_vote = |member: &MemberId| {
+            // A new member must not vote before it has the state.
+            let has_state = self.deployment.founders.contains(member)
+                || self.watch.oracle.applied(*member).is_some_and(|state| state.applied.0 > 0);
+            voters.contains(member) || self.deployment.changing.contains(member) && has_state
+        };
+        // Raft keeps a leader that is merely slow, or reaches only some.
+        let is_degraded = |leader: MemberId| {
+            !quorum.contains(&leader)
+                && self.machines.of(leader).hung_until <= self.now
+                && self.machines.members().any(|other| other != leader && self.hears(leader, other))
+        };
+        if 2 * quorum.len() <= self.machines.members().filter(may_vote).count()
+            || self.log.leader().is_some_and(is_degraded)
+        {
+            quorum.clear();
+        }
+        quorum
+    }
+
+    fn is_responsive(&self, member: MemberId) -> bool {
+        let machine = self.machines.of(member);
+        let has = |kind| self.injected.lasting.has(kind, member);
+        machine.process == Process::Up
+            && !(machine.paused || machine.has_lost_its_log || machine.clock_stepped_back)
+            && !(has(FaultKind::Starve)
+                || has(FaultKind::Drift)
+                || has(FaultKind::FullDisk)
+                || self.refuses_connections(member))
+    }
+
+    fn has_slow_disk(&self, member: MemberId) -> bool {
+        let has = |kind| self.injected.lasting.has(kind, member);
+        has(FaultKind::SlowDisk)
+            || has(FaultKind::HoldStore)
+            || self.now < self.machines.of(member).slow_until
+            || self.conditions(member).any(|it| matches!(it, Condition::DiskThroughput(_)))
+    }
+
+    fn is_throttled(&self, member: MemberId) -> bool {
+        self.conditions(member).any(|it| matches!(it, Condition::Bandwidth(_)))
+    }
+
+    fn are_linked(&self, members: &[MemberId]) -> bool {
+        let is_clear = |from, to| self.injected.lasting.link(from, to) == Link::default();
+        members.iter().all(|from| members.iter().all(|to| is_clear(*from, *to)))
+    }
+
+    pub(crate) fn resources_sampled(&mut self, member: MemberId, stats: Stats) {
+        let max_log_bytes = self.tuning().max_log_bytes;
+        self.observe_cluster(Some(member), &ClusterEvent::Resources { stats, max_log_bytes });
+    }
+
+    pub(crate) fn forward_returned(&mut self, member: MemberId, leader: MemberId, sent: Duration) {
+        self.observe_cluster(Some(member), &ClusterEvent::ForwardReturned { member, leader, sent });
+    }
+
+    pub(super) fn observe_cluster(&mut self, member: Option<MemberId>, event: &ClusterEvent<'_>) {
+        if !self.has_ended() {
+            self.watch.oracle.observe_cluster(self.now, member, event);
+        }
+    }
+}
+
+/// Covers an idle timeout, a reconnect and a round of gossip.
+const GOSSIP_TIME: Duration = Duration::from_secs(4);
