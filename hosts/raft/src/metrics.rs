@@ -104,7 +104,12 @@ mod tests {
                         members: Vec::new(),
                         state: None,
                     },
-                    Stats { disk_stalls: term, snapshots_sent: 1, log_bytes: 512 },
+                    Stats {
+                        disk_stalls: term,
+                        snapshots_sent: 1,
+                        log_bytes: 512,
+                        ..Stats::default()
+                    },
                 );
             }
         });

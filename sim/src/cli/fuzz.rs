@@ -8,16 +8,17 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
+use strum::VariantArray as _;
 
 use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Ended, Outcome, Plan, Tally, fuzz};
-use crate::judge::Property;
+use crate::judge::{Property, Situation};
 use crate::record::picture::picture;
 use crate::record::reach::Cell;
 use crate::record::report::{Report, Verdict};
 use crate::record::trace::folded;
-use crate::scenario::Scenario;
+use crate::scenario::{FaultKind, Scenario};
 
 use super::campaign_page::campaign_page;
 use super::input::{seed, shard, time};
@@ -342,12 +343,17 @@ fn reach_in_words(tally: &Tally) -> String {
     let reached = |cell: &Cell| tally.reach.contains_key(&cell.to_string());
     let (all, never) = (Cell::all().count(), Cell::all().filter(|cell| !reached(cell)));
     let never: Vec<_> = never.map(|cell| cell.to_string()).collect();
+    let impossible = FaultKind::VARIANTS.len() * Situation::all().count() - all;
     let some = match &never[..] {
         [] => String::new(),
-        some => format!("; never, for example: {}", some[..some.len().min(4)].join(", ")),
+        some => format!(
+            "; {} missed, for example: {}",
+            some.len(),
+            some[..some.len().min(4)].join(", ")
+        ),
     };
     format!(
-        "reach: {} of {all} pairs of fault and member activity{some}; {} pairs of input and member state",
+        "reach: {} of {all} pairs of fault and member activity ({impossible} more are impossible){some}; {} pairs of input and member state",
         all - never.len(),
         tally.states.len(),
     )

@@ -427,6 +427,8 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
     let mut first = until;
     for _ in 0..1 + draw.below(3) {
         let (at, span) = (draw.moment(until), Some(Span(draw.span_ms(500, 20_000))));
+        // Else it lasts until clients fall silent, so that only the retry timer can finish the deletion.
+        let span = span.filter(|_| draw.chance(40));
         first = first.min(at);
         for member in (1..=members).map(MemberId).filter(|_| draw.chance(70)) {
             scenario.steps.push(step(at, Action::Fault(Fault::RefuseDeletion { member, span })));

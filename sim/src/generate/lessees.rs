@@ -229,7 +229,8 @@ pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Scenario) {
 
 /// Items have long keys that begin alike.
 pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Scenario) {
-    let few = scenario.steps.len() < 100;
+    let is_large = |step: &Step| matches!(&step.action, Action::Ask { request: Request::Attach { items, .. }, .. } if items.len() > 4);
+    let few = scenario.steps.len() < 100 && !scenario.steps.iter().any(is_large);
     let length = draw.weighted(&[(85, 0_u32), (12, 300), (3, if few { 60_000 } else { 3_000 })]);
     if length == 0 {
         return;

@@ -49,7 +49,7 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
     let members = sizes.weighted(&[(18, 1), (12, 2), (50, 3), (6, 4), (12, 5), (2, 7)]);
     let members = if alone { 1 } else { members };
     // The same faults in less time meet each other more often, and few leases get the strictest checks.
-    let is_dense = sizes.chance(80);
+    let is_dense = sizes.chance(90);
     let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 120) };
     let rest = sizes.span(60, if is_dense { 70 } else { 150 });
     let ending = ending(&mut stream("ending"), members, unrest);
@@ -86,7 +86,13 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
         expects: Vec::new(),
     };
     for herd in scenario.herds.iter_mut().filter(|_| is_dense) {
-        herd.leases = 1 + herd.leases % 6;
+        if herd.leases > 800 {
+            // Just past the default chunk and batch size.
+            (herd.leases, herd.ttl, herd.renew_every) =
+                (1_000 + herd.leases % 100, lessor::Ttl::from_secs(15), None);
+        } else {
+            herd.leases = 1 + herd.leases % 6;
+        }
     }
     extremes(&mut stream("extremes"), &mut scenario.config.all);
     let mut keys = stream("keys");
@@ -133,7 +139,7 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
         faults::promotions(&mut promotions, &limits, steps);
     }
     let mut turns = stream("succession");
-    if !alone && !is_dense && turns.chance(8) {
+    if !alone && !is_dense && turns.chance(15) {
         succession::rotate_leaders(&mut turns, &mut scenario);
     } else {
         own_configs(&mut stream("own-configs"), &mut scenario);

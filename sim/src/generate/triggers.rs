@@ -55,7 +55,12 @@ fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
     };
     let requests = (0..draw.below(6)).map(|_| request(draw)).collect();
     let count = draw.weighted(&[(4, 0), (4, 1), (2, 2)]);
-    let faults: Vec<_> = (0..count).filter_map(|_| fault(draw, limits)).collect();
+    let mut faults: Vec<_> = (0..count).filter_map(|_| fault(draw, limits)).collect();
+    if !faults.is_empty() && draw.chance(15) {
+        // A window inside the window.
+        let (member, span) = (MemberId(1), Span(draw.span_ms(100, 8_000)));
+        faults.insert(0, draw.pick(&[Fault::Stop { member }, Fault::Pause { member, span }]));
+    }
     TriggerSpec {
         on,
         role: Some(role),
@@ -70,14 +75,24 @@ fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
 
 /// A fault of member 1. Most end or suspend the process, since that leaves an activity half done.
 fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
-    use FaultKind::{Abort, Crash, Depose, FailLog, FailSync, Pause, Stop};
+    use FaultKind::{Abort, Crash, Depose, Elect, FailLog, FailSync, Pause, Stop};
     let kind = if draw.chance(60) {
-        draw.pick(&[Crash, Crash, Crash, Stop, Pause, FailLog, FailSync, Abort, Depose])
+        draw.pick(&[Crash, Crash, Crash, Stop, Pause, FailLog, FailSync, Abort, Depose, Elect])
     } else {
         draw.pick(FaultKind::VARIANTS)
     };
     if limits.members == 1 && kind.is_of_links() || kind == FaultKind::CreateAtOnce {
         return None;
+    }
+    let member = MemberId(1);
+    // The swarm generates these only along with other faults.
+    let plain = [
+        Fault::Elect { member },
+        Fault::CopyDisk { member },
+        Fault::RefuseDeletion { member, span: Some(Span(draw.span(1, 8))) },
+    ];
+    if let Some(fault) = plain.into_iter().find(|fault| fault.kind() == kind) {
+        return Some(fault);
     }
     let mut steps = Vec::new();
     kind.strike(draw, limits, &mut steps);

@@ -30,9 +30,9 @@ struct Direction {
 impl Socket {
     /// The ends at `from` and at `to`.
     pub(super) fn pair(shared: &Shared, from: MemberId, to: MemberId) -> [Self; 2] {
-        let [there, back] = [(from, to), (to, from)].map(|(from, to)| {
+        let [there, back] = [(from, to, true), (to, from, false)].map(|(from, to, dials)| {
             let (pipe, reader, writer) =
-                (Pipe::new(shared.now(), from, to), Arc::default(), Arc::default());
+                (Pipe::new(shared.now(), from, to, dials), Arc::default(), Arc::default());
             Arc::new(Mutex::new(Direction { pipe, reader, writer, armed: Duration::ZERO }))
         });
         [(back.clone(), there.clone()), (there, back)].map(|(incoming, outgoing)| Self {

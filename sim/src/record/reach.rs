@@ -50,6 +50,7 @@ impl Cell {
             | FaultKind::Abort
             | FaultKind::OpenAgain
             | FaultKind::Subscribe
+            | FaultKind::HoldStore
             | FaultKind::FailLog
                 if matches!(situation, Situation::Down | Situation::Opening) =>
             {
@@ -59,6 +60,11 @@ impl Cell {
                 if matches!(situation, Situation::Running(_, Doing::Paused)) =>
             {
                 Some("its process stands still")
+            }
+            FaultKind::Join
+                if matches!(situation, Situation::Running(Role::Primary | Role::Leader, _)) =>
+            {
+                Some("only a voter can lead")
             }
             FaultKind::Depose
                 if !matches!(situation, Situation::Running(Role::Primary | Role::Leader, _)) =>

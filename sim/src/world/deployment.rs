@@ -26,7 +26,6 @@ pub(super) struct Deployment {
     pub(super) conditions: Vec<(MemberId, Condition, Duration)>,
     /// Whether a fault without a duration has struck since the last health sample.
     pub(super) is_disturbed: bool,
-    pub(super) calm_since: Option<Duration>,
 }
 
 /// A store from which a cluster can be bootstrapped.
@@ -53,7 +52,6 @@ impl Deployment {
             changing: Vec::new(),
             conditions: Vec::new(),
             is_disturbed: false,
-            calm_since: None,
         }
     }
 }

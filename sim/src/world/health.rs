@@ -38,13 +38,6 @@ impl World {
         } else {
             Severity::Calm
         };
-        let since = &mut self.deployment.calm_since;
-        *since = since.or(Some(self.now)).filter(|_| severity == Severity::Calm);
-        if since.is_some_and(|since| self.now - since > GOSSIP_TIME) && self.has_streams() {
-            for member in &self.deployment.voters {
-                self.machines.of_mut(*member).heard_by.clone_from(&self.deployment.voters);
-            }
-        }
         let is_alone = |member: &MemberId| {
             !self.machines.members().any(|other| other != *member && self.hears(*member, other))
         };
@@ -145,6 +138,3 @@ impl World {
         }
     }
 }
-
-/// Covers an idle timeout, a reconnect and a round of gossip.
-const GOSSIP_TIME: Duration = Duration::from_secs(4);

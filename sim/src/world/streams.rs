@@ -22,6 +22,9 @@ pub(crate) struct Pipe {
     /// When the link has sent all that was written.
     idle_at: Duration,
     opened: Duration,
+    /// Only the side that dials sends Raft messages, after its handshake.
+    is_from_dialer: bool,
+    has_handshake: bool,
     /// When the end of the stream arrives.
     closes_at: Option<Duration>,
 }
@@ -40,7 +43,7 @@ pub(crate) enum Readable<'a> {
 }
 
 impl Pipe {
-    pub(crate) fn new(now: Duration, from: MemberId, to: MemberId) -> Self {
+    pub(crate) fn new(now: Duration, from: MemberId, to: MemberId, is_from_dialer: bool) -> Self {
         let (in_flight, received) = (VecDeque::new(), VecDeque::new());
         Self {
             from,
@@ -50,6 +53,8 @@ impl Pipe {
             buffered: 0,
             idle_at: now,
             opened: now,
+            is_from_dialer,
+            has_handshake: false,
             closes_at: None,
         }
     }
@@ -143,6 +148,16 @@ impl World {
             let Content::Bytes { bytes, .. } = packet.content else {
                 unreachable!("a stream has bytes")
             };
+            let is_message =
+                std::mem::replace(&mut pipe.has_handshake, true) && bytes.len() > KEEPALIVE_BYTES;
+            let sender = self.machines.of_mut(pipe.from);
+            if is_message
+                && pipe.is_from_dialer
+                && pipe.closes_at.is_none()
+                && sender.since <= pipe.opened
+            {
+                sender.heard_by.insert(pipe.to);
+            }
             pipe.received = bytes.into();
         }
         Readable::Bytes(pipe.received.make_contiguous())
@@ -156,6 +171,7 @@ impl World {
     }
 }
 
+const KEEPALIVE_BYTES: usize = 4;
 const BUFFER_BYTES: usize = 256 << 10;
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 /// Together they outlast the transport's idle timeout.

@@ -72,10 +72,11 @@ impl Bank {
     }
 }
 
-/// Writes the patches of up to `most` mutants of `lessor`, drawn from all of it.
+/// Writes the patches of up to `most` mutants of `lessor` and `lessor-raft`.
 fn write_mutants(workspace: &Path, folder: &Path, most: usize) -> Result<(), String> {
     let mut list = Command::new("cargo");
     list.args(["mutants", "--list", "--json", "--diff", "--no-config", "--package", "lessor"]);
+    list.args(["--package", "lessor-raft"]);
     // How something reads for a person is not what it promises.
     list.args([
         "--exclude-re",

@@ -14,18 +14,20 @@ pub(super) const STORE: &str = "/leases.redb";
 pub(super) struct Directory {
     pub(super) cached: BTreeSet<PathBuf>,
     durable: BTreeSet<PathBuf>,
+    /// Tells a file that has lost its names from raw storage.
+    pub(super) has_unlinked: bool,
 }
 
 impl Directory {
     /// A directory with a durable entry for the store.
     pub(super) fn with_store() -> Self {
         let names = BTreeSet::from([STORE.into()]);
-        Self { cached: names.clone(), durable: names }
+        Self { cached: names.clone(), durable: names, has_unlinked: false }
     }
 
-    /// Whether the file has only a temporary name.
+    /// Whether the file has only a temporary name, or had one.
     pub(super) fn is_creating(&self) -> bool {
-        !self.cached.is_empty() && !self.cached.contains(Path::new(STORE))
+        (self.has_unlinked || !self.cached.is_empty()) && !self.cached.contains(Path::new(STORE))
     }
 
     pub(super) fn fsync(&mut self) {

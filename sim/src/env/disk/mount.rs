@@ -153,7 +153,9 @@ impl Files for Mount {
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        let was_there = self.state()?.directory.cached.remove(path);
+        let directory = &mut self.state()?.directory;
+        let was_there = directory.cached.remove(path);
+        directory.has_unlinked |= was_there;
         if was_there { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
