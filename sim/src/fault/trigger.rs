@@ -90,6 +90,11 @@ fn opens(window: Window, kind: &Kind<'_>) -> bool {
             member.is_primary()
         }
         (Window::Demotion, Kind::Handled { member, was_primary: true, .. }) => !member.is_primary(),
+        (Window::Idle, Kind::Handled { member, .. }) => {
+            member.is_idle()
+                && member.outputs().next().is_none()
+                && member.lessor().poll_timeout().is_some()
+        }
         (Window::ChunkedApply, Kind::Handled { member, .. }) => member.is_applying(),
         (Window::Checkpoint, Kind::Proposed(proposal)) => {
             matches!(proposal.command, Command::Checkpoint { .. })
@@ -126,7 +131,7 @@ fn hold(window: Window, member: MemberId, by: Span, context: &mut Context) {
         Window::ChunkedApply | Window::Listing => {
             context.inject(Fault::Starve { member, by: Span(by.0 / 4), span });
         }
-        Window::Pause => {}
+        Window::Idle | Window::Pause => {}
         _ => {
             for from in (1..=context.members.into()).map(MemberId).filter(|from| *from != member) {
                 context.inject(Fault::Delay { from, to: member, by, span });

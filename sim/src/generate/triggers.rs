@@ -35,8 +35,8 @@ pub(crate) fn add_triggers(scenario: &mut Scenario) {
 }
 
 fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
-    let on = if draw.chance(25) {
-        draw.pick(&[Window::Commit, Window::Deletion])
+    let on = if draw.chance(35) {
+        draw.pick(&[Window::Commit, Window::Deletion, Window::Idle])
     } else {
         draw.pick(Window::VARIANTS)
     };
@@ -53,7 +53,7 @@ fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
     let request = |draw: &mut Draw| {
         if draw.chance(25) { Related::Renew } else { draw.pick(Related::VARIANTS) }
     };
-    let requests = (0..draw.below(6)).map(|_| request(draw)).collect();
+    let requests = (0..draw.below(8).saturating_sub(2)).map(|_| request(draw)).collect();
     let count = draw.weighted(&[(4, 0), (4, 1), (2, 2)]);
     let mut faults: Vec<_> = (0..count).filter_map(|_| fault(draw, limits)).collect();
     if !faults.is_empty() && draw.chance(15) {
@@ -75,9 +75,11 @@ fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
 
 /// A fault of member 1. Most end or suspend the process, since that leaves an activity half done.
 fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
-    use FaultKind::{Abort, Crash, Depose, Elect, FailLog, FailSync, Pause, Stop};
+    use FaultKind::{Abort, Crash, Depose, Elect, FailLog, FailSync, Jump, Pause, Stop};
     let kind = if draw.chance(60) {
-        draw.pick(&[Crash, Crash, Crash, Stop, Pause, FailLog, FailSync, Abort, Depose, Elect])
+        draw.pick(&[
+            Crash, Crash, Crash, Stop, Pause, FailLog, FailSync, Abort, Depose, Elect, Jump,
+        ])
     } else {
         draw.pick(FaultKind::VARIANTS)
     };

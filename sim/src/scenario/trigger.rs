@@ -44,6 +44,8 @@ pub(crate) enum Window {
     Commit,
     Deletion,
     Snapshot,
+    /// A primary waits for nothing but its timer.
+    Idle,
     Pause,
     Stop,
 }

@@ -2,8 +2,8 @@
 //! checkpoint_interval + slack)` under `n` leaders. A failover never adds the whole TTL again.
 //!
 //! Time counts only between entries of one term that are at most a second apart, which shows that
-//! the leader could commit, and not during subscriber backpressure. Needs steady clocks and no
-//! injected proposal loss.
+//! the leader could commit, and not during subscriber backpressure, or while a starved primary
+//! falls behind in applying them. Needs steady clocks and no injected proposal loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,8 @@ pub(crate) struct BoundedLifetime {
     since: BTreeMap<LeaseId, (Ttl, Led)>,
     /// Until when backpressure may last on each member.
     held: BTreeMap<MemberId, Duration>,
+    primary: Option<MemberId>,
+    starved_until: Duration,
     peak_leases: usize,
     /// The first lease that outlived its bound; it counts unless proposals were lost.
     outlived: Option<(LeaseId, String)>,
@@ -36,7 +38,7 @@ struct Led {
 }
 
 impl Invariant for BoundedLifetime {
-    wants!(Agreed Demoted Ended Held Opened Promoted Served);
+    wants!(Agreed Demoted Ended Held Opened Promoted Scheduled Served);
 
     fn observe(
         &mut self,
@@ -45,7 +47,13 @@ impl Invariant for BoundedLifetime {
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
-            Fact::Promoted { .. } => self.total.leaderships += 1,
+            Fact::Promoted { .. } => {
+                self.total.leaderships += 1;
+                self.primary = Some(scene.member);
+            }
+            Fact::Scheduled if self.primary == Some(scene.member) => {
+                self.starved_until = scene.now + Duration::from_secs(1);
+            }
             Fact::Held { hold: true } => {
                 let until = scene.now.saturating_add(scene.config.subscriber_patience);
                 self.held.entry(scene.member).or_insert(until);
@@ -64,7 +72,7 @@ impl Invariant for BoundedLifetime {
                     Some(_) | None => Duration::ZERO,
                 };
                 let held = self.held.values().any(|until| scene.now <= *until);
-                if gap <= Duration::from_secs(1) && !held {
+                if gap <= Duration::from_secs(1) && !held && scene.now >= self.starved_until {
                     self.total.time += gap;
                 }
                 if let Some((id, _)) = &applied.revoked {

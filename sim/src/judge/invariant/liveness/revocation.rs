@@ -30,7 +30,7 @@ pub(crate) struct Revocation {
 }
 
 impl Invariant for Revocation {
-    wants!(Applied Demoted Ended Installed Opened Promoted Scheduled Served Stands);
+    wants!(Applied Demoted Ended Installed Opened Promoted Resumed Scheduled Served Stands Timer);
 
     fn observe_fault(&mut self, event: &Event<'_>) {
         let (members, span) = match event.kind {
