@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::pool;
 use super::seeds::fingerprint;
+use crate::generate::generate_sparse;
 use crate::host::{Fork, Options, Testbed};
 use crate::record::report::Report;
 use crate::scenario::{Action, Scenario, Step};
@@ -71,7 +72,7 @@ pub fn why(
         let measured = pool::map(jobs, &coarse_to_fine(moments), interrupted, |_, at| {
             let at = *at;
             let fails = |seed: &u64| {
-                let future = future(testbed, scenario, at, *seed);
+                let future = future(scenario, at, *seed);
                 let fork = Some(Fork { at, seed: *seed });
                 let give_up = Some(interrupted.clone());
                 let options = Options { fork, until, give_up, ..Options::default() };
@@ -142,17 +143,18 @@ fn moments(scenario: &Scenario, until: Duration) -> Vec<Duration> {
     all.into_iter().skip(skip).step_by(every).collect()
 }
 
-/// The same scenario up to a moment, and then what another seed draws.
-fn future(testbed: &Testbed, scenario: &Scenario, at: Duration, seed: u64) -> Scenario {
+/// The same scenario up to a moment, and then what another seed draws. Dense futures would fail for reasons of
+/// their own.
+fn future(scenario: &Scenario, at: Duration, seed: u64) -> Scenario {
     let mut future = scenario.clone();
     future.may_miss = true;
     let expects = |step: &Step| matches!(step.action, Action::Ask { answer: Some(_), .. });
-    // Other joins would change the founders, and with them the past.
+    // Dropping a join would change the founders, and with them the past.
     future.steps.retain(|step| step.at <= at || expects(step) || step.is_join());
     future.herds.retain(|herd| herd.start <= at);
-    let drawn =
-        testbed.scenario(seed).steps.into_iter().filter(|step| step.at > at && !step.is_join());
+    let drawn = generate_sparse(seed).steps.into_iter().filter(|step| step.at > at);
     future.steps.extend(drawn.filter_map(|step| of_group(step, scenario)));
+    future.leave_out_what_its_host_lacks();
     future.on_log(scenario.log_name.clone())
 }
 
@@ -208,16 +210,11 @@ mod tests {
 
     #[test]
     fn a_future_has_the_founders_of_its_run() {
-        let testbed = Testbed::new().with_log("raft").expect("it is built in");
         let text = "schema = 1\nmembers = 3\nduration = \"5m\"\n[log]\nname = \"raft\"\n\
             [[step]]\nat = \"9s\"\njoin = { member = 3 }\n";
         let scenario = Scenario::parse("join.toml", text).expect("it is valid");
         for seed in 1..=FUTURES.into() {
-            assert!(
-                future(&testbed, &scenario, Duration::ZERO, seed)
-                    .founders()
-                    .eq(scenario.founders())
-            );
+            assert!(future(&scenario, Duration::ZERO, seed).founders().eq(scenario.founders()));
         }
     }
 }

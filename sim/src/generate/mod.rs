@@ -31,7 +31,7 @@ pub(crate) use self::triggers::add_triggers;
 /// The scenario of a seed. Its name is `seed-` and the number.
 #[must_use]
 pub fn generate(seed: u64) -> Scenario {
-    let scenario = draw_scenario(seed, false);
+    let scenario = draw_scenario(seed, false, DENSE_PERCENT);
     let mut draw = Draw::stream(seed, "local");
     let is_local = scenario.members == 1 && draw.chance(50);
     if is_local { alone::on_local_log(&mut draw, scenario) } else { scenario }
@@ -40,16 +40,23 @@ pub fn generate(seed: u64) -> Scenario {
 /// The same for a member that is alone, on the log that such a member has in production.
 #[must_use]
 pub fn generate_alone(seed: u64) -> Scenario {
-    alone::on_local_log(&mut Draw::stream(seed, "local"), draw_scenario(seed, true))
+    alone::on_local_log(&mut Draw::stream(seed, "local"), draw_scenario(seed, true, DENSE_PERCENT))
 }
 
-fn draw_scenario(seed: u64, alone: bool) -> Scenario {
+/// A long scenario, in which little happens in any one second.
+pub(crate) fn generate_sparse(seed: u64) -> Scenario {
+    draw_scenario(seed, false, 0)
+}
+
+const DENSE_PERCENT: u32 = 90;
+
+fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     let stream = |name| Draw::stream(seed, name);
     let mut sizes = stream("sizes");
     let members = sizes.weighted(&[(18, 1), (12, 2), (50, 3), (6, 4), (12, 5), (2, 7)]);
     let members = if alone { 1 } else { members };
     // The same faults in less time meet each other more often, and few leases get the strictest checks.
-    let is_dense = sizes.chance(90);
+    let is_dense = sizes.chance(dense_percent);
     let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 120) };
     let rest = sizes.span(60, if is_dense { 70 } else { 150 });
     let ending = ending(&mut stream("ending"), members, unrest);
@@ -145,7 +152,7 @@ fn draw_scenario(seed: u64, alone: bool) -> Scenario {
         own_configs(&mut stream("own-configs"), &mut scenario);
     }
     let mut overtaken = stream("overtaken");
-    if members > 2 && overtaken.chance(4) {
+    if members > 2 && scenario.members == members && overtaken.chance(4) {
         faults::overtake(&mut overtaken, &limits, &mut scenario);
     }
     lessees::enough(&mut scenario, if is_dense { 50 } else { 1_000 });
@@ -317,6 +324,14 @@ mod tests {
             let again = again.unwrap_or_else(|error| panic!("{error}\n{text}"));
             assert_eq!(again.to_toml(), text);
             assert_eq!(again, scenario, "{text}");
+        }
+    }
+
+    /// Leader rotation reduces the members to three, after others may have been named.
+    #[test]
+    fn steps_name_only_members_that_exist() {
+        for seed in [100_180, 101_850] {
+            assert!(generate(seed).round_trips(), "{seed}");
         }
     }
 

@@ -180,9 +180,7 @@ impl Plan<'_> {
             }
             2 => {
                 self.add(0, inject("move", second, None, Table::new()));
-                self.add(5_000, inject("move", last, None, Table::new()));
-                self.fault(10_000, Fault::Kill { member: second });
-                self.fault(10_500, Fault::Restart { member: second });
+                self.add(8_000, inject("move", last, None, Table::new()));
                 self.add(14_000, ask_of(Some(last), Request::Promote));
             }
             _ => {

@@ -26,6 +26,8 @@ pub(super) struct Deployment {
     pub(super) conditions: Vec<(MemberId, Condition, Duration)>,
     /// Whether a fault without a duration has struck since the last health sample.
     pub(super) is_disturbed: bool,
+    /// While a new address may be unreplicated: since when the cluster has been calm.
+    pub(super) new_address: Option<Duration>,
 }
 
 /// A store from which a cluster can be bootstrapped.
@@ -52,6 +54,7 @@ impl Deployment {
             changing: Vec::new(),
             conditions: Vec::new(),
             is_disturbed: false,
+            new_address: Some(Duration::ZERO),
         }
     }
 }
@@ -74,15 +77,21 @@ impl World {
         address(member, self.machines.of(member).moves)
     }
 
-    /// A voter lists the founders at their first addresses, and depends on the log for the rest. Others list everyone.
+    /// An operator lists current addresses until the cluster has had time to replicate them. After that a voter lists
+    /// only the founders, at their first addresses, and depends on the log.
     pub(crate) fn configured_members(&self, member: MemberId) -> Vec<(MemberId, String)> {
-        let Deployment { founders, voters, .. } = &self.deployment;
-        let knows_all = !founders.contains(&member) && !voters.contains(&member);
-        let entry = |(other, _)| match other {
-            _ if knows_all || other == member => Some((other, self.address(other))),
-            _ => founders.contains(&other).then(|| (other, address(other, 0))),
-        };
-        self.machines.iter().filter_map(entry).collect()
+        let Deployment { founders, voters, new_address, .. } = &self.deployment;
+        let is_current = new_address.is_some() || !voters.contains(&member);
+        // A founder's list defines the cluster.
+        let lists_all = is_current && !founders.contains(&member);
+        let all = self
+            .machines
+            .iter()
+            .filter(|(id, _)| lists_all || *id == member || founders.contains(id));
+        all.map(|(id, machine)| {
+            (id, address(id, if is_current || id == member { machine.moves } else { 0 }))
+        })
+        .collect()
     }
 
     /// The round-trip time of a connection attempt, if it gets a response.
@@ -148,7 +157,10 @@ impl World {
             Operation::Impose(_) => return false,
             _ if !self.has_streams() => return false,
             Operation::ResetConnections => self.machines.of_mut(member).reset_at = self.now,
-            Operation::Move => self.machines.of_mut(member).moves += 1,
+            Operation::Move => {
+                self.machines.of_mut(member).moves += 1;
+                self.deployment.new_address = Some(self.now);
+            }
             Operation::Rebuild { from_backup } => {
                 self.actions.push_back(HostAction::Rebuild { member, from_backup });
             }

@@ -15,6 +15,8 @@ use crate::scenario::FaultKind;
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// A disk operation that takes this long is a failure that the cluster must route around.
 pub(super) const HANG: Duration = Duration::from_secs(5);
+/// Covers a handshake timeout at the old address, a round of gossip and a commit.
+const REPLICATION_TIME: Duration = Duration::from_secs(4);
 
 impl World {
     pub(super) fn sample_health(&mut self) {
@@ -38,6 +40,11 @@ impl World {
         } else {
             Severity::Calm
         };
+        let since = self
+            .deployment
+            .new_address
+            .map(|since| if severity == Severity::Calm { since } else { self.now });
+        self.deployment.new_address = since.filter(|since| self.now < *since + REPLICATION_TIME);
         let is_alone = |member: &MemberId| {
             !self.machines.members().any(|other| other != *member && self.hears(*member, other))
         };

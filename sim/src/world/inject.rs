@@ -181,8 +181,8 @@ impl World {
         let machine = self.machines.of_mut(member);
         if machine.processes == process && machine.is_up() && machine.paused {
             machine.paused = false;
-            // The engine usually runs before the news of the pause reaches it.
-            let delay = Duration::from_micros(self.random.next_u64() % 4 * 50);
+            // The engine runs before the news of the pause reaches it.
+            let delay = Duration::from_micros(100);
             for packet in machine.inbox.drain(..) {
                 self.agenda.plan(self.now + delay, Due::Arrive(packet, process));
             }

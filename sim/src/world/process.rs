@@ -418,6 +418,10 @@ impl World {
         step: usize,
         batch: &Result<ExpiredBatch, Missed>,
     ) {
+        // An engine finishes its current poll after a power cut, unseen by the oracle.
+        if self.power_is_off(member) {
+            return;
+        }
         let subscriber = (self.process_number(member) == process).then_some(step);
         let others_sleep = self.injected.lasting.has(FaultKind::Subscribe, member);
         self.emit(Some(member), Kind::BatchTaken { subscriber, batch, others_sleep });

@@ -110,7 +110,13 @@ impl World {
         let marks = MARKS.iter().map(|(_, name, _)| *name).zip(self.watch.coverage.counts());
         let faults =
             FaultKind::VARIANTS.iter().map(|kind| (kind.name(), self.injected.effective(*kind)));
-        properties.chain(marks).chain(faults).filter(|(_, count)| *count == 0).map(|(name, _)| name)
+        let registered = self.injected.counts().into_iter().map(|(name, it)| (name, it.effective));
+        properties
+            .chain(marks)
+            .chain(faults)
+            .chain(registered)
+            .filter(|(_, count)| *count == 0)
+            .map(|(name, _)| name)
     }
 
     /// A violation, with the name of the lessee whose lease it is about.

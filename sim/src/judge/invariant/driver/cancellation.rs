@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId, Request, Ticket};
+use lessor::{MemberId, Request, Ticket};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
@@ -17,8 +17,8 @@ pub(crate) struct Cancellation {
 /// The requests that were sent to a member.
 #[derive(Debug, Default)]
 struct Requests {
-    /// Requests that clients await, by lease.
-    wanted: BTreeMap<Option<LeaseId>, Vec<Request>>,
+    /// Requests that clients await, by call.
+    wanted: BTreeMap<u64, Request>,
     admitted: BTreeMap<Ticket, Request>,
     /// When each admitted request was cancelled.
     cancelled: BTreeMap<Ticket, Duration>,
@@ -37,15 +37,15 @@ impl Invariant for Cancellation {
     ) -> Result<(), Broken> {
         let requests = self.members.entry(scene.member).or_default();
         match fact {
-            Fact::Sent { request, .. } => {
-                requests.wanted.entry(request.lease()).or_default().push((*request).clone());
+            Fact::Sent { call, request } => {
+                requests.wanted.insert(*call, (*request).clone());
             }
-            Fact::Left { request, .. } => {
-                requests.leaves(request);
+            Fact::Left { call, .. } => {
+                requests.wanted.remove(call);
             }
-            Fact::GivenUp { request, .. } => {
-                let waiting = requests.leaves(request);
-                if waiting == 0 {
+            Fact::GivenUp { call, request } => {
+                requests.wanted.remove(call);
+                if requests.wanted.values().all(|other| other != *request) {
                     let same = requests.admitted.iter().filter(|(_, admitted)| admitted == request);
                     requests.cancelled.extend(same.map(|(ticket, _)| (*ticket, scene.now)));
                 }
@@ -86,21 +86,6 @@ impl Invariant for Cancellation {
     }
 }
 
-impl Requests {
-    /// Removes one waiting client, and returns how many remain.
-    fn leaves(&mut self, request: &Request) -> usize {
-        let Some(wanted) = self.wanted.get_mut(&request.lease()) else { return 0 };
-        if let Some(position) = wanted.iter().position(|other| other == request) {
-            wanted.swap_remove(position);
-        }
-        let left = wanted.iter().filter(|other| *other == request).count();
-        if wanted.is_empty() {
-            self.wanted.remove(&request.lease());
-        }
-        left
-    }
-}
-
 /// Covers a few turns of the driver.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
@@ -112,10 +97,10 @@ mod tests {
     const TICKET: Ticket = Ticket(1);
 
     /// Clients send identical renews, and one cancels at 1 s.
-    fn given_up_by_one_of(lessees: u32) -> History<Cancellation> {
+    fn given_up_by_one_of(lessees: u64) -> History<Cancellation> {
         let mut history = History::<Cancellation>::default();
-        for _ in 0..lessees {
-            history.holds(Fact::Sent { call: 1, request: &renew(7) });
+        for call in 1..=lessees {
+            history.holds(Fact::Sent { call, request: &renew(7) });
         }
         history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
         history.at(1_000);
