@@ -266,6 +266,9 @@ impl Specification {
                 self.stopped = true;
                 // What it has not applied is left to its next start.
                 self.coming.clear();
+                for decided in self.decided.values_mut() {
+                    decided.or_unknown |= decided.speaks_of.max(decided.or_of) > self.applied;
+                }
                 for task in std::mem::take(&mut self.tasks) {
                     self.answer(&task, Err(RequestError::Stopped));
                 }

@@ -309,6 +309,7 @@ impl Member {
             }
             self.queue.clear();
             self.changes.clear();
+            self.outbox.fail_after(self.applied());
             self.stopped = true;
         }
     }

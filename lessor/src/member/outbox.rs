@@ -120,6 +120,15 @@ impl Outbox {
         self.position = 0;
     }
 
+    /// No later entry will be committed, so responses that wait for a partly applied one fail with `Unknown`.
+    pub(crate) fn fail_after(&mut self, applied: LogIndex) {
+        for queued in self.queue.iter_mut().filter(|queued| queued.after > applied) {
+            queued.deadline = Instant::ZERO;
+            self.first_deadline = Some(Instant::ZERO);
+        }
+        self.handle_timeout(Instant::ZERO);
+    }
+
     /// The next output that waits for nothing. Commits come last, because they grow until they are taken.
     pub(crate) fn poll(&mut self) -> Option<Output> {
         if let Some(Transaction { applied, .. }) = self.next_commit() {
