@@ -240,7 +240,7 @@ impl Specification {
             MemberInput::Confirmed { confirmation, committed } => {
                 self.confirmed(confirmation.0, *committed);
             }
-            MemberInput::Installed(state) if state.applied.0 > self.applied => {
+            MemberInput::Installed(state) if !self.stopped && state.applied.0 > self.applied => {
                 self.end_reign();
                 self.core.restore(at, &state.snapshot);
                 self.applied = state.applied.0;

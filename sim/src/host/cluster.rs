@@ -117,10 +117,11 @@ impl Cluster {
                     // Its log stays, for an engine that loses it ends anyway.
                     handle.abort();
                     let shared = self.shared.clone();
+                    let at = shared.now();
                     let at_once = AT_ONCE + shared.world().processor_wait(member);
                     madsim::task::spawn(async move {
                         if madsim::time::timeout(at_once, running).await.is_err() {
-                            shared.tell(|world| world.ignores_abort(member));
+                            shared.tell(|world| world.ignores_abort(member, at));
                         }
                     });
                 } else {

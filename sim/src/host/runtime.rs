@@ -33,10 +33,10 @@ impl Runtime for SimRuntime {
         F: FnOnce() -> T + Send + 'static,
     {
         let (shared, member) = (self.shared.clone(), self.member);
+        let process = shared.world().process_number(member);
+        shared.world().blocked(member, process, true);
         // A task of its own: a thread that works goes on when nobody waits for it any more.
         let task = madsim::task::spawn(async move {
-            let process = shared.world().process_number(member);
-            shared.world().blocked(member, process, true);
             while !shared.check_cancelled() && shared.world().has_pending_injection() {
                 madsim::task::yield_now().await;
             }

@@ -57,6 +57,8 @@ pub(super) struct Machine {
     /// A power cut that waits.
     pub(super) crashing: Option<Crashing>,
     pub(super) keys: KeysLeft,
+    /// When its engine last began disk work after it was aborted.
+    pub(super) closed_at: Option<Duration>,
     /// How often its address has changed.
     pub(super) moves: u32,
     /// Connections older than this break at their next write.
@@ -251,6 +253,7 @@ impl Machine {
             has_lost_its_log: false,
             log_fails: false,
             moves: 0,
+            closed_at: None,
             reset_at: Duration::ZERO,
             slow_until: Duration::ZERO,
             hung_until: Duration::ZERO,

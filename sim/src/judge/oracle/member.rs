@@ -115,6 +115,7 @@ impl Oracle {
                     self.judge(now, member, clock, &Fact::Promoted { again: true, barrier });
                 }
             }
+            MemberInput::Installed(_) if watched.is_stopped => {}
             MemberInput::Installed(installed) => {
                 let watched = self.members.entry(member).or_default();
                 // The member ignores a stale snapshot.
@@ -150,7 +151,10 @@ impl Oracle {
             }
             // `after` sees how much was applied.
             MemberInput::Committed(_) | MemberInput::GoOn => {}
-            MemberInput::Stop => self.stops(now, member, clock, false),
+            MemberInput::Stop => {
+                watched.is_stopped = true;
+                self.stops(now, member, clock, false);
+            }
             MemberInput::Role(Role::Follower { .. })
             | MemberInput::Confirmed { .. }
             | MemberInput::Timeout => {}

@@ -38,6 +38,7 @@ pub(super) struct Watched {
     pub(super) durable: State,
     pub(super) store: Store,
     pub(super) primary: bool,
+    pub(super) is_stopped: bool,
     pub(super) asked: BTreeMap<Ticket, (Duration, Instant, Request)>,
     /// Recently completed requests, to describe a duplicate response.
     pub(super) answered: VecDeque<(Ticket, Request)>,

@@ -12,18 +12,19 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     timed_out: BTreeMap<MemberId, TimedOut>,
+    received: BTreeMap<(MemberId, Ticket), Duration>,
 }
 
 #[derive(Debug)]
 struct TimedOut {
     ticket: Ticket,
-    /// When it timed out.
+    /// When it was received. A backward clock step can delay its timeout.
     at: Duration,
     timeout: Duration,
 }
 
 impl Invariant for Progress {
-    wants!(Decided Ended);
+    wants!(Came Decided Ended);
 
     fn observe(
         &mut self,
@@ -32,15 +33,26 @@ impl Invariant for Progress {
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
-            Fact::Decided { ticket, answer: Err(RequestError::Unknown) } => {
-                let (at, timeout) = (scene.now, scene.config.request_timeout);
-                self.timed_out.insert(scene.member, TimedOut { ticket: *ticket, at, timeout });
+            Fact::Came { ticket, .. } => {
+                self.received.insert((scene.member, *ticket), scene.now);
+                Ok(())
+            }
+            Fact::Decided { ticket, answer } => {
+                let (received, timeout) =
+                    (self.received.remove(&(scene.member, *ticket)), scene.config.request_timeout);
+                if **answer == Err(RequestError::Unknown) {
+                    let at =
+                        scene.now.saturating_sub(timeout).min(received.unwrap_or(Duration::MAX));
+                    self.timed_out.insert(scene.member, TimedOut { ticket: *ticket, at, timeout });
+                }
                 Ok(())
             }
             Fact::Ended { end } if end.owed => {
                 let of_primary = end.primary.and_then(|primary| self.timed_out.get(&primary));
+                // A renew waits for the retry of each checkpoint reset that was lost.
+                let retries = scene.config.retry_interval * end.losses;
                 let without_faults = |timed_out: &&TimedOut| {
-                    timed_out.at > end.stable_since + timed_out.timeout + TOLERANCE
+                    timed_out.at > end.stable_since + retries + TOLERANCE
                         && timed_out.timeout > end.latency
                 };
                 if let Some(TimedOut { ticket, .. }) = of_primary.filter(without_faults) {
