@@ -245,7 +245,7 @@ impl Specification {
         (mut checkpoints, most): (Vec<(LeaseId, Option<Ttl>)>, usize),
         proposals: Vec<Proposal>,
     ) -> Result<(), Deviation> {
-        let mut wanted = wanted.into_iter();
+        let mut wanted = wanted.into_iter().peekable();
         let (mut proposed, mut commands) = (Vec::new(), 0);
         for Proposal { term, sequence, command } in proposals {
             let deviates = |clause, expected| {
@@ -257,9 +257,16 @@ impl Specification {
             if let Command::Grant { id, .. } = command {
                 self.granting.insert(sequence, id);
             }
+            let is_wanted =
+                matches!(wanted.peek(), Some((_, Wanted::Exactly(next))) if *next == command);
+            let may_be_empty =
+                || !is_wanted && checkpoints.iter().any(|(id, _)| self.is_regranted(*id));
             if let Command::Checkpoint { checkpoints } = &command
-                && !checkpoints.is_empty()
+                && (!checkpoints.is_empty() || may_be_empty())
             {
+                if checkpoints.iter().any(|one| self.granting.values().any(|id| *id == one.id)) {
+                    return deviates(Clause::Checkpoint, "none behind a grant of its lease".into());
+                }
                 proposed.extend(checkpoints.iter().map(|one| (one.id, one.remaining)));
                 commands += 1;
                 self.last_internal = sequence;
@@ -290,6 +297,7 @@ impl Specification {
         if let Some((_, missing)) = wanted.next() {
             return Err(Deviation::new(Clause::Proposal, missing, "nothing"));
         }
+        checkpoints.retain(|one| !self.is_regranted(one.0) || proposed.contains(one));
         checkpoints.sort_unstable();
         proposed.sort_unstable();
         if checkpoints != proposed {
@@ -306,6 +314,11 @@ impl Specification {
             return Err(Deviation::new(Clause::Checkpoint, expected, came));
         }
         Ok(())
+    }
+
+    /// Whether a grant of this ID was in flight during the input, so that its checkpoints may be left out.
+    fn is_regranted(&self, id: LeaseId) -> bool {
+        self.granting.values().chain(&self.granted).any(|granted| *granted == id)
     }
 
     fn judge_state(&mut self, member: &Member) -> Result<(), Deviation> {

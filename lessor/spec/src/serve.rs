@@ -106,7 +106,8 @@ impl Specification {
         if self.reign.is_none_or(|reign| reign.term != proposal.term.0) {
             return;
         }
-        self.granting.retain(|sequence, _| *sequence > proposal.sequence);
+        self.granted
+            .extend(self.granting.extract_if(..=proposal.sequence, |_, _| true).map(|(_, id)| id));
         let come = |task: &mut Task| matches!(task.stage, Stage::Entry { sequence } if sequence <= proposal.sequence);
         for task in self.tasks.extract_if(.., come).collect::<Vec<_>>() {
             let own = task.stage == Stage::Entry { sequence: proposal.sequence };

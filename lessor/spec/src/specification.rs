@@ -67,6 +67,9 @@ pub struct Specification {
     pub(crate) picked: BTreeSet<LeaseId>,
     /// Leases that it has proposed to grant, by the number of the proposal, until that has come or is lost.
     pub(crate) granting: BTreeMap<u64, LeaseId>,
+    /// Those of them that this input has settled.
+    #[serde(skip)]
+    pub(crate) granted: Vec<LeaseId>,
     /// The sequence number of its latest proposal without a deadline: a checkpoint, or the revoke of an expired lease.
     pub(crate) last_internal: u64,
 }
@@ -215,6 +218,7 @@ impl Specification {
             looked_at: None,
             picked: BTreeSet::new(),
             granting: BTreeMap::new(),
+            granted: Vec::new(),
             last_internal: 0,
         }
     }
@@ -223,6 +227,7 @@ impl Specification {
     pub fn input(&mut self, now: Instant, input: &MemberInput) {
         self.must = Must::default();
         self.timer_came = false;
+        self.granted.clear();
         let at = now.as_nanos();
         // A lessor takes a moment before its latest one as that one.
         self.core.pass(at);

@@ -30,7 +30,11 @@ impl Member {
                     self.changes.push(Change::Host(self.applied().next(), command));
                 }
                 Effect::Expired(batch) => self.expired(batch),
-                Effect::Checkpoint(checkpoints) => {
+                Effect::Checkpoint(mut checkpoints) => {
+                    // Behind a revoke and a grant, it would apply to the new lease of that ID. The lessor tolerates the
+                    // loss. Even an empty proposal shows whether the grant was lost.
+                    let granting = self.proposals.grants();
+                    checkpoints.retain(|checkpoint| !granting.contains(&checkpoint.id));
                     self.propose(Instant::MAX, Command::Checkpoint { checkpoints }, None);
                 }
                 Effect::Renewed { ticket, result } => self.renewed(now, ticket, result),
