@@ -3,10 +3,10 @@
 //! oracle of its own.
 //!
 //! A seed becomes a scenario, a scenario unfolds as a world, a host runs its members under madsim, judges
-//! look at every event, and a report says what came of it. Each of these has a room, and a room imports
-//! only rooms above it:
+//! look at every event, and a report says what came of it. Each has a module, which imports
+//! only those above it:
 //!
-//! | room | what is in it |
+//! | module | contents |
 //! |---|---|
 //! | `model/` | state, store, clock: nouns that know only `lessor` |
 //! | `scenario/` | the input as data: read, checked, written |
@@ -17,7 +17,7 @@
 //! | `record/` | what is written down: trace, coverage, report |
 //! | `world/` | a scenario as it unfolds |
 //! | `host/` | how the process of a member is run |
-//! | `campaign/` | many seeds, many files, shrinking, planted bugs |
+//! | `campaign/` | many seeds and files, shrinking, injected bugs |
 //! | `cli/` | a verb a file |
 //!
 //! The world decides everything and owns no clock, thread or socket. Only `host/` and `cli/` name madsim.

@@ -219,7 +219,7 @@ impl Figures {
         before.hits > 0 && self.hits > 0 && self.interval().0 >= before.least()
     }
 
-    /// What has become worse than it was, beyond what chance explains.
+    /// Regressions beyond what random variation explains.
     ///
     /// # Errors
     ///

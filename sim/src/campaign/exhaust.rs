@@ -35,7 +35,7 @@ pub struct Depth {
     pub steps: u8,
     /// How many orders were tried: each state of the level before, with each step that makes sense there.
     pub tried: u64,
-    /// To how many new states they led. Nobody asks that of the last level.
+    /// To how many new states they led. Not counted for the last level.
     pub states: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Many scenarios and many seeds, all orders of a few steps, short scenarios of long ones, and the bugs that are planted.
+//! Many scenarios and many seeds, all orders of a few steps, short scenarios of long ones, and injected bugs.
 
 pub mod bank;
 #[cfg(madsim)]

@@ -462,7 +462,7 @@ impl Tally {
 
     /// The shards that are not in it. If none is missing, it becomes that of an undivided campaign.
     pub fn missing(&mut self) -> Vec<u64> {
-        // A number of shards that nobody could name need not be counted up.
+        // Stops once there are too many missing shards to list.
         let shards = &self.shards;
         let missing: Vec<_> = (1..=self.campaign.of)
             .filter(|shard| !shards.contains(shard))

@@ -1,7 +1,7 @@
 //! From a scenario that fails to a short one that fails in the same way.
 //!
 //! A change is kept if the scenario still breaks the same property, from its own seed or from one of
-//! a few others: whatever is taken away shifts every chance behind it. Each change makes the scenario
+//! a few others: any removal shifts every later RNG draw. Each change makes the scenario
 //! simpler by some measure, so that this ends.
 #![expect(clippy::wildcard_enum_match_arm, reason = "some kinds of faults have nothing weaker")]
 
@@ -26,7 +26,7 @@ pub struct Budget {
     pub time: Duration,
     /// How many replays run at a time; by default one a core.
     pub jobs: Option<u16>,
-    /// Set by whoever wants what there is so far.
+    /// Set by the caller for the result so far.
     pub interrupted: Arc<AtomicBool>,
 }
 

@@ -156,7 +156,7 @@ pub(crate) fn as_seed(what: &Path) -> Option<u64> {
     seed(what.to_str()?).ok()
 }
 
-/// Whether somebody may have meant a seed by this.
+/// Whether the user may have meant a seed by this.
 fn is_like_a_seed(text: &str) -> bool {
     let of_number = |c: char| c.is_ascii_hexdigit() || "xX_^+-*,' ".contains(c);
     text.starts_with(|c: char| c.is_ascii_digit() || c == '+' || c == '-')

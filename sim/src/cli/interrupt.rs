@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::output::{INTERRUPTED, complain};
 
-/// Whether somebody has asked for an end, and what is under way.
+/// Whether a stop was requested, and what is in progress.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interrupt {
     asked: Arc<AtomicBool>,
@@ -31,7 +31,7 @@ impl Interrupt {
         interrupt
     }
 
-    /// Whether somebody has asked for an end.
+    /// Whether a stop was requested.
     pub(crate) fn is_asked(&self) -> bool {
         self.asked.load(Ordering::Relaxed)
     }

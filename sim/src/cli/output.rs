@@ -34,7 +34,7 @@ pub(crate) fn print(text: &str) {
 
 /// Writes a sentence to the standard error.
 pub(crate) fn complain(text: &str) {
-    // There is nobody left to tell.
+    // Nowhere left to report to.
     let _ = writeln!(anstream::stderr(), "lessor-sim: {text}");
 }
 

@@ -1,4 +1,4 @@
-//! What orders the log: the modelled Raft, or a log of somebody else's that runs at the members.
+//! What orders the log: the modelled Raft, or a custom log that runs at the members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::raft::{Envelope, Note, Raft};
 pub enum Consensus {
     /// The modelled Raft, which the world can order about.
     Modelled(Box<Raft>),
-    /// A log of somebody else's, of which the world knows what its members are told.
+    /// A custom log, of which the world knows what its members are told.
     Own(OwnLog),
 }
 
@@ -26,7 +26,7 @@ impl Consensus {
         }
     }
 
-    /// Who leads the newest term that anybody leads.
+    /// The leader of the newest term that has one.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         match self {
@@ -86,14 +86,14 @@ impl Consensus {
         }
     }
 
-    /// A member stands at an index, as it starts or as a whole state is installed.
+    /// A member is at an index, as it starts or as a snapshot is installed.
     pub fn stands(&mut self, member: MemberId, index: LogIndex) {
         if let Self::Own(log) = self {
             log.handed.insert(member, index);
         }
     }
 
-    /// A log of somebody else's hands its member an entry. Says whether it leaves one out.
+    /// A custom log hands its member an entry. Says whether it leaves one out.
     pub fn hands(&mut self, member: MemberId, index: LogIndex) -> bool {
         let Self::Own(log) = self else { return false };
         let last = log.handed.entry(member).or_default();
@@ -102,7 +102,7 @@ impl Consensus {
         gap
     }
 
-    /// A log of somebody else's tells its member its role.
+    /// A custom log tells its member its role.
     pub fn role(&mut self, member: MemberId, role: &Role) {
         if let Self::Own(log) = self {
             log.role(member, role);
@@ -119,7 +119,7 @@ impl Consensus {
     }
 }
 
-/// Who leads, by what a log of somebody else's tells its members.
+/// Who leads, by what a custom log tells its members.
 #[derive(Debug, Default)]
 pub struct OwnLog {
     /// Who believes that it leads, and in which term.

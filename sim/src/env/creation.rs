@@ -31,7 +31,7 @@ pub struct Creation {
     pub errors: Vec<String>,
     /// Leases that were granted and are gone.
     pub lost: Vec<LeaseId>,
-    /// How many files nobody needs that lie beside the store.
+    /// How many unneeded files lie beside the store.
     pub left_over: usize,
 }
 
@@ -61,7 +61,7 @@ impl Creation {
 }
 
 /// Has several engines create a store at once; who gets it grants a lease. If the power fails, they all begin
-/// again afterwards. Sometimes one has tried before, on a disk without room.
+/// again afterwards. Sometimes one has tried before, on a full disk.
 #[must_use]
 pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -123,7 +123,7 @@ fn not_opened(error: &BackendError) -> String {
     format!("an engine that opens a new store together with others fails: {error}")
 }
 
-/// An engine opens the store, and between two of its steps somebody else moves a copy over it, or runs an engine on
+/// An engine opens the store; between two of its steps another process moves a copy over it, or runs an engine on
 /// it for a moment.
 fn meet_a_rival(
     folder: &Folder,
@@ -156,7 +156,7 @@ fn meet_a_rival(
     }
 }
 
-/// While an engine has the store open, somebody moves a copy over it, removes it, copies an old state into it, or
+/// While an engine has the store open, a process moves a copy over it, removes it, copies old state into it, or
 /// closes its folder to the engine. Returns what the engine does wrong: only with its own file it may grant more,
 /// and it must leave alone what is there in its place.
 fn lose_the_file(
@@ -312,7 +312,7 @@ fn poll<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Takes every turn, as nobody else wants one.
+/// Takes every turn: no other task competes.
 pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
     let mut future = Box::pin(future);
     loop {
@@ -335,7 +335,7 @@ struct Names {
     files: u64,
     /// The error for a hard link, if this file system has none.
     linkless: Option<io::ErrorKind>,
-    /// Whether new files find no room.
+    /// Whether new files lack space.
     full: bool,
     /// Whether engines that run may not look into it.
     closed: bool,
@@ -355,7 +355,7 @@ impl Names {
         Ok(named)
     }
 
-    /// Somebody gives the name of a file to a copy of it.
+    /// Replaces a file with a copy of it.
     fn move_copy_over(&mut self, path: &Path) {
         if let Some(named) = self.now.remove(path) {
             let copy = self.create(path).expect("the name is free");
@@ -386,7 +386,7 @@ impl Folder {
         self.names()
     }
 
-    /// Of each name that was given or taken since the last sync, chance decides whether it is so afterwards.
+    /// The RNG decides whether each name creation or removal since the last sync persists.
     fn lose_power(&self, random: &mut ChaCha8Rng) {
         let mut names = self.names();
         let Names { now, durable, .. } = &mut *names;

@@ -18,7 +18,7 @@ use crate::model::HostData;
 /// A lease store that is a journal.
 pub struct JournalBackend {
     mount: Mount,
-    /// Where the next record goes, and how much room there is.
+    /// Where the next record goes, and the capacity.
     end: u64,
     room: u64,
     applied: LogIndex,
@@ -32,7 +32,7 @@ impl JournalBackend {
     ///
     /// # Errors
     ///
-    /// [`BackendError::Locked`] if somebody has it open, [`BackendError::Io`] if the disk refuses.
+    /// [`BackendError::Locked`] if it is already open, [`BackendError::Io`] if the disk refuses.
     pub fn new(mount: Mount) -> Result<Self, BackendError> {
         match mount.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
             Ok(true) => Ok(Self {
@@ -62,7 +62,7 @@ impl JournalBackend {
     }
 }
 
-/// Whoever opens it next finds it free.
+/// Unlocks it for the next open.
 impl Drop for JournalBackend {
     fn drop(&mut self) {
         // One whose process was killed holds nothing.
@@ -316,7 +316,7 @@ mod tests {
         assert!(refused > 20, "{refused} refused, {intact} intact");
     }
 
-    /// Seeds 5001484 and 5003500: the next whole record was farther away than anybody looked.
+    /// Seeds 5001484 and 5003500: the next whole record was beyond the scanned range.
     #[test]
     fn a_bit_that_flips_in_a_long_record_is_noticed() {
         let disk = FaultyDisk::new();

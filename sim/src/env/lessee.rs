@@ -30,11 +30,11 @@ pub struct Lessee {
 /// Whom a lessee asks next: at first it knows who leads, then it goes by what it is told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Whom {
-    /// Whoever leads.
+    /// The leader.
     Leader,
     /// This member: it answered as a primary, or another one named it as its leader.
     Member(MemberId),
-    /// Whoever follows this member and can be reached: it was asked in vain.
+    /// The next reachable member after this one, which was asked in vain.
     After(MemberId),
 }
 
@@ -166,7 +166,7 @@ impl Lessee {
         Next { label: "gave up", at: Some(now) }
     }
 
-    /// Takes a member's answer to what it asked at `sent`; `None` if there was nobody to ask.
+    /// Takes a member's answer to what it asked at `sent`; `None` if no member was reachable.
     pub fn answered(
         &mut self,
         now: Duration,
@@ -229,7 +229,7 @@ impl Whom {
     }
 }
 
-/// How long somebody waits for an answer who has waited so many times in vain: after a few of them it
+/// The client's response timeout after this many timeouts: after a few of them it
 /// doubles, up to 64-fold, for what is asked may take longer wherever it is asked.
 #[must_use]
 pub fn growing(patience: Duration, in_vain: u32) -> Duration {

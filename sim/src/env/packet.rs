@@ -21,7 +21,7 @@ pub struct Packet {
 pub enum Content {
     /// Of the modelled Raft.
     Raft(Envelope),
-    /// Of a log of somebody else's.
+    /// Of a custom log.
     Bytes {
         /// Who sent it.
         from: MemberId,

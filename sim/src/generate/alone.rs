@@ -1,4 +1,4 @@
-//! A member that is alone, on the log that it has in production. Nobody elects it after a demotion, so somebody
+//! A single member, on the log that it has in production. No election follows a demotion, so the operator
 //! promotes it again.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Named streams of chance. Integers only.
+//! Named RNG streams. Integers only.
 
 use std::time::Duration;
 

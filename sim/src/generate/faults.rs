@@ -153,7 +153,7 @@ impl FaultKind {
                 Fault::Jump { member, by: Signed { span, back } }
             }
             Self::Subscribe => {
-                // Whoever leads by then is watched.
+                // Watches the leader at that time.
                 let span = Some(Span(draw.span(8, 40)));
                 let then = if draw.chance(50) { Then::Leave } else { Then::Read };
                 let fault = Fault::Subscribe { member, span, then };
@@ -165,7 +165,7 @@ impl FaultKind {
             }
             Self::Abort => {
                 then(Fault::Restart { member });
-                // So that a commit is on its way.
+                // So that a commit is in flight.
                 let slow = at.saturating_sub(draw.span_ms(10, 1_000));
                 let fault = Fault::SlowDisk { member, by: Span(draw.span_ms(500, 3_000)), span };
                 if draw.chance(60) {
@@ -313,8 +313,8 @@ fn slow_disk(
     Fault::SlowDisk { member, by: Span(draw.span_ms(5, 3_000)), span: Some(Span(lasts)) }
 }
 
-/// Somebody else leads now and then; and if nobody is elected by itself, somebody soon after
-/// whatever befell the leader.
+/// Changes the leader now and then; without automatic elections, also soon after
+/// any fault on the leader.
 pub(super) fn elections(draw: &mut Draw, limits: &Limits, by_itself: bool, steps: &mut Vec<Step>) {
     let faults: Vec<_> = steps
         .iter()
@@ -342,7 +342,7 @@ pub(super) fn elections(draw: &mut Draw, limits: &Limits, by_itself: bool, steps
     }
 }
 
-/// What befalls a member while it leads and is not promoted yet, or stops: chance rarely meets such moments.
+/// Faults on a member while it leads and is not promoted yet, or stops: random timing rarely hits these.
 pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) {
     let passes = |step: &Step| match &step.action {
         Action::Fault(Fault::Elect { member } | Fault::Stop { member }) => Some((step.at, *member)),
@@ -460,7 +460,7 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
     scenario.steps.push(step(at, ask(grant)));
     scenario.steps.push(step(at + Duration::from_secs(1), ask(attach)));
     if members > 1 && draw.chance(25) {
-        // Somebody who still owes deletions misses so much of the log that it gets the whole state.
+        // A member that still owes deletions misses so much of the log that it gets a snapshot.
         let member = draw.member(scenario.members);
         let at = first + ttl + draw.span_ms(500, 4_000);
         miss_the_log(draw, scenario, member, at, 710_000);

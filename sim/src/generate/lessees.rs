@@ -75,7 +75,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
                 steps.push(step(end, ask));
             }
         }
-        // An impatient lessee asks again.
+        // A lessee retries early.
         let again = draw.weighted(&[(90, 1), (6, 2), (3, 3), (1, 60)]);
         for time in 0..again {
             let ask = Action::Ask {
@@ -116,7 +116,7 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Sce
     };
     scenario.steps.extend((0..count).map(&mut command));
     if is_emptied {
-        // Whoever is away then gets a whole state in which the host has nothing.
+        // A member absent then gets a snapshot in which the host has nothing.
         if scenario.members > 1 {
             let member = draw.member(scenario.members);
             let before = until.saturating_sub(Duration::from_millis(200));
@@ -128,7 +128,7 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Sce
     }
 }
 
-/// A lease with many items, which somebody reads page by page while some come and go.
+/// A lease with many items, which a client reads page by page while some come and go.
 pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<Step> {
     if !draw.chance(15) {
         return Vec::new();
@@ -171,7 +171,7 @@ pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<Step> {
     steps
 }
 
-/// The last renews before a process stands still: their answers are what its lessees count on.
+/// The last renews before a process is paused: their answers are what its lessees count on.
 pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Scenario) {
     let pauses = |step: &Step| matches!(step.action, Action::Fault(Fault::Pause { .. }));
     let pauses: Vec<_> = scenario.steps.iter().filter(|step| pauses(step)).collect();
@@ -192,7 +192,7 @@ pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// What an engine decides late if it waits for a processor: renews just before their leases are due, and
-/// renews behind a revoke that itself is behind a command of many pieces.
+/// renews behind a revoke that itself is behind a command of many chunks.
 pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Scenario) {
     let starves = |step: &Step| match &step.action {
         Action::Fault(Fault::Starve { span: Some(Span(span)), .. }) => Some((step.at, *span)),
@@ -262,7 +262,7 @@ pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Scenario) {
     }
 }
 
-/// Somebody forgets the key of an item.
+/// A client forgets the key of an item.
 pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Scenario) {
     if !draw.chance(20) {
         return;
@@ -297,7 +297,7 @@ pub(super) fn disorder(draw: &mut Draw, scenario: &mut Scenario) {
     }
 }
 
-/// One command takes items from two leases, and somebody asks at once what is left to each.
+/// One command takes items from two leases, and a client asks at once what is left to each.
 pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<Step> {
     if !draw.chance(10) {
         return Vec::new();
@@ -329,7 +329,7 @@ fn items(draw: &mut Draw) -> Vec<Item> {
     std::collections::BTreeSet::<Item>::from_iter(items).into_iter().collect()
 }
 
-/// So many leases end while somebody watches and reads nothing that it soon has no room for more. Somebody else
+/// So many leases end while a subscriber reads nothing that its buffer soon fills. Another subscriber
 /// may read all the time.
 pub(super) fn watched(draw: &mut Draw, scenario: &mut Scenario, until: Duration) {
     let watched = |step: &Step| matches!(step.action, Action::Fault(Fault::Subscribe { .. }));
@@ -397,7 +397,7 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Scenario) {
             herd.renew_every = None;
             herd.keep_alive = true;
             herd.drift_ppm = drift_ppm;
-            // Somebody ends a lease under its guard.
+            // A client ends a lease under its guard.
             let id = LeaseId::new(herd.first_lease.get() + i64::from(draw.below(herd.leases)));
             let at = herd.start + herd.over + draw.span_ms(0, 20_000);
             if draw.chance(50) {

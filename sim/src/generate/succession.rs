@@ -1,5 +1,5 @@
-//! Leaders in turn: calm but for elections, for so long that a lease which nobody renews outlives its
-//! bound if a new leader gives it more than it had left. That is rare by chance: it takes many reigns,
+//! Leaders in turn: calm but for elections, for so long that an unrenewed lease outlives its
+//! bound if a new leader gives it more than it had left. That is rare at random: it takes many terms,
 //! each shorter than what the lease has left and longer than what the bound allows for.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::draw::Draw;
 use super::{ask, step};
 use crate::scenario::{Action, Ending, Fault, Herd, PartName, Scenario, Step};
 
-/// Makes a scenario one of many short reigns.
+/// Makes a scenario one of many short terms.
 pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Scenario) {
     let rest = scenario.duration - scenario.ending.as_ref().map_or(UNREST, |ending| ending.at);
     scenario.story = format!("Drawn from seed {}. Members lead in turn.", scenario.seed);
@@ -25,7 +25,7 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Scenario) {
     scenario.config.all.revoke_rate = Config::default().revoke_rate;
     scenario.steps.clear();
     let lease = |number| LeaseId::new(number).expect("it is not 0");
-    // The first reign checkpoints the lease that nobody renews; the herd keeps the log going, by a grant
+    // The first leader checkpoints the unrenewed lease; the herd keeps the log going, by a grant
     // every half a second.
     let steps: &mut Vec<Step> = &mut scenario.steps;
     let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(40) };

@@ -28,11 +28,11 @@ pub(super) struct Cluster {
     /// What the scenario names.
     pub(super) parts: Parts,
     pub(super) nodes: BTreeMap<MemberId, NodeHandle>,
-    /// How each running member's log is told events, and messages of others if it is somebody else's.
+    /// How each running member's log is told events, and messages of others if it is a custom log.
     pub(super) logs: BTreeMap<MemberId, (EventSender, MessageSender)>,
     /// Filled when a member has opened.
     pub(super) services: Services,
-    /// What gives up each call that is on its way, when it is dropped.
+    /// Cancels each in-flight call when dropped.
     pub(super) calls: Arc<Mutex<BTreeMap<u64, oneshot::Sender<()>>>>,
     /// The task of each running member.
     pub(super) tasks: BTreeMap<MemberId, JoinHandle<()>>,
@@ -93,7 +93,7 @@ impl Cluster {
         lock(&self.shared.raft).clear();
         self.shared.world().abandon();
         drop(self);
-        // Whoever waits for the end of a fault, or a while, has done so by then.
+        // Any task that sleeps or awaits the end of a fault is done by then.
         time.sleep(Duration::from_secs(3_600)).await;
     }
 
@@ -318,7 +318,7 @@ impl Cluster {
             let number = u8::try_from(member.0).expect("members are few");
             supervisor.create_node().name(name).ip([10, 0, 0, number].into()).build()
         });
-        // An engine that was aborted leaves its process behind, and the commit that is on its way there.
+        // An engine that was aborted leaves its process behind, and the commit that is in flight there.
         if !self.aborted.remove(&member) {
             supervisor.restart(node.id());
         }

@@ -49,7 +49,7 @@ impl Forward for Forwarder {
 }
 
 impl Forwarder {
-    /// Takes a request there and its answer back. Nothing comes back if nobody is there.
+    /// Forwards a request and its response. No response if the target is absent.
     async fn carry(self, leader: MemberId, request: Request, mut reply: oneshot::Sender<Answer>) {
         self.travel(self.from, leader).await;
         let Some(service) = lock(&self.services).get(&leader).cloned() else { return };

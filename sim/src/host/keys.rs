@@ -20,7 +20,7 @@ use crate::model::Store;
 
 /// The keys of the host, each with the index at which a lease got it.
 const KEYS: TableDefinition<&[u8], u64> = TableDefinition::new("host.keys");
-/// Under no key: the index of a whole state that is about to replace everything.
+/// Under no key: the index of a snapshot that is about to replace everything.
 const REPLACED_AT: TableDefinition<(), u64> = TableDefinition::new("host.replaced-at");
 
 /// The store of a member, and the keys of its host.
@@ -32,7 +32,7 @@ pub(super) struct KeyedStore {
     held: Store,
     applied: LogIndex,
     turns: Turns,
-    /// At most so many keys that are still to be deleted are gone: after a whole state the host keeps what
+    /// At most so many keys that are still to be deleted are gone: after a snapshot the host keeps what
     /// leases have, and nothing else.
     tidied: usize,
 }
@@ -42,9 +42,9 @@ pub(super) struct KeyedStore {
 pub(super) struct KeyHost {
     shared: Shared,
     member: MemberId,
-    /// The keys that a lease gets in the transaction that is being committed. Whoever had them before, they stay.
+    /// The keys that a lease gets in the transaction that is being committed. They stay, whatever held them.
     given: Arc<Mutex<BTreeSet<Item>>>,
-    /// The leases whose keys it was asked to delete since somebody looked.
+    /// The leases whose keys it was asked to delete since the last check.
     asked: Arc<Mutex<Vec<LeaseId>>>,
 }
 
@@ -156,7 +156,7 @@ impl KeyedStore {
         })
     }
 
-    /// The host deletes what was detached, and after a restart or a whole state what no lease has got.
+    /// The host deletes what was detached, and after a restart or a snapshot what no lease has got.
     fn tidy(&mut self) -> Result<(), redb::Error> {
         let (applied, mut replaced) = (self.applied.0, false);
         self.write(|keys, replaced_at| {

@@ -1,4 +1,4 @@
-//! The log of a member: its end of the modelled Raft, or a log of somebody else's.
+//! The log of a member: its end of the modelled Raft, or a custom log.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,7 +26,7 @@ pub(super) enum Source {
 }
 
 impl SimLog {
-    /// The log, if it is somebody else's: the modelled one the world tells itself.
+    /// The log, if it is a custom log: the modelled one the world tells itself.
     fn own(&mut self) -> Option<&mut dyn AnyLog> {
         match &mut self.source {
             Source::Modelled(_) => None,
@@ -59,7 +59,7 @@ impl Log for SimLog {
     }
 
     fn applied(&mut self, applied: LogIndex) {
-        // Nothing follows from it, so nobody is woken.
+        // It has no effect, so no task is woken.
         self.shared.world().log_may_drop(self.member, applied);
         if let Some(log) = self.own() {
             log.applied(applied);
@@ -160,7 +160,7 @@ impl<L: Log> AnyLog for L {
     }
 }
 
-/// Where a log of somebody else's runs at a member: everything that it may touch.
+/// Where a custom log runs at a member: everything that it may touch.
 ///
 /// It has no task of its own: what it does, it does when its member calls it or awaits its next event.
 pub struct LogSeat {
@@ -210,7 +210,7 @@ impl LogSeat {
         Network::new(self.shared.clone(), self.member, inbox)
     }
 
-    /// A number by chance, which follows from the seed of the scenario.
+    /// A random number, which follows from the seed of the scenario.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.shared.world().draw_for_log()

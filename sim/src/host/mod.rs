@@ -62,11 +62,11 @@ pub struct Options {
     pub focus: Focus,
     /// A moment of virtual time at which to stop, without a verdict about the end.
     pub until: Option<Duration>,
-    /// A moment after which chance is that of another seed.
+    /// A time after which the RNGs use another seed.
     pub fork: Option<Fork>,
     /// Whether events are written as data, and which. It adds to what is shown.
     pub events: Option<Detail>,
-    /// Set by whoever wants no result any more: the report then says nothing.
+    /// Set by the caller to cancel the run: the report then says nothing.
     pub give_up: Option<Arc<AtomicBool>>,
 }
 
@@ -330,7 +330,7 @@ impl Shared {
 
     /// Returns when a clock of the world has come to a moment.
     async fn sleep_until(self, deadline: Instant, clock: impl Fn(&World) -> Clock + Send) {
-        // A step of the clock wakes nobody.
+        // A clock step wakes no task.
         loop {
             // A timer that is due again and again would never let go.
             if self.check_cancelled() || self.world().has_ended() {
@@ -354,7 +354,7 @@ fn lock<T>(world: &Mutex<T>) -> MutexGuard<'_, T> {
     world.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// How often somebody looks who waits for what lasts.
+/// Poll interval when waiting on a lasting state.
 const GLANCE: Duration = Duration::from_millis(20);
 /// After this time a host tries again to open a store that is open, or looks again what became of an engine.
 const TRY_AGAIN: Duration = Duration::from_millis(100);

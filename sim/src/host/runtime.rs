@@ -35,7 +35,7 @@ impl Runtime for SimRuntime {
         let (shared, member) = (self.shared.clone(), self.member);
         let process = shared.world().process_number(member);
         shared.world().blocked(member, process, true);
-        // A task of its own: a thread that works goes on when nobody waits for it any more.
+        // A task of its own: a worker thread continues after the caller stops waiting.
         let task = madsim::task::spawn(async move {
             while !shared.check_cancelled() && shared.world().has_pending_injection() {
                 madsim::task::yield_now().await;

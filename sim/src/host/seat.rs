@@ -147,7 +147,7 @@ impl Seat {
     ///
     /// # Errors
     ///
-    /// Why a log of somebody else's cannot be opened. The modelled one always can.
+    /// Why a custom log cannot be opened. The modelled one always can.
     ///
     /// # Panics
     ///
@@ -190,7 +190,7 @@ impl Seat {
     }
 
     /// From now on this answers the requests that are sent to the member. A dropped future is a request that
-    /// nobody waits for any more. Guards ([`KeepAlive`](lessor::driver::KeepAlive)) and subscribers of expired
+    /// the caller has abandoned. Guards ([`KeepAlive`](lessor::driver::KeepAlive)) and subscribers of expired
     /// leases need a [`Handle`], so they get no answer.
     pub fn serve_with<A>(&self, ask: impl Fn(Request) -> A + Send + Sync + 'static)
     where

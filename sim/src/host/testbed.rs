@@ -276,7 +276,7 @@ impl Testbed {
         Self { command: Some(command.to_owned()), ..self }
     }
 
-    /// How people call the program, if somebody said.
+    /// The program's command name, if set.
     pub(crate) fn command(&self) -> Option<&str> {
         self.command.as_deref()
     }
@@ -289,7 +289,7 @@ impl Testbed {
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
-            // A host of somebody else's need not have keys, nor try again to delete them.
+            // A custom host need not have keys, nor try again to delete them.
             scenario.store = PartName::REDB;
         }
         scenario.leave_out_what_its_host_lacks();

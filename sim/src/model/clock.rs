@@ -10,7 +10,7 @@ pub struct Clock {
     /// True time at the last change, and what it showed then, in nanoseconds.
     at: Duration,
     shown: u128,
-    /// Its rate, less one, in millionths; at -1,000,000 it stands still.
+    /// Its rate, less one, in millionths; at -1,000,000 it is stopped.
     ppm: i32,
 }
 

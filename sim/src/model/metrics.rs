@@ -1,4 +1,4 @@
-//! What an engine shows to whoever operates it.
+//! What an engine shows to the operator.
 
 use std::ops::{Index, IndexMut};
 

@@ -225,7 +225,7 @@ impl<'e> Drawing<'e> {
         roles
     }
 
-    /// The leases worth a lane: the one that is judged, then those that somebody asks about.
+    /// The leases worth a lane: the one that is judged, then those that a client asks about.
     fn leases(&self) -> Vec<Value> {
         let judged = self.events.iter().filter(|event| event["k"] == "judge");
         let asked =
@@ -379,7 +379,7 @@ impl<'e> Drawing<'e> {
         }
     }
 
-    /// Draws what was so for a while, with a label if there is room.
+    /// Draws what was so for a while, with a label if it fits.
     fn fill(&self, row: &mut Row, stretch: &Stretch) {
         if stretch.to < self.from || stretch.from >= self.to {
             return;

@@ -1,5 +1,5 @@
-//! The picture of a run: one file with the events and all that draws them, which opens from a disk and asks
-//! nobody for anything.
+//! The picture of a run: one file with the events and all that draws them, which opens from disk and makes
+//! no network requests.
 
 use std::io::Write;
 

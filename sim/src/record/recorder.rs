@@ -264,7 +264,7 @@ impl Recorder {
         }
     }
 
-    /// Somebody gets no answer from a member, for this reason; the label is for lessees of herds.
+    /// A client gets no answer from a member, for this reason; the label is for lessees of herds.
     fn waits_in_vain(
         &mut self,
         event: &Event<'_>,
@@ -358,7 +358,7 @@ impl Recorder {
     ) {
         self.trace.absorb(at, member, "input", input);
         if let MemberInput::Request { request: Request::Promote | Request::Demote, .. } = input {
-            // It bears on every lease, so that whoever looks at one sees it.
+            // It bears on every lease, so that each lease's view shows it.
             let primary = member.is_some_and(|(member, _)| oracle.is_primary(member));
             let already = if primary { "it is primary" } else { "it is not primary" };
             let leases = self.focus.leases.clone();
@@ -514,7 +514,7 @@ impl Recorder {
         self.record_in_focus(event.now, None, "lessees", leases, |_| words.to_string());
     }
 
-    /// Shows what is not shown anyway, if somebody looks for one of these leases, for this member, or for
+    /// Shows what is not shown anyway, if the user looks for one of these leases, for this member, or for
     /// some text in the line.
     fn record_in_focus(
         &mut self,

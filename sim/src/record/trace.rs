@@ -165,7 +165,7 @@ impl Trace {
         }
     }
 
-    /// Notes an event that nobody needs to see: it is only hashed, as a line with these words.
+    /// Notes an event that need not be shown: it is only hashed, as a line with these words.
     pub fn record_hash_only(
         &mut self,
         at: Duration,

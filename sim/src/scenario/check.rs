@@ -100,7 +100,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> 
     Ok(scenario)
 }
 
-/// Somebody founds the group and somebody stays, and nobody comes back. Returns the line where that is not so.
+/// The group has an initial member, some member stays, and none rejoins. Returns the line that violates this.
 fn changes_of_the_group(scenario: &Scenario) -> Result<(), (usize, String)> {
     let mut left = BTreeSet::new();
     for step in &scenario.steps {

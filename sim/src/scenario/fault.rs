@@ -33,7 +33,7 @@ pub enum Fault {
     Restart { member: MemberId },
     /// This member is stopped gracefully.
     Stop { member: MemberId },
-    /// This member's process stands still for a while.
+    /// This member's process is paused for a while.
     Pause {
         member: MemberId,
         #[serde(rename = "for")]
@@ -81,11 +81,11 @@ pub enum Fault {
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Whoever leads does so no more.
+    /// The leader is deposed.
     Depose {},
     /// The links of this member, or of every one, work again.
     Heal { member: Option<MemberId> },
-    /// Proposals of this member are lost on their way.
+    /// Proposals of this member are lost in flight.
     Lose {
         member: MemberId,
         #[serde(rename = "what")]
@@ -101,7 +101,7 @@ pub enum Fault {
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// A member's disk has no room.
+    /// A member's disk is full.
     FullDisk {
         member: MemberId,
         #[serde(rename = "for")]
@@ -130,12 +130,12 @@ pub enum Fault {
     /// A member's clock runs at another rate, besides its own.
     Drift {
         member: MemberId,
-        /// How much faster, in millionths; at -1,000,000 it stands still.
+        /// How much faster, in millionths; at -1,000,000 it is stopped.
         ppm: i32,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Somebody opens the stream of a member's expired batches, and takes none for a while.
+    /// A client opens the stream of a member's expired batches, and takes none for a while.
     Subscribe {
         member: MemberId,
         #[serde(rename = "for")]
@@ -156,7 +156,7 @@ pub enum Fault {
         span: Option<Span>,
     },
     /// A member's engine is dropped in the middle of whatever it does; its machine goes on, and so does
-    /// a commit that is on its way.
+    /// a commit that is in flight.
     Abort {
         member: MemberId,
         /// Whether its host does that through its handle, which lets the engine end by itself.
@@ -168,15 +168,15 @@ pub enum Fault {
     /// All members stop, and start again from what was copied last of this one's disk, with a log that
     /// begins there.
     Restore { member: MemberId },
-    /// Somebody opens a member's store a second time.
+    /// Opens a member's store a second time.
     OpenAgain { member: MemberId },
-    /// Requests of lessees do not come to this member, though they see that somebody listens.
+    /// Requests of lessees do not come to this member, though they see that it is listening.
     LoseRequests {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Answers of this member do not come to lessees: what was asked is done, and nobody knows.
+    /// This member's responses are lost: requests take effect, but the lessees do not know.
     LoseAnswers {
         member: MemberId,
         #[serde(rename = "for")]
@@ -199,16 +199,16 @@ pub enum Fault {
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Somebody adds this member to the group, which it has not founded then. It has started with the others, and
+    /// The operator adds this member to the group, so it is not an initial one. It started with the others, and
     /// waited.
     Join { member: MemberId },
-    /// Somebody removes this member from the group, and then stops it for good.
+    /// The operator removes this member from the group and stops it for good.
     Leave {
         member: MemberId,
-        /// Whether it loses its disk ten seconds before, and comes back with an empty one. Nobody may listen to it.
+        /// Whether it loses its disk ten seconds before, and returns with an empty one. Peers must ignore it.
         #[serde(default, skip_serializing_if = "is_default")]
         loses_disk: bool,
-        /// Whether that holds what was copied before it was opened the last time. Nothing happens if somebody has not
+        /// Whether that holds what was copied before it was opened the last time. Nothing happens if any peer has not
         /// heard of it since.
         #[serde(default, skip_serializing_if = "is_default")]
         gets_copy: bool,
@@ -426,7 +426,7 @@ pub(super) fn share(name: &str, ppm: u32) -> Option<String> {
     (ppm > MILLION).then(|| format!("`{name}` is {ppm}, but must be 0 to {MILLION}"))
 }
 
-/// What is wrong with a rate less one, in millionths: a clock may stand still, and run at most twice as
+/// What is wrong with a rate less one, in millionths: a clock may stop, and run at most twice as
 /// fast.
 pub(super) fn rate(name: &str, ppm: i32) -> Option<String> {
     let too_far = ppm.unsigned_abs() > MILLION;
@@ -473,7 +473,7 @@ pub enum CrashWhen {
     BeforeCommit,
     /// Inside the next commit.
     DuringCommit,
-    /// When the next commit is durable, before anybody learns of it.
+    /// When the next commit is durable, before that is reported.
     AfterCommit,
 }
 

@@ -43,7 +43,7 @@ pub struct Scenario {
     pub name: String,
     /// The comment at the head of its file.
     pub story: String,
-    /// Where all chance comes from.
+    /// Seed of all randomness.
     pub seed: u64,
     /// Whether what it orders may meet nothing: what was drawn or shrunk was not written to prove
     /// something by each of its faults.
@@ -103,7 +103,7 @@ pub enum Action {
     /// A lessee asks for something.
     Ask {
         request: Request,
-        /// Whom; by default whoever leads.
+        /// Whom; by default the leader.
         member: Option<MemberId>,
         lessee: Option<String>,
         /// The answer that it must get.
@@ -117,7 +117,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether somebody asks for a command of the host.
+    /// Whether a client asks for a command of the host.
     pub(crate) fn is_host_command(&self) -> bool {
         matches!(self, Self::Ask { request: Request::Host(_), .. })
     }
@@ -141,7 +141,7 @@ pub enum AnswerKind {
     ItemHeld,
     /// The member does not lead.
     NotPrimary,
-    /// Nobody knows, or nobody was there.
+    /// Outcome unknown, or no member up.
     Unknown,
     /// No answer until the end.
     None,
@@ -192,7 +192,7 @@ pub enum Expectation {
     /// Something of a moment.
     At {
         at: Duration,
-        /// On which member's store; by default on that of whoever leads.
+        /// On which member's store; by default on the leader's.
         member: Option<MemberId>,
         what: AtMoment,
     },

@@ -26,7 +26,7 @@ impl Configs {
     }
 
     /// Settings with which everything takes as long as with those of any member: what a group can be held to,
-    /// whoever leads it.
+    /// under any leader.
     #[must_use]
     pub fn slowest(&self) -> Config {
         let mut slowest = self.all.clone();
@@ -53,7 +53,7 @@ impl Configs {
 /// How the log keeps itself going.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Upkeep {
-    /// How long nobody leads, or leads and reaches no majority, before somebody else is elected; by
+    /// How long there is no leader, or one without a majority, before another member is elected; by
     /// default only a step elects.
     pub election_timeout: Option<Duration>,
     /// After how many entries a member compacts its log; by default never.

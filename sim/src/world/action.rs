@@ -30,7 +30,7 @@ pub(crate) enum HostAction {
         /// Whether to drop it.
         leaves: bool,
     },
-    /// Have whoever leads add a member to the group, or remove it, and tell when that is done.
+    /// Have the leader add a member to the group, or remove it, and tell when that is done.
     ChangeGroup {
         member: MemberId,
         joins: bool,
@@ -44,7 +44,7 @@ pub(crate) enum HostAction {
     SendOversized(MemberId),
     /// Stop this member's driver, gracefully.
     Stop(MemberId),
-    /// Let this member's process stand still.
+    /// Pause this member's process.
     Pause(MemberId),
     /// Let it go on.
     Resume(MemberId),

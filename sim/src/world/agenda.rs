@@ -25,13 +25,13 @@ pub(super) enum Due {
     Lessee(usize),
     /// The request of a step goes to another member.
     AskAgain(usize),
-    /// Somebody has waited long enough for an answer.
+    /// A client's request times out.
     GiveUp(u64),
-    /// A process that stood still goes on, if it is still this one.
+    /// A paused process resumes, if it is still this one.
     Resume(MemberId, u64),
     /// The lasting fault of this step is over.
     Over(usize),
-    /// A message that was slowed down goes on its way.
+    /// A delayed message is sent on.
     Send(Packet),
     /// A message reaches the process with this number.
     Arrive(Packet, u64),

@@ -1,4 +1,4 @@
-//! Requests on their way: who asks whom, how long it waits, and whom it asks next.
+//! Requests in flight: who asks whom, how long it waits, and whom it asks next.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) struct Calls {
     last: u64,
     /// The answer of each step that asks.
     answers: BTreeMap<usize, AnswerKind>,
-    /// The state of each step with patience.
+    /// State of each step with a timeout.
     errands: BTreeMap<usize, Errand>,
 }
 
@@ -34,7 +34,7 @@ struct Errand {
     in_vain: u32,
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) asker: Caller,
@@ -69,7 +69,7 @@ impl Calls {
 }
 
 impl World {
-    /// A call was answered, or nobody was there to answer it.
+    /// A call was answered, or no member was there to answer.
     pub(crate) fn answered(&mut self, call: u64, answer: Option<Result<Response, CallError>>) {
         let Some(waits) = self.calls.on_their_way.get(&call) else { return };
         let machine = self.machines.of(waits.member);
@@ -80,7 +80,7 @@ impl World {
             && self.goes_by_link(waits.asker, &waits.request);
         let answer = match answer {
             Some(Ok(response)) => Ok(response),
-            // A process that ends tells nobody what became of a request.
+            // A process that ends reports no outcome for a request.
             None | Some(Err(_)) if died => Err(RequestError::Unknown),
             None => Err(RequestError::Unknown),
             Some(Err(error)) => Err(error.into()),
@@ -141,7 +141,7 @@ impl World {
         self.settle();
     }
 
-    /// Somebody has waited long enough: what becomes of the request nobody knows, as after an answer that
+    /// A call timed out: the outcome of the request is unknown, as after an answer that
     /// is unknown, and another member is asked.
     pub(super) fn give_up(&mut self, call: u64) {
         let Some(Call { asker, request, member, lost, .. }) = self.take_call(call) else { return };
@@ -196,7 +196,7 @@ impl World {
         self.emit(Some(member), Kind::Forwarded { call, request });
     }
 
-    /// The member has answered a request that another one took to it, or nobody waits for the answer any more.
+    /// The member has answered a request that a peer forwarded to it, or the request was abandoned.
     pub(crate) fn forwarding_ended(
         &mut self,
         call: u64,
@@ -266,7 +266,7 @@ impl World {
         self.plan_lessee(number, next.at);
     }
 
-    /// The member that is asked: a lessee notices at once whether somebody listens.
+    /// The member that is asked: a lessee notices at once whether a member listens.
     fn reached(&self, whom: Whom) -> Option<MemberId> {
         let up = |member: &MemberId| self.machines.is_up(*member);
         match whom {
@@ -276,14 +276,14 @@ impl World {
         }
     }
 
-    /// If it is all the same who is asked, everybody is once.
+    /// If any member will do, each is asked in turn.
     fn next_in_turn(&self) -> Option<MemberId> {
         let members = u64::from(self.scenario.members);
         let last = MemberId(self.calls.last % members + 1);
         self.scenario.forwards.then(|| self.machines.next_up(last)).flatten()
     }
 
-    /// Who leads; where the hosts take no log, whoever runs.
+    /// The leader; if hosts take no log, a running member.
     fn leads(&self) -> Option<MemberId> {
         let without = self.findings.unseen.contains(&Unseen::Log).then(|| self.machines.first_up());
         self.log.leader().or(without.flatten())
@@ -341,7 +341,7 @@ impl World {
     }
 
     /// Whether a request and its answer go over a link, on which they can be lost: a guard, an expectation
-    /// and whoever promotes or demotes are at the member itself.
+    /// and promote or demote callers are local to the member.
     fn goes_by_link(&self, asker: Caller, request: &Request) -> bool {
         match asker {
             Caller::Step(_) => !matches!(request, Request::Promote | Request::Demote),
@@ -350,7 +350,7 @@ impl World {
         }
     }
 
-    /// A call is lost on its way there, or with its answer on the way back. Whoever asked waits on.
+    /// A call's request or response is lost in flight. The caller keeps waiting.
     fn lose_call(&mut self, call: u64, answer: Option<&Result<Response, RequestError>>) {
         let Some(lost) = self.calls.on_their_way.get_mut(&call) else { return };
         lost.lost = true;
@@ -362,7 +362,7 @@ impl World {
         self.injected.meets_member(kind, member);
     }
 
-    /// How long somebody waits for an answer, if not for ever.
+    /// The caller's response timeout, if any.
     fn patience_of(&self, asker: Caller) -> Option<Duration> {
         match asker {
             Caller::Step(step) => match &self.scenario.steps[step].action {
@@ -378,7 +378,7 @@ impl World {
     }
 }
 
-/// Whoever lists leases by expiry reads on until a page is not full, and twice as many each time. Renewed leases
+/// A client listing leases by expiry reads on until a page is not full, twice as many each time. Renewed leases
 /// come again, so the listing ends where docs say that it should: the longest ttl behind the first lease.
 fn next_page(request: &Request, answer: &Result<Response, RequestError>) -> Option<Request> {
     let Request::Leases { order, limit, .. } = *request else { return None };

@@ -1,4 +1,4 @@
-//! Who is made to campaign when nobody leads.
+//! Picks a candidate when there is no leader.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub(super) struct Elections {
     random: ChaCha8Rng,
     /// Whether all members were up once, so that the first leader was elected.
     pub(super) all_were_up: bool,
-    /// Since when nobody leads a majority.
+    /// Since when no leader has a quorum.
     unled_since: Option<Duration>,
 }
 
@@ -33,7 +33,7 @@ impl Elections {
 }
 
 impl World {
-    /// Elects somebody who can lead, in place of a leader that cannot.
+    /// Elects a member that can lead in place of a leader that cannot.
     pub(super) fn hold_election(&mut self) {
         self.elections.unled_since = None;
         if self.is_led() {
@@ -47,8 +47,8 @@ impl World {
         }
     }
 
-    /// Plans an election if nobody leads and the scenario has a timeout for that, as each has in the end:
-    /// a leader may be deposed then too, by somebody who was cut off and is in a later term.
+    /// Plans an election if leaderless and the scenario has a timeout for it, as each has at the end:
+    /// a leader may be deposed then too, by a peer that was cut off and is in a later term.
     pub(super) fn watch_leader(&mut self) {
         let at_the_end = (self.phase != Phase::Faulty).then_some(ELECTION);
         let Some(timeout) = self.scenario.upkeep.election_timeout.or(at_the_end) else { return };
@@ -65,5 +65,5 @@ impl World {
     }
 }
 
-/// In the ending, somebody is elected after nobody has led for this long, or up to twice as long.
+/// In the ending, a member is elected after this long without a leader, or up to twice as long.
 const ELECTION: Duration = Duration::from_secs(2);

@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// Whether somebody leads a majority that hears it.
+    /// Whether a member leads a majority that hears it.
     pub(super) fn is_led(&self) -> bool {
         self.log.leader().is_some_and(|leader| self.can_lead(leader))
     }
@@ -62,8 +62,8 @@ impl World {
         self.hears(member, member) && 2 * heard().count() > self.machines.len()
     }
 
-    /// Whether the ending has begun with a majority that somebody leads or is elected to lead. Nobody elects a
-    /// member that is alone and was demoted.
+    /// Whether the ending has begun with a majority that a member leads or is elected to lead. A demoted
+    /// sole member is never elected.
     pub(super) fn is_owed(&self) -> bool {
         let core = self.core();
         let is_local = self.scenario.log_name == PartName::LOCAL;

@@ -11,7 +11,7 @@ use crate::judge::{Exchange, Kind};
 use crate::scenario::{Fault, FaultKind};
 
 impl World {
-    /// Somebody removes a member from the group. Before that it may come back with an empty disk, or with one on which
+    /// The operator removes a member from the group. Before that it may return with an empty disk, or one on which
     /// is what was copied earlier.
     pub(super) fn leave(
         &mut self,
@@ -35,7 +35,7 @@ impl World {
     }
 
     /// Whether a member was opened since its disk was copied, with its log, and all others have heard of it since. Else
-    /// nobody can tell a copy from the store itself.
+    /// no peer can tell a copy from the original.
     fn others_know_better(&self, member: MemberId) -> bool {
         let machine = self.machines.of(member);
         let others = self.machines.members().filter(|other| *other != member);
@@ -89,5 +89,5 @@ impl World {
     }
 }
 
-/// How long it takes somebody to replace a member that has lost its disk.
+/// How long the operator takes to replace a member that lost its disk.
 const UNTIL_REPLACED: Duration = Duration::from_secs(10);

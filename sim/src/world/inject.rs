@@ -176,7 +176,7 @@ impl World {
         }
     }
 
-    /// A process that stood still goes on.
+    /// Resumes a paused process.
     pub(super) fn resume(&mut self, member: MemberId, process: u64) {
         let machine = self.machines.of_mut(member);
         if machine.processes == process && machine.is_up() && machine.paused {

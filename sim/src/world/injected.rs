@@ -44,7 +44,7 @@ impl Injected {
         self.count(kind.name()).effective += 1;
     }
 
-    /// Somebody campaigns, by the order of a step or by itself.
+    /// A member campaigns, by the order of a step or by itself.
     pub(super) fn campaigns(&mut self, candidate: MemberId, is_ordered: bool) {
         self.candidates.remove(&candidate);
         if is_ordered {

@@ -27,7 +27,7 @@ impl Links {
         Self { settings, random, sent: 0 }
     }
 
-    /// Its chance is another one from now on.
+    /// Replaces its RNG.
     pub(super) fn draw_from(&mut self, random: ChaCha8Rng) {
         self.random = random;
     }

@@ -17,7 +17,7 @@ pub(super) struct Machines(Vec<Machine>);
 /// A member's computer.
 pub(super) struct Machine {
     pub(super) disk: FaultyDisk,
-    /// Where a log of somebody else's keeps itself. It loses its power with the machine, and nothing else.
+    /// Where a custom log keeps itself. It loses its power with the machine, and nothing else.
     pub(super) log_disk: FaultyDisk,
     /// Whether both are one, to which a commit writes nothing: the log does, with what it saves next.
     pub(super) synced_by_log: bool,
@@ -35,7 +35,7 @@ pub(super) struct Machine {
     pub(super) has_lost_its_log: bool,
     /// Whether its log has failed, and its engine is about to end.
     pub(super) log_fails: bool,
-    /// How many of its commits are on their way.
+    /// How many of its commits are in flight.
     pub(super) committing: u32,
     /// How many of them an aborted engine left to the current one.
     pub(super) inherited: u32,
@@ -44,7 +44,7 @@ pub(super) struct Machine {
     /// Whether one of them has failed, of which its engine does not know yet.
     pub(super) write_failed: bool,
     pub(super) process: Process,
-    /// Whether its process stands still.
+    /// Whether its process is paused.
     pub(super) paused: bool,
     /// Messages that arrived during the pause.
     pub(super) inbox: Vec<Packet>,
@@ -277,7 +277,7 @@ impl Machine {
         self.medium != Medium::Sound
     }
 
-    /// Whether nobody uses its disk: it has no engine, nor a commit that one has left behind.
+    /// Whether its disk is unused: it has no engine, nor a commit that one has left behind.
     pub(super) fn disk_is_free(&self) -> bool {
         !self.is_started() && self.committing == 0
     }
@@ -323,7 +323,7 @@ impl Machine {
         }
     }
 
-    /// A commit is done or has failed, and nobody knows yet.
+    /// A commit is done or has failed, not yet reported.
     pub(super) fn ends_commit(&mut self, worked: bool) {
         if !worked && !self.disk.power_is_off() {
             self.write_failed = true;

@@ -73,7 +73,7 @@ pub(crate) struct World {
     phase: Phase,
     /// When it is stopped, before its end.
     until: Option<Duration>,
-    /// After which moment chance is that of another seed, until it is.
+    /// When the RNGs switch to another seed, until they have.
     fork: Option<Fork>,
     agenda: Agenda,
     /// When the host will next call `advance` by itself.
@@ -89,7 +89,7 @@ pub(crate) struct World {
     injected: Injected,
     injectors: Injectors,
     elections: Elections,
-    /// Chance of disks, of logs of somebody else's, and of new stores.
+    /// RNG for disks, custom logs and new stores.
     random: ChaCha8Rng,
     logs: ChaCha8Rng,
     stores: ChaCha8Rng,
@@ -98,15 +98,15 @@ pub(crate) struct World {
     restores: bool,
     /// Since when nothing has happened to a member, a link or the leadership.
     stable_since: Duration,
-    /// When the last clock that has stepped back shows what it had shown before. The ticks of a log of somebody
-    /// else's stand still until then.
+    /// When the last clock that has stepped back shows what it had shown before. The ticks of a custom log
+    /// are paused until then.
     clocks_stand_until: Duration,
 
     watch: Watch,
     findings: Findings,
 }
 
-/// A moment after which a run goes on with the chance of another seed.
+/// A time after which a run continues with another RNG seed.
 #[expect(missing_docs, reason = "the names say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fork {
@@ -228,12 +228,12 @@ impl World {
         self.until = Some(until).filter(|until| *until < self.scenario.duration);
     }
 
-    /// Has chance be that of another seed after a moment.
+    /// Reseeds the RNGs after a given time.
     pub(crate) fn fork(&mut self, fork: Fork) {
         self.fork = Some(fork);
     }
 
-    /// How many numbers the executor is to draw and forget, so that its chance is another one too.
+    /// How many numbers the executor is to draw and forget, so that its RNG diverges too.
     pub(crate) fn poll_fork(&mut self) -> Option<u64> {
         let Fork { seed, .. } = self.fork.take_if(|fork| self.now > fork.at)?;
         self.random = stream(seed, DISKS);
@@ -331,7 +331,7 @@ impl World {
         self.machines.of(member).disk.clone()
     }
 
-    /// Where a member's log keeps itself, if it is somebody else's.
+    /// Where a member's log keeps itself, if it is a custom log.
     #[must_use]
     pub(crate) fn log_disk(&self, member: MemberId) -> FaultyDisk {
         self.machines.of(member).log_disk.clone()
@@ -518,14 +518,14 @@ impl World {
     }
 }
 
-/// A named stream of chance from a scenario's seed.
+/// A named RNG stream from a scenario's seed.
 fn stream(seed: u64, stream: u64) -> ChaCha8Rng {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     random.set_stream(stream);
     random
 }
 
-/// The streams of chance.
+/// The RNG streams.
 const RAFT: u64 = 1;
 const DISKS: u64 = 2;
 const ELECTIONS: u64 = 3;

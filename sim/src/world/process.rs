@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// The host of a member keeps this, now that its store was opened or got a whole state.
+    /// The host of a member keeps this, now that its store was opened or got a snapshot.
     pub(crate) fn host_has(&mut self, member: MemberId, data: &HostData) {
         if self.machines.of(member).is_rotten() || self.power_is_off(member) {
             return;
@@ -217,7 +217,7 @@ impl World {
         self.settle();
     }
 
-    /// A log of somebody else's hands something to its member.
+    /// A custom log hands something to its member.
     pub(crate) fn handed(&mut self, member: MemberId, event: &LogEvent) {
         if self.is_dead(member) {
             return;
@@ -247,14 +247,14 @@ impl World {
         }
     }
 
-    /// A log of somebody else's sends something to that of another member.
+    /// A custom log sends something to that of another member.
     pub(crate) fn sends(&mut self, from: MemberId, to: MemberId, bytes: Vec<u8>) {
         if !self.is_dead(from) {
             self.post(Content::Bytes { from, to, bytes });
         }
     }
 
-    /// The next number by chance for a log of somebody else's.
+    /// The next random number for a custom log.
     pub(crate) fn draw_for_log(&mut self) -> u64 {
         self.logs.next_u64()
     }
@@ -287,7 +287,7 @@ impl World {
         self.machines.of_mut(member).begins_commit();
     }
 
-    /// A member's commit is done or has failed, and its power may go before anybody learns of it.
+    /// A member's commit is done or has failed, and its power may go before that is reported.
     pub(crate) fn after_commit(&mut self, member: MemberId, worked: bool) {
         self.show_disk(member);
         self.machines.of_mut(member).ends_commit(worked);
@@ -341,7 +341,7 @@ impl World {
         HasEffect::Later
     }
 
-    /// A log of somebody else's has ended at a member, which may not go on without it.
+    /// A custom log has ended at a member, which may not go on without it.
     pub(crate) fn log_failed(&mut self, member: MemberId) {
         self.emit(Some(member), Kind::WriteFailed);
     }
@@ -360,7 +360,7 @@ impl World {
         self.emit(Some(member), Kind::LockedOut);
     }
 
-    /// Somebody has opened a member's store a second time, and was let in or was not.
+    /// A member's store was opened a second time, successfully or not.
     pub(crate) fn opened_again(&mut self, member: MemberId, refusal: Option<&str>) {
         self.emit(Some(member), Kind::OpenedAgain(refusal));
         if refusal.is_some() {

@@ -108,7 +108,7 @@ impl Recorded {
                 "{file} does not begin with the state of a member; name another one"
             ));
         };
-        // Nobody else tells what the log has, so it is what comes to be in the store.
+        // The log has no other record, so it is what comes to be in the store.
         let text = "schema = 1\nmembers = 1\nduration = \"1s\"\nlog = { name = \"local\" }\n";
         let mut scenario =
             Scenario::parse(&recording.name, text).map_err(|error| error.to_string())?;
@@ -445,7 +445,7 @@ impl Recorded {
         self.emit(Some(MEMBER), now, Kind::Compared { output, differs });
     }
 
-    /// Entries for what the log has committed meanwhile, which nobody has recorded.
+    /// Entries for what the log has committed meanwhile, which was not recorded.
     fn bridge(&self, applied: LogIndex, to: &Snapshot) -> Vec<Entry> {
         bridge(&self.agreed, self.term, applied, to, None)
     }

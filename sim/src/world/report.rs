@@ -1,4 +1,4 @@
-//! How a run went: what its judges found, what was not as the scenario expects, and what nobody could judge.
+//! How a run went: what its judges found, what was not as the scenario expects, and what was not checkable.
 
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use lessor::{Entry, LogIndex, MemberId, Term};
 
-/// A message on its way. As text it names its entries by their indexes and terms, which say what is in
+/// A message in flight. As text it names its entries by their indexes and terms, which say what is in
 /// them: two logs that have an entry of the same term at the same index are equal up to there.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -35,7 +35,7 @@ pub struct Raft {
     compact_every: Option<u64>,
     random: ChaCha8Rng,
     peers: Vec<Peer>,
-    /// What is committed, as nobody in the group knows it.
+    /// What is committed: a view that no member has.
     committed: Vec<Entry>,
     leaders: BTreeMap<Term, MemberId>,
     messages: VecDeque<Envelope>,
@@ -75,16 +75,16 @@ pub enum Note {
         /// How many of these were revokes.
         revokes: u64,
     },
-    /// A member that was too far behind took a whole state.
+    /// A member that was too far behind took a snapshot.
     Installed { member: MemberId, index: LogIndex },
     /// A message came twice on purpose.
     Repeated,
-    /// A proposal of somebody who does not lead was refused.
+    /// A non-leader's proposal was rejected.
     Fenced { member: MemberId, proposal: Proposal },
 }
 
 impl Raft {
-    /// Its chance is another one from now on.
+    /// Replaces its RNG.
     pub fn draw_from(&mut self, random: ChaCha8Rng) {
         self.random = random;
     }
@@ -128,7 +128,7 @@ impl Raft {
     }
 
     /// A member's process begins, with everything up to `applied` in its store. It may be handed some
-    /// of that again; if its log begins later, it is handed a whole state first.
+    /// of that again; if its log begins later, it is handed a snapshot first.
     pub fn start(&mut self, now: Duration, member: MemberId, applied: LogIndex) {
         let again = self.random.next_u64() % (MOST_AGAIN + 1);
         let deaf_until = now + self.delays.apply;
@@ -166,7 +166,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// A member's process stands still, or goes on. Its messages wait for it in the network.
+    /// Pauses or resumes a member's process. Its messages wait for it in the network.
     pub fn pause(&mut self, now: Duration, member: MemberId, paused: bool) {
         self.peer_mut(member).paused = paused;
         self.reconnected(now);
@@ -230,7 +230,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Takes a member's question whether it leads. Nobody answers one who is cut off.
+    /// Takes a member's ReadIndex request. A partitioned member gets no response.
     pub fn confirm(&mut self, now: Duration, member: MemberId, confirmation: Confirmation) {
         let ready = now + self.delays.confirm;
         if let Some(leader) = self.peer_mut(member).leader() {
@@ -272,7 +272,7 @@ impl Raft {
         std::mem::take(&mut self.notes)
     }
 
-    /// Who leads the newest term that anybody leads.
+    /// The leader of the newest term that has one.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         let leads = |member: &MemberId| matches!(self.peer(*member).part, Part::Leader(_));

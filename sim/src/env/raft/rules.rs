@@ -237,7 +237,7 @@ impl Raft {
         }
     }
 
-    /// Something reaches somebody again, as heartbeats would soon tell: what is not answered is said
+    /// A peer is reachable again, as heartbeats would soon tell: what is unanswered is sent
     /// again as at first.
     pub fn reconnected(&mut self, now: Duration) {
         for leader in self.peers.iter_mut().filter_map(Peer::leader) {
@@ -449,7 +449,7 @@ impl Raft {
         }
     }
 
-    /// Takes a whole state in place of entries that its leader no longer has.
+    /// Takes a snapshot in place of entries that its leader no longer has.
     fn take_state(&mut self, member: MemberId, index: LogIndex, term: Term) {
         let peer = self.peer_mut(member);
         if index <= peer.committed {

@@ -46,7 +46,7 @@ impl Runtime for Group {
         Instant::ZERO.saturating_add(self.lock().now)
     }
 
-    /// Time passes while somebody waits.
+    /// Time passes while a task waits.
     async fn sleep_until(&self, deadline: Instant) {
         poll_fn(|_| {
             self.lock().pass();

@@ -1,4 +1,4 @@
-//! The rules one by one, then all of them under an adversarial network; each planted bug is found.
+//! The rules one by one, then together under an adversarial network; each injected bug is found.
 
 use lessor::testing::LogChecker;
 use rand_chacha::rand_core::SeedableRng;
@@ -35,7 +35,7 @@ struct Group {
     /// What each member's process was handed, by index.
     handed: BTreeMap<MemberId, u64>,
     confirmed: Vec<(MemberId, u64, Option<LogIndex>)>,
-    /// What the log had committed at each question, whether it was handed to anybody or not.
+    /// The commit index at each ReadIndex request, whether delivered to any member or not.
     asked_at: BTreeMap<u64, LogIndex>,
     notes: Vec<Note>,
     sequence: u64,
@@ -306,7 +306,7 @@ fn who_is_far_behind_takes_a_whole_state() {
     assert_eq!(group.handed[&m(2)], 22);
 }
 
-/// The fifth member leads a term of which nobody else hears, after the first has left an entry on the
+/// The fifth member leads a term of which no peer hears, after the first has left an entry on the
 /// second; then the first leads again and brings that entry to a majority, but none of its own.
 fn an_entry_of_an_earlier_term_on_a_majority(planted: Option<Planted>) -> Group {
     let mut group = Group::new(5, 1, None);

@@ -17,7 +17,7 @@ pub(super) struct Writing {
     open: BTreeMap<u64, (u64, Option<Commit>)>,
 }
 
-/// A commit on its way to a disk.
+/// A commit in flight to a disk.
 #[derive(Clone, Copy)]
 struct Commit {
     /// Its number in the run.

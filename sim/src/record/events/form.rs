@@ -101,12 +101,12 @@ pub(super) enum Body<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         until: Option<Number>,
     },
-    /// A request or an answer is lost on its way.
+    /// A request or an answer is lost in flight.
     Lost {
         call: u64,
         what: &'a str,
     },
-    /// Somebody waits for an answer no more.
+    /// A client stops awaiting a response.
     GaveUp {
         call: u64,
         op: &'a str,

@@ -126,7 +126,7 @@ struct Inside {
     /// The leases that it is about, and why their deadlines may change.
     touched: BTreeSet<LeaseId>,
     why: &'static str,
-    /// Requests that are on their way to it or wait at its door.
+    /// Requests in flight to it or awaiting admission.
     door: VecDeque<(u64, Request)>,
     /// Requests without an answer.
     tickets: BTreeMap<Ticket, Came>,
