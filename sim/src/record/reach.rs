@@ -51,6 +51,7 @@ impl Cell {
             | FaultKind::OpenAgain
             | FaultKind::Subscribe
             | FaultKind::HoldStore
+            | FaultKind::Jump
             | FaultKind::FailLog
                 if matches!(situation, Situation::Down | Situation::Opening) =>
             {

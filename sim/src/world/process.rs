@@ -468,7 +468,8 @@ impl World {
     /// A member's machine has lost its power.
     pub(crate) fn power_lost(&mut self, member: MemberId) {
         if self.is_dead(member) {
-            return;
+            // It also ends a commit that an aborted engine left behind.
+            return self.machines.of_mut(member).loses_its_process();
         }
         self.show_disk(member);
         self.injected.has_effect(FaultKind::Crash);

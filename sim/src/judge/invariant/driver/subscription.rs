@@ -175,7 +175,7 @@ mod tests {
         };
         assert!(stands_after(1_000, &[]).is_ok());
         assert!(stands_after(9_000, &[false]).is_ok());
-        assert!(stands_after(9_000, &[true]).is_ok(), "somebody else has no room");
+        assert!(stands_after(9_000, &[true]).is_ok(), "another subscriber is full");
         assert_eq!(stands_after(1_001, &[]).unwrap_err().property, Property::S19);
     }
 
