@@ -161,7 +161,12 @@ impl Specification {
                 Wish::Revoke(leases) => {
                     let (now, mut left) = (self.core.now, false);
                     for id in leases {
-                        let is_due = self.core.leases.get(&id).is_some_and(|row| row.expiry <= now);
+                        let is_due = self
+                            .core
+                            .leases
+                            .get(&id)
+                            .is_some_and(|row| row.expiry <= now && !row.is_kept())
+                            && !self.is_renewed(id);
                         // The revoke would end the lease that a grant on its way makes.
                         if is_due && self.granting.values().any(|granted| *granted == id) {
                             left = true;

@@ -399,7 +399,7 @@ impl Specification {
     }
 
     /// Whether a renew that came before the lease was due is being worked on.
-    fn is_renewed(&self, id: LeaseId) -> bool {
+    pub(crate) fn is_renewed(&self, id: LeaseId) -> bool {
         let expiry = self.core.leases.get(&id).map_or(0, |row| row.expiry);
         self.tasks.iter().any(|task| {
             let worked_on = !matches!(task.stage, Stage::Unset | Stage::Revoke);

@@ -477,6 +477,11 @@ impl Lessor {
         self.table.find(id).is_some_and(|slot| self.table.row(slot).is_expired(self.now))
     }
 
+    /// The same at a time that this lessor may not have seen yet.
+    pub(crate) fn is_expired_at(&self, now: Instant, id: LeaseId) -> bool {
+        self.table.find(id).is_some_and(|slot| self.table.row(slot).is_expired(now.max(self.now)))
+    }
+
     /// Lets a due lease expire without waiting for its retry, once the renew that kept it is abandoned.
     pub(crate) fn release(&mut self, id: LeaseId) {
         if let Some(slot) = self.table.find(id)

@@ -2,7 +2,6 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::Member;
 use crate::{
@@ -44,9 +43,7 @@ impl Member {
 
     /// Publishes expired leases and queues their revokes, except for leases with a timely renew pending.
     fn expired(&mut self, mut batch: ExpiredBatch) {
-        let in_time =
-            self.read_index.renews().filter(|&(id, received)| Some(received) < self.expiry(id));
-        let in_time: BTreeSet<LeaseId> = in_time.map(|(id, _)| id).collect();
+        let in_time = self.renewed_in_time();
         self.renewals.keep(batch.leases.extract_if(.., |id| in_time.contains(id)));
         if !batch.leases.is_empty() {
             self.outbox.push(Output::Expired(batch.clone()));
@@ -54,13 +51,23 @@ impl Member {
         }
     }
 
-    /// Proposes revokes for expired leases that still exist.
+    /// The leases with a renew that arrived before their deadline and awaits its ReadIndex.
+    fn renewed_in_time(&self) -> BTreeSet<LeaseId> {
+        let renews = self.read_index.renews();
+        renews
+            .filter(|&(id, received)| Some(received) < self.expiry(id))
+            .map(|(id, _)| id)
+            .collect()
+    }
+
+    /// Proposes revokes for the leases that are still expired. By now, an ID may belong to a new lease.
     ///
     /// If a grant of the same ID is in flight, a lessee has revoked the lease, and the revoke would end the new one. So
     /// that lease is deferred to the next retry. A no-op entry shows by then whether the grant was lost.
     pub(super) fn revoke(&mut self, now: Instant, batch: &ExpiredBatch) {
         let granting = self.proposals.grants();
-        let due = |id: &&LeaseId| self.lessor.remaining(now, **id) == Some(Duration::ZERO);
+        let in_time = self.renewed_in_time();
+        let due = |id: &&LeaseId| !in_time.contains(id) && self.lessor.is_expired_at(now, **id);
         let due: Vec<LeaseId> = batch.leases.iter().filter(due).copied().collect();
         let (deferred, due): (Vec<_>, Vec<_>) =
             due.into_iter().partition(|id| granting.contains(id));
