@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use lessor::{Config, MemberId, Request};
+use lessor::{Config, LeaseId, MemberId, Request, Ttl};
 use toml::{Table, toml};
 
 use super::draw::Draw;
@@ -130,6 +130,22 @@ impl Plan<'_> {
                     let (from, to) = if is_inbound { (other, member) } else { (member, other) };
                     self.fault(0, Fault::Block { from, to, span });
                 }
+            }
+            6 if self.draw.chance(50) => {
+                // A snapshot overtakes a large command that a starved follower is still applying.
+                let id = LeaseId::new(700_000).expect("it is not 0");
+                let items = (0..200).map(|item| format!("large/{item:03}").into()).collect();
+                self.add(0, ask(Request::Grant { id: Some(id), ttl: Ttl::from_secs(30) }));
+                self.add(100, ask(Request::Attach { id, items }));
+                self.fault(
+                    0,
+                    Fault::Starve { member: follower, by: Span(Duration::from_millis(100)), span },
+                );
+                self.fault(
+                    1_000,
+                    Fault::Isolate { member: follower, span: Some(Span(EPISODE / 4)) },
+                );
+                self.load(0);
             }
             5 | 6 => {
                 self.fault(0, Fault::Kill { member: follower });
