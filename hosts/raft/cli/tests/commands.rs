@@ -168,7 +168,10 @@ async fn compact_shrinks_a_stopped_store_and_keeps_its_leases() {
     site.run("compact 1.redb", 2).await;
     let leases = site.open(1, 1).await;
     let (kept, revoked) = (grant(&leases).await, grant(&leases).await);
-    leases.attach(revoked, (0..20_000).map(|key| key.to_string())).await.unwrap();
+    // The hole that these keys leave must be large enough for the pages of the key after them.
+    for part in 0..8 {
+        leases.attach(revoked, (0..500).map(|key| format!("{part}/{key:01000}"))).await.unwrap();
+    }
     leases.attach(kept, ["k".repeat(300_000)]).await.unwrap();
     leases.revoke(revoked).await.unwrap();
     assert!(site.run("compact 1.redb", 2).await.contains("open elsewhere"));
