@@ -61,7 +61,7 @@ mutants *ARGS:
     }
     NEXTEST_PROFILE=mutants cargo mutants --test-tool nextest --output target {{ ARGS }}
 
-# changes all of lessor in `most` small ways, one at a time, and counts what a campaign alone finds (docs/TESTING.md)
+# changes lessor and lessor-raft in `most` small ways, one at a time, and counts what a campaign alone finds (docs/TESTING.md)
 mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 

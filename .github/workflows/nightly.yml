@@ -118,3 +118,4 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: cargo sim bugs --gate --no-tests
+      - run: cargo sim bugs --gate --no-tests --log raft --folder hosts/raft/bugs --seeds 1000

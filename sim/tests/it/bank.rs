@@ -1,4 +1,4 @@
-//! Every known bug of the engine has a baseline for the scheduled run to compare with.
+//! Every known bug has a baseline for the scheduled run to compare with.
 
 use std::path::Path;
 
@@ -17,4 +17,13 @@ fn every_bug_was_measured_and_is_found_by_a_property_that_its_head_names() {
         let meant = bug.head.breaks.iter().any(|id| found.contains(id.as_str()));
         assert!(found.is_empty() || meant, "{} is found by {found:?}", bug.name);
     }
+}
+
+#[test]
+fn every_bug_of_the_raft_host_was_measured() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hosts/raft/bugs");
+    let bugs = Bug::load_all(&folder).unwrap();
+    let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
+    let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();
+    assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{folder:?}");
 }
