@@ -10,7 +10,9 @@ use super::draw::Draw;
 use super::faults::Limits;
 use super::{inject, step};
 use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
-use crate::scenario::{Action, Fault, FaultKind, PartName, Scenario, Span};
+use crate::scenario::{
+    Action, Crash, CrashWhen, Fault, FaultKind, PartName, Scenario, Span, Step, Unsynced,
+};
 
 /// Adds triggers to a generated scenario, unless it was meant to have no faults but elections.
 pub(crate) fn add_triggers(scenario: &mut Scenario) {
@@ -24,12 +26,16 @@ pub(crate) fn add_triggers(scenario: &mut Scenario) {
     let limits = Limits { members: scenario.members, until, operations };
     // A cluster must be left alone for a while to owe availability.
     let none = if scenario.log_name == PartName::RAFT { 8 } else { 1 };
-    for _ in 0..draw.weighted(&[(none, 0), (3, 3), (5, 8)]) {
+    let count = draw.weighted(&[(none, 0), (3, 3), (5, 8)]);
+    for _ in 0..count {
         let mut spec = trigger(draw, &limits);
         spec.faults.retain(|fault| fault.is_possible_on(&scenario.log_name));
         let parameters = toml::Table::try_from(spec).expect("it is a struct");
         let at = if draw.chance(30) { Duration::ZERO } else { draw.moment(until) };
         scenario.steps.push(step(at, inject("trigger", MemberId(1), None, parameters)));
+    }
+    if count > 0 && draw.chance(25) {
+        scenario.steps.extend(torn_commits(draw, &limits));
     }
     scenario.steps.sort_by_key(|step| step.at);
 }
@@ -71,6 +77,33 @@ fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
         requests,
         faults,
     }
+}
+
+/// A member loses power inside a commit, and restarts once more later: a bad repair shows only at the next recovery.
+fn torn_commits(draw: &mut Draw, limits: &Limits) -> [Step; 2] {
+    // A custom store may need as few as three operations per commit.
+    let (member, operations) = (draw.member(limits.members), draw.pick(&[3, 3, limits.operations]));
+    let crash = Crash {
+        member,
+        when: CrashWhen::DuringCommit,
+        disk_operation: (2 + draw.below(operations - 1)).into(),
+        unsynced: draw.pick(&[Unsynced::Keep, Unsynced::Tear]),
+    };
+    let spec = TriggerSpec {
+        on: Window::Commit,
+        role: None,
+        hold: None,
+        gap: None,
+        restart_after: Some(Span(draw.span_ms(200, 1_000))),
+        times: Some(1 + draw.below(3)),
+        requests: Vec::new(),
+        faults: vec![Fault::Crash(crash)],
+    };
+    let parameters = toml::Table::try_from(spec).expect("it is a struct");
+    [
+        step(draw.moment(limits.until / 4), inject("trigger", member, None, parameters)),
+        step(limits.until - draw.span_ms(1, 500), Action::Fault(Fault::Kill { member })),
+    ]
 }
 
 /// A fault of member 1. Most end or suspend the process, since that leaves an activity half done.
