@@ -198,6 +198,11 @@ impl Plan<'_> {
                 self.add(0, inject("move", second, None, Table::new()));
                 self.add(8_000, inject("move", last, None, Table::new()));
                 self.add(14_000, ask_of(Some(last), Request::Promote));
+                if self.draw.chance(60) {
+                    // The rest must find each other at their new addresses.
+                    self.start += EPISODE;
+                    self.fault(0, Fault::Kill { member: MemberId(1) });
+                }
             }
             _ => {
                 let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(60));
