@@ -474,7 +474,7 @@ impl Lessor {
 
     /// Whether a lease has expired and waits for its revoke.
     pub(crate) fn is_expired(&self, id: LeaseId) -> bool {
-        self.table.find(id).is_some_and(|slot| self.table.row(slot).is_expired(self.now))
+        self.is_expired_at(self.now, id)
     }
 
     /// The same at a time that this lessor may not have seen yet.
