@@ -199,9 +199,13 @@ impl Plan<'_> {
                 self.add(8_000, inject("move", last, None, Table::new()));
                 self.add(14_000, ask_of(Some(last), Request::Promote));
                 if self.draw.chance(60) {
-                    // The rest must find each other at their new addresses.
+                    // Restarted together, the two know each other's addresses only from the log.
                     self.start += EPISODE;
-                    self.fault(0, Fault::Kill { member: MemberId(1) });
+                    for member in [second, last] {
+                        self.fault(0, Fault::Kill { member });
+                        self.fault(100, Fault::Restart { member });
+                    }
+                    self.fault(5_000, Fault::Kill { member: MemberId(1) });
                 }
             }
             _ => {
