@@ -21,6 +21,7 @@
 //!   a barrier, confirmed reads, revokes of expired leases.
 //! - `driver` (feature `tokio`) does the I/O for a member: a `Driver` runs it over a `Runtime`, a `Backend` and a
 //!   `Log`, and a `Handle` sends it requests.
+//! - `concurrency` (feature `tokio`) builds sessions, locks and elections on a `Handle`.
 //! - `backend` (features `tokio` or `redb`) stores leases. `open` (both features) combines all of it in
 //!   one call.
 //! - [`testing`] has a lessor with a manual clock, and a suite for logs.
@@ -113,6 +114,8 @@ extern crate alloc;
 #[cfg(any(feature = "redb", feature = "tokio"))]
 pub mod backend;
 mod compat;
+#[cfg(feature = "tokio")]
+pub mod concurrency;
 mod config;
 #[cfg(feature = "tokio")]
 pub mod driver;

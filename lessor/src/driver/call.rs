@@ -3,6 +3,7 @@
 use tokio::sync::{mpsc, oneshot};
 
 use super::subscribers::Missed;
+use super::watchers::Watcher;
 use crate::{ExpiredBatch, Instant, Request, RequestError, Response, Ticket};
 
 /// What a handle sends to its driver.
@@ -24,6 +25,10 @@ pub(super) enum Call {
     },
     /// This subscriber is gone.
     Unsubscribe { subscriber: u64 },
+    /// Starts a watch under this ID.
+    Watch(u64, Watcher),
+    /// This watch is gone.
+    Unwatch(u64),
     /// Stop the engine after serving all earlier calls.
     Stop,
 }

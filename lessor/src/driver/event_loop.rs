@@ -15,7 +15,7 @@ use tracing::{debug, error, info};
 use super::call::{Call, Caller};
 use super::error::DriverError;
 use super::exit::ExitSender;
-use super::handle::{self, Clock, Handle};
+use super::handle::{self, Handle};
 use super::log::{Log, LogError, LogEvent};
 #[cfg(feature = "metrics")]
 use super::metrics;
@@ -23,6 +23,7 @@ use super::observer::Observer;
 use super::runtime::Runtime;
 use super::snapshot::SnapshotRequest;
 use super::subscribers::Subscribers;
+use super::watchers::Watchers;
 use crate::backend::{Backend, BackendError, DeletionRetry, Undeleted};
 use crate::{
     Config, Instant, LeaseId, LogIndex, Member, MemberInput, Output, RequestError, Response,
@@ -62,6 +63,7 @@ pub struct Driver<R, B, L> {
     freed_permits: usize,
     callers: BTreeMap<Ticket, Caller>,
     subscribers: Subscribers,
+    watchers: Watchers,
     job: Option<BackendJob<B>>,
     /// Whether to commit the batched changes in this iteration.
     commits: bool,
@@ -113,13 +115,13 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         info!(target: TARGET, applied = stored.applied.0, leases = member.lessor().len(), "lease engine opened");
         log.start(stored.applied).map_err(DriverError::Log)?;
         let runtime = Arc::new(runtime);
-        let clock = Clock::of(&runtime);
-        let (handle, ends) = handle::handle(config.queue.get() as usize, clock);
+        let (handle, ends) = handle::handle(config.queue.get() as usize, &runtime);
         let mut driver = Self {
             runtime,
             config,
             backend: Some(backend),
             log,
+            watchers: Watchers::new(&member),
             member,
             observer: None,
             now: None,
@@ -212,6 +214,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 return Err(DriverError::Aborted);
             }
             self.do_outputs();
+            self.watchers.start_ready(&self.member);
             let gathers = std::mem::take(&mut self.gathers) && self.is_worth_gathering();
             if gathers && rounds < ROUNDS_TO_GATHER {
                 rounds += 1;
@@ -256,6 +259,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                             self.metrics.commit_ends(now);
                             self.retry.handle_committed(now, undeleted);
                             self.log.applied(applied);
+                            self.watchers.handle_persisted();
                             self.input(MemberInput::Persisted(applied))?;
                             self.gathers = true;
                         }
@@ -361,6 +365,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
 
     fn commit(&mut self, transaction: Transaction) {
         let applied = transaction.applied;
+        self.watchers.handle_commit(&transaction);
         debug!(target: TARGET, applied = applied.0, changes = transaction.changes.len(), "committing");
         #[cfg(feature = "metrics")]
         self.metrics.commit_begins(&*self.runtime);
@@ -465,6 +470,14 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 let held = self.subscribers.lagging() > 0;
                 self.subscribers.remove(subscriber);
                 self.hold_expired(held)
+            }
+            Call::Watch(id, watcher) => {
+                self.watchers.add(id, watcher);
+                Ok(())
+            }
+            Call::Unwatch(id) => {
+                self.watchers.remove(id);
+                Ok(())
             }
             Call::Stop => {
                 self.stopping = true;

@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use super::call::{Call, Caller};
 use super::error::{CallError, DriverError};
+use super::executor::Executor;
 use super::exit::{self, ExitReceiver, ExitSender};
 use super::expired::Expired;
 use super::forward::{Forward, Forwarder};
@@ -26,7 +27,7 @@ use crate::{
 /// last handle is dropped, the engine stops as by [`stop`](Self::stop).
 #[derive(Clone, Debug)]
 pub struct Handle {
-    calls: mpsc::UnboundedSender<Call>,
+    pub(super) calls: mpsc::UnboundedSender<Call>,
     engine: Arc<Engine>,
     forwarder: Option<Forwarder>,
 }
@@ -46,6 +47,8 @@ struct Engine {
     /// The counter for tickets and subscriber IDs.
     numbers: Arc<AtomicU64>,
     clock: Clock,
+    executor: Executor,
+    is_simulated: bool,
     aborted: Arc<AtomicBool>,
     ended: ExitReceiver,
     max_request_bytes: usize,
@@ -373,6 +376,17 @@ impl Handle {
         request_size::check(request, self.engine.max_request_bytes)
     }
 
+    /// The caller's clock, tasks and random numbers. Code that uses no others also runs under the simulator.
+    #[must_use]
+    pub fn executor(&self) -> &Executor {
+        &self.engine.executor
+    }
+
+    /// The same, except that a clock on tokio starts now.
+    pub(super) fn fresh_executor(&self) -> Executor {
+        if self.engine.is_simulated { self.executor().clone() } else { Executor::tokio() }
+    }
+
     /// A handle that does not keep the engine running.
     #[must_use]
     pub fn downgrade(&self) -> WeakHandle {
@@ -448,7 +462,7 @@ impl Handle {
     }
 
     /// A unique number for a ticket or a subscriber.
-    fn number(&self) -> u64 {
+    pub(super) fn number(&self) -> u64 {
         self.engine.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
 
@@ -473,7 +487,7 @@ impl Handle {
         Ok(())
     }
 
-    fn send(&self, call: Call) -> Result<(), CallError> {
+    pub(super) fn send(&self, call: Call) -> Result<(), CallError> {
         self.calls.send(call).map_err(|_| self.engine.ended.error())
     }
 }
@@ -496,10 +510,10 @@ impl Drop for CancelOnDrop<'_> {
 
 /// The clock of an engine, as its handles read it.
 #[derive(Clone)]
-pub(super) struct Clock(Arc<dyn Fn() -> Instant + Send + Sync>);
+struct Clock(Arc<dyn Fn() -> Instant + Send + Sync>);
 
 impl Clock {
-    pub(super) fn of(runtime: &Arc<impl Runtime>) -> Self {
+    fn of(runtime: &Arc<impl Runtime>) -> Self {
         let runtime = runtime.clone();
         Self(Arc::new(move || runtime.now()))
     }
@@ -524,7 +538,8 @@ pub(super) struct DriverSide {
 }
 
 /// Creates a handle and its driver side.
-pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, DriverSide) {
+pub(super) fn handle(queue: usize, runtime: &Arc<impl Runtime>) -> (Handle, DriverSide) {
+    let platform = runtime.simulated_platform();
     let (sender, calls) = mpsc::unbounded_channel();
     let (end, ended) = exit::channel();
     let permits = Arc::new(Semaphore::new(queue.min(Semaphore::MAX_PERMITS)));
@@ -532,7 +547,9 @@ pub(super) fn handle(queue: usize, clock: Clock) -> (Handle, DriverSide) {
     let engine = Engine {
         permits: permits.clone(),
         numbers: Arc::default(),
-        clock,
+        clock: Clock::of(runtime),
+        is_simulated: platform.is_some(),
+        executor: platform.map_or_else(Executor::tokio, Executor),
         aborted: aborted.clone(),
         ended,
         max_request_bytes: usize::MAX,

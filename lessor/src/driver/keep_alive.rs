@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::suspend::SuspendAware;
+use super::executor::{Executor, Timer};
+use super::platform::Milestone;
 use super::{CallError, Handle, Runtime};
 use crate::{Instant, LeaseId, RequestError, Ttl};
 
@@ -17,8 +18,8 @@ use crate::{Instant, LeaseId, RequestError, Ttl};
 /// starved. A process can still pause between a check and its next action: protect shared resources with a
 /// [fencing token](Handle::claim).
 pub struct KeepAlive {
-    clock: Arc<dyn Clock>,
-    validity: Arc<Mutex<Validity>>,
+    pub(crate) probe: Probe,
+    executor: Executor,
     /// Closes when the renewing task ends. Dropping it ends that task.
     task: oneshot::Receiver<()>,
 }
@@ -33,14 +34,14 @@ impl KeepAlive {
     ///   A call that waits during a system suspend returns within a second of the resume.
     pub async fn lost(&mut self) -> CallError {
         loop {
-            if let Some(reason) = self.loss() {
+            if let Some(reason) = self.probe.loss() {
                 return reason;
             }
             let deadline = self.deadline();
             tokio::select! {
                 biased;
                 _ = &mut self.task => {}
-                () = self.clock.sleep(deadline) => {}
+                () = self.probe.clock.sleep(deadline) => {}
             }
         }
     }
@@ -48,7 +49,11 @@ impl KeepAlive {
     /// Whether the [`deadline`](Self::deadline) lies ahead and no loss is known. Once false, it stays false.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        self.loss().is_none()
+        let is_valid = self.probe.loss().is_none();
+        if is_valid {
+            self.executor.report(Milestone::Checked);
+        }
+        is_valid
     }
 
     /// The earliest time at which the lease can expire: one TTL after the last successful renew was requested.
@@ -56,17 +61,26 @@ impl KeepAlive {
     /// It is on the clock given to [`Handle::keep_alive_on`]; that of [`Handle::keep_alive`] starts at that call.
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        lock(&self.validity).deadline
+        lock(&self.probe.validity).deadline
     }
 
     /// The time until the [`deadline`](Self::deadline); zero if the lease is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        let remaining = self.deadline().saturating_since(self.clock.read());
+        let remaining = self.deadline().saturating_since(self.probe.clock.read());
         if self.is_valid() { remaining } else { Duration::ZERO }
     }
+}
 
-    fn loss(&self) -> Option<CallError> {
+/// Reads a guard's validity without keeping its lease alive.
+#[derive(Clone)]
+pub(crate) struct Probe {
+    clock: Arc<dyn Clock>,
+    validity: Arc<Mutex<Validity>>,
+}
+
+impl Probe {
+    pub(crate) fn loss(&self) -> Option<CallError> {
         let now = self.clock.read();
         let mut validity = lock(&self.validity);
         if validity.loss.is_none() && now >= validity.deadline {
@@ -78,7 +92,7 @@ impl KeepAlive {
 
 impl fmt::Debug for KeepAlive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("KeepAlive").field(&*lock(&self.validity)).finish()
+        f.debug_tuple("KeepAlive").field(&*lock(&self.probe.validity)).finish()
     }
 }
 
@@ -86,16 +100,16 @@ impl Handle {
     /// Renews a lease now, and then every third of its TTL until the guard is dropped. If a renew fails but may succeed
     /// later, it tries again after a tenth of the TTL.
     ///
-    /// Must be called within a tokio runtime, which runs the renews. On Linux, Android and Apple systems the guard's
-    /// clock counts system suspend; elsewhere it is the system's monotonic clock.
+    /// Must be called within a tokio runtime or a simulation, which runs the renews. On Linux, Android and Apple systems
+    /// the guard's clock counts system suspend; elsewhere it is the system's monotonic clock.
     ///
     /// # Errors
     ///
     /// Those of the first [`renew`](Handle::renew).
     pub async fn keep_alive(&self, id: LeaseId) -> Result<KeepAlive, CallError> {
-        let (guard, renewing) = self.keep_alive_on(SuspendAware::new(), id).await?;
+        let (guard, renewing) = self.keep_alive_on(Timer(self.fresh_executor()), id).await?;
         // It ends when the guard is dropped.
-        drop(tokio::spawn(renewing));
+        self.executor().spawn(renewing);
         Ok(guard)
     }
 
@@ -116,7 +130,8 @@ impl Handle {
         let last_error = RequestError::Unknown.into();
         let validity = Validity { deadline: ttl.after(asked), last_error, loss: None };
         let (runtime, validity) = (Arc::new(runtime), Arc::new(Mutex::new(validity)));
-        let guard = KeepAlive { clock: runtime.clone(), validity: validity.clone(), task };
+        let probe = Probe { clock: runtime.clone(), validity: validity.clone() };
+        let guard = KeepAlive { probe, executor: self.executor().clone(), task };
         let mut link = GuardLink { validity: validity.clone(), sender };
         let lessee = Lessee { handle: self.clone(), runtime, id, validity };
         let renewing = async move {
@@ -236,7 +251,7 @@ impl<R: Runtime> Lessee<R> {
     }
 }
 
-fn may_succeed_later(error: &CallError) -> bool {
+pub(crate) fn may_succeed_later(error: &CallError) -> bool {
     matches!(error, CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. }))
 }
 

@@ -13,6 +13,7 @@
 mod call;
 mod error;
 mod event_loop;
+mod executor;
 mod exit;
 mod expired;
 #[cfg(feature = "recording")]
@@ -26,24 +27,35 @@ mod metrics;
 mod observer;
 #[cfg(feature = "redb")]
 mod open;
+mod platform;
 mod request_size;
 mod runtime;
+#[doc(hidden)]
+pub mod simulation;
 mod snapshot;
 mod subscribers;
 mod suspend;
+mod watch;
+mod watchers;
 
 pub use self::error::{CallError, DriverError};
 pub use self::event_loop::Driver;
+pub use self::executor::Executor;
 pub use self::expired::Expired;
 #[cfg(feature = "recording")]
 pub use self::flight_recorder::{FlightRecorder, RecordingFiles};
 pub use self::forward::{Forward, Forwarded};
 pub use self::handle::{Granted, Handle, Replied, WeakHandle};
 pub use self::keep_alive::KeepAlive;
+pub(crate) use self::keep_alive::{Probe, may_succeed_later};
 pub use self::log::{LocalLog, Log, LogError, LogEvent};
 pub use self::observer::Observer;
 #[cfg(feature = "redb")]
 pub use self::open::{open, open_observed, open_store};
+pub(crate) use self::platform::Milestone;
 pub use self::request_size::RequestTooLarge;
 pub use self::runtime::{Runtime, TokioRuntime};
 pub use self::subscribers::Missed;
+pub use self::watch::Watch;
+pub use self::watchers::WatchEvent;
+pub(crate) use self::watchers::{QUEUES, Scope};

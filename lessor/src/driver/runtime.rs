@@ -1,8 +1,10 @@
 //! Time and threads for the driver. Only here is a clock read.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::platform::Platform;
 use crate::Instant;
 
 /// The async runtime of a driver.
@@ -60,6 +62,12 @@ pub trait Runtime: Send + Sync + 'static {
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static;
+
+    /// What the handles of a driver on this runtime use in place of tokio.
+    #[doc(hidden)]
+    fn simulated_platform(&self) -> Option<Arc<dyn Platform>> {
+        None
+    }
 }
 
 /// The [`Runtime`] on tokio. Its clock starts with its creation. It stops while the machine is suspended,

@@ -472,6 +472,19 @@ impl Lessor {
         self.digest
     }
 
+    /// The items with this prefix and their holders, in key order. It passes over all leases.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn holders_under(&self, prefix: &Item) -> Vec<(Item, LeaseId)> {
+        let mut holders = Vec::from_iter(self.lease_of(prefix).map(|id| (prefix.clone(), id)));
+        for row in self.table.rows() {
+            let items = row.items_after(Some(prefix));
+            let items = items.take_while(|item| item.key().starts_with(prefix.key()));
+            holders.extend(items.map(|item| (item.clone(), row.id)));
+        }
+        holders.sort_unstable();
+        holders
+    }
+
     /// Whether a lease has expired and waits for its revoke.
     pub(crate) fn is_expired(&self, id: LeaseId) -> bool {
         self.is_expired_at(self.now, id)

@@ -2,6 +2,7 @@
 
 mod aborted;
 mod allocations;
+mod concurrency;
 mod conformance;
 mod crash_driver;
 mod crash_machine;
@@ -31,6 +32,7 @@ mod released;
 mod seed;
 mod undeleted;
 mod values;
+mod watch;
 
 /// By its name the first one, so that it watches all others.
 #[test]

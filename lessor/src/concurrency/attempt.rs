@@ -1,0 +1,220 @@
+//! One pass through a queue: Lamport's bakery algorithm, with log indexes as ticket numbers.
+//!
+//! 1. Claim an *arrival* item. The index of that claim is the token.
+//! 2. Claim a *ticket* item that is named after the token, then detach the arrival.
+//! 3. Wait for the other arrivals to go, since they may turn into lower tickets, and then for all lower tickets.
+//!
+//! A waiter watches only its predecessor, so a handover takes one commit and wakes one task. No item is used twice, so a
+//! delayed detach cannot release a later lock. Reads are local, but never older than the attempt's last write or read.
+
+use std::convert::Infallible;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::Error;
+use super::latch::{Latch, SetOnDrop};
+use super::queue::Queue;
+use super::session::SessionLease;
+use crate::driver::{CallError, Milestone, Scope, Watch, WatchEvent};
+use crate::{Item, LogIndex};
+
+pub(super) enum Mode {
+    Lock,
+    TryLock,
+    Campaign(Vec<u8>),
+}
+
+/// The caller's side of an attempt.
+pub(super) struct Started {
+    /// Closed without a token if the attempt fails, after it has cleaned up.
+    pub(super) token: oneshot::Receiver<LogIndex>,
+    /// Dropping it cancels the wait or releases the lock.
+    pub(super) ended: SetOnDrop,
+    pub(super) released: oneshot::Receiver<Result<(), Error>>,
+}
+
+/// Runs in a task of its own, so that it cleans up after a caller that cancels.
+pub(super) struct Attempt {
+    lease: Arc<SessionLease>,
+    queue: Queue,
+    ended: Latch,
+    token: Option<oneshot::Sender<LogIndex>>,
+    /// The newest state that it has written or read.
+    index: LogIndex,
+    items: Vec<Item>,
+    /// Items of which a claim may still be in flight.
+    in_doubt: Vec<Item>,
+}
+
+impl Attempt {
+    pub(super) fn start(lease: &Arc<SessionLease>, queue: &Queue, mode: Mode) -> Started {
+        let ((grant, token), (release, released)) = (oneshot::channel(), oneshot::channel());
+        let ended = Latch::default();
+        let mut attempt = Self {
+            lease: lease.clone(),
+            queue: queue.clone(),
+            ended: ended.clone(),
+            token: Some(grant),
+            index: LogIndex(0),
+            items: Vec::new(),
+            in_doubt: Vec::new(),
+        };
+        let unattended = SetOnDrop(ended.clone(), CallError::Unattended.into());
+        lease.handle.executor().spawn(async move {
+            let _unattended = unattended;
+            let Err(reason) = attempt.lease.ended.clone().or(attempt.run(mode)).await;
+            attempt.ended.set(reason);
+            // The caller may not wait for it.
+            let _ = release.send(attempt.clean_up().await);
+        });
+        Started { token, ended: SetOnDrop(ended, Error::LockLost), released }
+    }
+
+    /// Writes are never cancelled, since that would leave them in doubt. [`Error::LockLost`] also ends a `try_lock`.
+    async fn run(&mut self, mode: Mode) -> Result<Infallible, Error> {
+        let arrival = self.queue.arrival(&self.lease.attempt_id());
+        let token = self.claim(&arrival).await?;
+        self.lease.handle.executor().report(Milestone::Queued);
+        let (lease, ended) = (self.lease.clone(), self.ended.clone());
+        if !matches!(mode, Mode::Campaign(_)) {
+            let (is_alone, is_held) = ended.or(self.inspect(&arrival, token)).await?;
+            if is_held && matches!(mode, Mode::TryLock) {
+                return Err(Error::LockLost);
+            }
+            if is_alone && !is_held {
+                // Later contenders wait for the arrival, so the caller need not wait for the ticket.
+                self.grant(token);
+            }
+        }
+        let ticket = self.queue.ticket(token);
+        self.claim(&ticket).await?;
+        self.index = lease.detach(slice::from_ref(&arrival)).await?;
+        self.items.retain(|item| *item != arrival);
+        self.sweep();
+
+        let mut removed = std::pin::pin!(ended.or(removal(&lease, ticket, self.index)));
+        if self.token.is_some() {
+            tokio::select! {
+                biased;
+                reason = &mut removed => return reason,
+                result = self.wait_for_turn(token, &mode) => result?,
+            }
+            if let Mode::Campaign(value) = &mode {
+                self.claim(&self.queue.announcement(token, value)).await?;
+            }
+            self.grant(token);
+        }
+        removed.await
+    }
+
+    /// Whether there is no other arrival, and whether there is a lower ticket. An arrival becomes a ticket, so they
+    /// must be read in this order.
+    async fn inspect(&mut self, own: &Item, token: LogIndex) -> Result<(bool, bool), Error> {
+        let (start, end) = self.queue.arrivals();
+        let is_alone = self.last((start.clone(), end)).await?.is_some_and(|(last, _)| last == *own)
+            && self.last((start, own.clone())).await?.is_none();
+        Ok((is_alone, self.last(self.queue.tickets_before(token)).await?.is_some()))
+    }
+
+    async fn wait_for_turn(&mut self, token: LogIndex, mode: &Mode) -> Result<(), Error> {
+        let (arrivals, tickets) = (self.queue.arrivals(), self.queue.tickets_before(token));
+        if let Mode::TryLock = mode {
+            let executor = self.lease.handle.executor().clone();
+            executor.timeout(TIE_TIMEOUT, self.drain(arrivals)).await.ok_or(Error::LockLost)??;
+            return self.last(tickets).await?.map_or(Ok(()), |_| Err(Error::LockLost));
+        }
+        self.drain(arrivals).await?;
+        self.drain(tickets).await
+    }
+
+    /// Returns once every item that is now in the range has gone.
+    async fn drain(&mut self, (start, mut end): (Item, Item)) -> Result<(), Error> {
+        while let Some((item, mut watch)) = self.last((start.clone(), end.clone())).await? {
+            if let WatchEvent::Detached(_) | WatchEvent::Revoked(..) = watch.recv().await? {
+                end = item;
+            }
+            self.index = watch.index();
+        }
+        Ok(())
+    }
+
+    async fn last(&mut self, (start, end): (Item, Item)) -> Result<Option<(Item, Watch)>, Error> {
+        let mut watch = self.lease.handle.watch_from(Scope::Last(start, end), self.index).await?;
+        self.index = watch.index();
+        Ok(watch.take_holders().pop().map(|(item, _)| (item, watch)))
+    }
+
+    async fn claim(&mut self, item: &Item) -> Result<LogIndex, Error> {
+        self.ended.check()?;
+        let (index, is_in_doubt) = self.lease.claim(item).await?;
+        self.index = index;
+        self.items.push(item.clone());
+        self.in_doubt.extend(is_in_doubt.then(|| item.clone()));
+        self.ended.check().map(|()| index)
+    }
+
+    fn grant(&mut self, token: LogIndex) {
+        if let Some(sender) = self.token.take() {
+            // The caller may have cancelled.
+            let _ = sender.send(token);
+        }
+    }
+
+    async fn clean_up(&mut self) -> Result<(), Error> {
+        if !self.items.is_empty() {
+            self.index =
+                self.lease.detach(&std::mem::take(&mut self.items)).await.inspect_err(|error| {
+                    // Only the end of the lease can still unblock the queue.
+                    self.lease.ended.set(error.clone());
+                })?;
+        }
+        self.sweep();
+        Ok(())
+    }
+
+    /// A delayed copy of a claim would block the queue. Removes such items for as long as the session lasts.
+    fn sweep(&mut self) {
+        for item in self.in_doubt.extract_if(.., |item| !self.items.contains(item)) {
+            let (lease, index) = (self.lease.clone(), self.index);
+            self.lease.handle.executor().spawn(async move {
+                let Err(_) = lease.ended.or(keep_detached(&lease, item, index)).await;
+            });
+        }
+    }
+}
+
+/// Fails once an item of the session is gone.
+async fn removal(lease: &SessionLease, item: Item, index: LogIndex) -> Result<Infallible, Error> {
+    let mut watch = lease.handle.watch_from(Scope::Item(item), index).await?;
+    loop {
+        match watch.recv().await? {
+            WatchEvent::Lagged => {}
+            WatchEvent::Holders(holders) if !holders.is_empty() => {}
+            WatchEvent::Revoked(..) => return Err(lease.handle_revoked()),
+            WatchEvent::Holders(_) | WatchEvent::Attached(..) | WatchEvent::Detached(_) => {
+                return Err(Error::LockLost);
+            }
+        }
+    }
+}
+
+async fn keep_detached(
+    lease: &SessionLease,
+    item: Item,
+    mut index: LogIndex,
+) -> Result<Infallible, Error> {
+    loop {
+        let mut watch = lease.handle.watch_from(Scope::Item(item.clone()), index).await?;
+        if watch.take_holders().iter().any(|(_, holder)| *holder == lease.id) {
+            index = lease.detach(slice::from_ref(&item)).await?;
+        } else {
+            watch.recv().await?;
+        }
+    }
+}
+
+/// How long `try_lock` waits to learn whether a simultaneous contender came first.
+const TIE_TIMEOUT: Duration = Duration::from_secs(1);

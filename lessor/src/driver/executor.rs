@@ -1,0 +1,110 @@
+//! Time, tasks and random numbers for code that runs both on tokio and under the simulator.
+
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use super::platform::{Milestone, Platform, Task};
+use super::runtime::Runtime;
+use super::suspend::SuspendAware;
+use crate::Instant;
+
+/// An application's clock, tasks and random numbers; see [`Handle::executor`](super::Handle::executor).
+///
+/// In production these are the current tokio runtime's and the system's, and the clock counts system suspend as
+/// [`keep_alive`](super::Handle::keep_alive) does. Under the simulator they are those of a simulated process.
+#[derive(Clone)]
+pub struct Executor(pub(super) Arc<dyn Platform>);
+
+impl Executor {
+    pub(super) fn tokio() -> Self {
+        Self(Arc::new(Tokio(LazyLock::new(SuspendAware::new))))
+    }
+
+    /// The time on a monotonic clock. Its origin is arbitrary, and shared only by clones of one handle.
+    #[must_use]
+    pub fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    /// Returns after `duration`, or later.
+    pub async fn sleep(&self, duration: Duration) {
+        self.0.sleep_until(self.now().saturating_add(duration)).await;
+    }
+
+    /// Runs a future for at most `duration`. Drops it and returns `None` if it takes longer.
+    pub async fn timeout<T>(&self, duration: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = self.sleep(duration) => None,
+        }
+    }
+
+    /// Runs a detached task. Use a channel for its result.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.spawn(Box::pin(task));
+    }
+
+    /// A uniformly distributed number. Under the simulator it follows from the seed.
+    #[must_use]
+    pub fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    pub(crate) fn report(&self, milestone: Milestone) {
+        self.0.report(milestone);
+    }
+}
+
+impl fmt::Debug for Executor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Executor")
+    }
+}
+
+/// An executor's clock, for a keep-alive.
+pub(super) struct Timer(pub(super) Executor);
+
+impl Runtime for Timer {
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
+        self.0.0.sleep_until(deadline)
+    }
+
+    fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static
+    where
+        T: Send + 'static,
+        F: FnOnce() -> T + Send + 'static,
+    {
+        std::future::ready(work())
+    }
+
+    fn simulated_platform(&self) -> Option<Arc<dyn Platform>> {
+        Some(self.0.0.clone())
+    }
+}
+
+/// Lazy, because an engine on another runtime may have no system clock.
+struct Tokio(LazyLock<SuspendAware>);
+
+impl Platform for Tokio {
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Task<'_> {
+        Box::pin(self.0.sleep_until(deadline))
+    }
+
+    fn spawn(&self, task: Task<'static>) {
+        drop(tokio::spawn(task));
+    }
+
+    fn random(&self) -> u64 {
+        getrandom::u64().expect("the system provides random numbers")
+    }
+}

@@ -1,0 +1,33 @@
+//! The seam below an executor.
+
+use std::pin::Pin;
+
+use crate::Instant;
+
+/// What an executor runs on.
+pub trait Platform: Send + Sync {
+    /// Reads the clock.
+    fn now(&self) -> Instant;
+    /// Must not return early.
+    fn sleep_until(&self, deadline: Instant) -> Task<'_>;
+    /// Runs a detached task.
+    fn spawn(&self, task: Task<'static>);
+    /// Draws a number.
+    fn random(&self) -> u64;
+    /// Lets the simulator aim its faults.
+    fn report(&self, _milestone: Milestone) {}
+}
+
+/// A boxed future.
+pub type Task<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// A step of a client after which it relies on its lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Milestone {
+    /// Its place in a queue is decided.
+    Queued,
+    /// It got a lock or won an election.
+    Acquired,
+    /// It found a lease or a lock valid.
+    Checked,
+}

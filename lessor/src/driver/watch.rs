@@ -1,0 +1,128 @@
+//! The caller's side of a watch.
+
+use tokio::sync::mpsc;
+
+use super::call::Call;
+use super::watchers::{Holders, Scope, WatchEvent, Watcher};
+use super::{CallError, Handle};
+use crate::{Item, LogIndex};
+
+/// The holders of an item or a prefix, then every change in log order. Like a handle, it keeps the engine running.
+///
+/// It follows the local member's store, at a follower too, so it can trail the leader. If 4,096 events are unread, or
+/// the member installs a snapshot, it reports [`WatchEvent::Lagged`] and starts over.
+#[derive(Debug)]
+pub struct Watch {
+    handle: Handle,
+    scope: Scope,
+    subscription: Subscription,
+}
+
+impl Handle {
+    /// Watches one item.
+    ///
+    /// # Errors
+    ///
+    /// If the engine has ended.
+    pub async fn watch(&self, item: impl Into<Item>) -> Result<Watch, CallError> {
+        self.watch_from(Scope::Item(item.into()), LogIndex(0)).await
+    }
+
+    /// Watches all items that start with `prefix`. To find the current ones, the engine passes over all leases once.
+    ///
+    /// # Errors
+    ///
+    /// If the engine has ended.
+    pub async fn watch_prefix(&self, prefix: impl Into<Item>) -> Result<Watch, CallError> {
+        self.watch_from(Scope::Prefix(prefix.into()), LogIndex(0)).await
+    }
+
+    pub(crate) async fn watch_from(
+        &self,
+        scope: Scope,
+        min_index: LogIndex,
+    ) -> Result<Watch, CallError> {
+        let subscription = Subscription::open(self, scope.clone(), min_index, CAPACITY).await?;
+        Ok(Watch { handle: self.clone(), scope, subscription })
+    }
+}
+
+impl Watch {
+    /// Returns the next event; the first is [`WatchEvent::Holders`]. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the engine has ended.
+    pub async fn recv(&mut self) -> Result<WatchEvent, CallError> {
+        if let Some((_, event)) = self.subscription.recv().await {
+            return Ok(event);
+        }
+        *self = self.handle.watch_from(self.scope.clone(), self.index()).await?;
+        Ok(WatchEvent::Lagged)
+    }
+
+    /// The log index up to which the member had stored entries with the last event. It never falls. Changes that were
+    /// stored together share one, so it is not a fencing token.
+    #[must_use]
+    pub fn index(&self) -> LogIndex {
+        self.subscription.index
+    }
+
+    /// Takes the first event of a new watch.
+    pub(crate) fn take_holders(&mut self) -> Holders {
+        let Some(WatchEvent::Holders(holders)) = self.subscription.first.take() else {
+            unreachable!("a watch starts with the holders")
+        };
+        holders
+    }
+}
+
+/// A watch until it lags.
+#[derive(Debug)]
+pub struct Subscription {
+    id: u64,
+    index: LogIndex,
+    first: Option<WatchEvent>,
+    events: mpsc::Receiver<(LogIndex, WatchEvent)>,
+    calls: mpsc::WeakUnboundedSender<Call>,
+}
+
+impl Subscription {
+    pub(super) async fn open(
+        handle: &Handle,
+        scope: Scope,
+        min_index: LogIndex,
+        capacity: usize,
+    ) -> Result<Self, CallError> {
+        let (id, (sender, events)) = (handle.number(), mpsc::channel(capacity));
+        // Created first, so that cancelling this call also unsubscribes.
+        let mut this =
+            Self { id, index: min_index, first: None, events, calls: handle.calls.downgrade() };
+        handle.send(Call::Watch(id, Watcher { scope, min_index, sender }))?;
+        let Some((_, first)) = this.recv().await else { return Err(handle.ended().await) };
+        this.first = Some(first);
+        Ok(this)
+    }
+
+    /// `None` once it has lagged or the engine has ended.
+    pub async fn recv(&mut self) -> Option<(LogIndex, WatchEvent)> {
+        if let Some(first) = self.first.take() {
+            return Some((self.index, first));
+        }
+        self.events.recv().await.inspect(|(index, _)| self.index = *index)
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        // Closed first, or the driver could activate it after the removal.
+        self.events.close();
+        if let Some(calls) = self.calls.upgrade() {
+            // The engine may have ended.
+            let _ = calls.send(Call::Unwatch(self.id));
+        }
+    }
+}
+
+/// Unread events per watch.
+const CAPACITY: usize = 4_096;
