@@ -16,6 +16,10 @@ pub(crate) fn to_definition(property: Property) -> PropertyDef {
 /// `Broken` and `Violation` have no field for an open property, so it prefixes the text.
 pub(crate) fn to_broken(property: PropertyDef, message: &str) -> Broken {
     let PropertyDef { id, title, is_liveness } = property;
+    to_named_broken(id, title, is_liveness, message)
+}
+
+pub(crate) fn to_named_broken(id: &str, title: &str, is_liveness: bool, message: &str) -> Broken {
     Broken::new(if is_liveness { LIVENESS } else { SAFETY }, format!("[{id} {title}] {message}"))
 }
 
@@ -62,6 +66,11 @@ impl Injection {
 }
 
 impl Action {
+    /// Whether it starts this registered fault. It does not parse the parameters.
+    pub(crate) fn injects(&self, fault: &str) -> bool {
+        matches!(self, Self::Ask { lessee: Some(name), .. } if name.strip_prefix(INJECTION) == Some(fault))
+    }
+
     pub(crate) fn injection(&self) -> Option<Injection> {
         let Self::Ask { request: Request::LeaseOf { item }, member, lessee, patience, .. } = self
         else {

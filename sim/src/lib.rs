@@ -19,6 +19,7 @@
 //! | `host/` | how the process of a member is run |
 //! | `campaign/` | many seeds and files, shrinking, injected bugs |
 //! | `cli/` | a verb a file |
+//! | `simulation/` | an application as a `#[test]`: [`Simulation`] |
 //!
 //! The world decides everything and owns no clock, thread or socket. Only `host/` and `cli/` name madsim.
 
@@ -28,8 +29,8 @@ compile_error!(concat!(
      RUSTFLAGS='--cfg madsim' cargo install --locked --git ",
     env!("CARGO_PKG_REPOSITORY"),
     " lessor-sim\n\n\
-     To use it as a dependency, put `[build] rustflags = [\"--cfg\", \"madsim\"]` into .cargo/config.toml of your \
-     workspace, and unset RUSTFLAGS, which overrides that file."
+     To use it as a dependency, put `[build] rustflags = [\"--cfg\", \"madsim\"]` into .cargo/config.toml of a \
+     separate workspace for simulations, run cargo in its directory, and unset RUSTFLAGS, which overrides that file."
 ));
 
 #[cfg(madsim)]
@@ -46,7 +47,13 @@ pub mod judge;
 pub mod model;
 pub mod record;
 pub mod scenario;
+#[cfg(madsim)]
+mod simulation;
 mod world;
 
 #[cfg(madsim)]
 pub use self::cli::main;
+#[cfg(madsim)]
+pub use self::host::app::{Client, ClientError};
+#[cfg(madsim)]
+pub use self::simulation::{Failure, Simulation};

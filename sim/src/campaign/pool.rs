@@ -15,7 +15,7 @@ pub fn cores() -> usize {
 
 /// Calls `work` with 0, 1, 2 and so on, each number once, on `jobs` threads or one a core, until it
 /// returns false to each of them.
-pub(super) fn each(jobs: Option<u16>, work: impl Fn(u64) -> bool + Sync) {
+pub(crate) fn each(jobs: Option<u16>, work: impl Fn(u64) -> bool + Sync) {
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..jobs.map_or_else(cores, usize::from) {

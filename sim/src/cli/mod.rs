@@ -39,7 +39,7 @@ mod properties;
 mod recording;
 mod replay;
 mod run;
-mod shell;
+pub(crate) mod shell;
 mod shrink;
 mod why;
 

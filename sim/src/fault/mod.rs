@@ -1,5 +1,6 @@
 //! Faults that are defined in one file and registered by name.
 
+mod client;
 mod flap;
 mod injector;
 mod load;
@@ -14,6 +15,8 @@ pub(crate) use self::registry::Registry;
 /// The built-in injectors.
 pub(crate) fn registry() -> Registry {
     Registry::default()
+        .with::<crate::scenario::client_fault::ClientFault>("client")
+        .with::<client::Recipes>("recipes")
         .with::<flap::Flap>("flap")
         .with::<load::Load>("load")
         .with::<load::Retry>("retry")

@@ -6,9 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::injector::{Context, Injector};
 use crate::scenario::Fault;
+use crate::scenario::client_fault::ClientFault;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Operation {
+    StartClients,
+    Client(ClientFault),
     Tune(Tuning),
     Impose(Condition),
     ResetConnections,

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lessor::driver::simulation::QUEUES;
 use lessor::{
     Change, Command, Item, LeaseId, LeaseOrder, MemberId, MemberInput, Output, Request, Role, Ttl,
 };
@@ -189,7 +190,9 @@ impl State {
             | Command::Claim { items, .. },
         ) = command
         {
-            self.items = items.iter().rev().take(3).cloned().collect();
+            // Locks rely on other clients leaving their items alone.
+            let items = items.iter().filter(|item| !item.key().starts_with(QUEUES));
+            self.items = items.rev().take(3).cloned().collect();
         }
         let lease = match kind {
             Kind::Input(MemberInput::Request { request, .. }) => request.lease(),

@@ -26,6 +26,10 @@ impl Draw {
         u32::try_from(draw).expect("it is below an u32")
     }
 
+    pub(crate) fn bits(&mut self) -> u64 {
+        self.0.next_u64()
+    }
+
     pub(crate) fn chance(&mut self, percent: u32) -> bool {
         self.below(100) < percent
     }

@@ -18,6 +18,7 @@ use crate::scenario::{
 };
 
 mod alone;
+mod clients;
 pub(crate) mod draw;
 mod faults;
 mod lessees;
@@ -25,6 +26,7 @@ mod operations;
 mod succession;
 mod triggers;
 
+pub(crate) use self::clients::{add_recipes, for_application};
 pub(crate) use self::operations::{is_raft_seed, on_raft};
 pub(crate) use self::triggers::add_triggers;
 

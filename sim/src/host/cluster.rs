@@ -13,6 +13,7 @@ use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use super::app::Supervisor;
 use super::backend::SimBackend;
 use super::forward::Forwarder;
 use super::metrics::Exporter;
@@ -38,6 +39,7 @@ pub(super) struct Cluster {
     pub(super) tasks: BTreeMap<MemberId, JoinHandle<()>>,
     /// The members whose engine was aborted, so that their process runs on without one.
     pub(super) aborted: BTreeSet<MemberId>,
+    clients: Supervisor,
     /// Held by who changes the group, in the order of the steps.
     operator: Arc<tokio::sync::Mutex<()>>,
 }
@@ -46,8 +48,9 @@ type EventSender = mpsc::UnboundedSender<LogEvent>;
 type MessageSender = mpsc::UnboundedSender<(MemberId, Vec<u8>)>;
 
 impl Cluster {
-    pub(super) fn new(shared: Shared, parts: Parts) -> Self {
+    pub(super) fn new(shared: Shared, parts: Parts, clients: Supervisor) -> Self {
         Self {
+            clients,
             shared,
             parts,
             nodes: BTreeMap::new(),
@@ -90,6 +93,7 @@ impl Cluster {
         let (handle, time) = (madsim::runtime::Handle::current(), self.shared.time.clone());
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.nodes.values().for_each(|node| handle.kill(node.id()));
+        self.clients.kill_all();
         lock(&self.shared.raft).clear();
         self.shared.world().abandon();
         drop(self);
@@ -100,6 +104,7 @@ impl Cluster {
     pub(super) fn act(&mut self, action: HostAction) {
         let supervisor = madsim::runtime::Handle::current();
         match action {
+            HostAction::Client(task) => self.clients.act(task, &self.shared, &self.services),
             HostAction::Boot(member) => self.boot(member),
             HostAction::Kill(member) => {
                 self.serves_no_more(member);

@@ -22,6 +22,7 @@ use crate::world::{Recorded, World};
 use self::cluster::Cluster;
 use self::time::Time;
 
+pub(crate) mod app;
 mod backend;
 mod cluster;
 mod data;
@@ -143,6 +144,10 @@ impl Testbed {
                 world.record_events(detail);
             }
         }
+        world.set_clients(self.application.names());
+        if self.starts_clients {
+            world.start_clients();
+        }
         if let Some(fork) = options.fork {
             world.fork(fork);
         }
@@ -153,6 +158,7 @@ impl Testbed {
         let latency = scenario.network.latency..scenario.network.latency + scenario.network.jitter;
         let give_up = options.give_up.clone().unwrap_or_default();
         let (parts, faults) = (self.parts_of(scenario), self.faults.clone());
+        let application = self.application.clone();
         // Hash keys and generators of a thread are drawn once: a fresh thread has fresh ones.
         let thread = std::thread::spawn(move || {
             PANIC.set(Some(None));
@@ -165,7 +171,9 @@ impl Testbed {
                     let shared = Shared::new(inside, give_up);
                     let changed = shared.changed.clone();
                     shared.world().set_faults(faults, move || changed.notify_one());
-                    Cluster::new(shared, parts).run().await
+                    Cluster::new(shared, parts, app::Supervisor::new(application.new_run()))
+                        .run()
+                        .await
                 })
             };
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));

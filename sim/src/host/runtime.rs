@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lessor::driver::Runtime;
+use lessor::driver::{Runtime, simulation};
 use lessor::{Instant, MemberId};
 
 use super::{GLANCE, Shared};
@@ -17,7 +17,29 @@ pub struct SimRuntime {
     pub(super) member: MemberId,
 }
 
+impl simulation::Platform for SimRuntime {
+    fn now(&self) -> Instant {
+        Runtime::now(self)
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> simulation::Task<'_> {
+        Box::pin(Runtime::sleep_until(self, deadline))
+    }
+
+    fn spawn(&self, task: simulation::Task<'static>) {
+        madsim::task::spawn(task);
+    }
+
+    fn random(&self) -> u64 {
+        madsim::rand::random()
+    }
+}
+
 impl Runtime for SimRuntime {
+    fn simulated_platform(&self) -> Option<Arc<dyn simulation::Platform>> {
+        Some(Arc::new(self.clone()))
+    }
+
     fn now(&self) -> Instant {
         self.shared.world().clock(self.member).read(self.shared.now())
     }

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Seat;
+use super::app::{AnyApplication, recipes};
 use super::driver::DriverHost;
 use super::keys::{KeyHost, KeyedStore};
 use super::log::{AnyLog, LogSeat};
@@ -20,7 +21,7 @@ use super::raft;
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
-use crate::generate::{add_triggers, generate, generate_alone, is_raft_seed, on_raft};
+use crate::generate::{add_recipes, add_triggers, generate, generate_alone, is_raft_seed, on_raft};
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario};
 
@@ -65,6 +66,9 @@ pub struct Testbed {
     command: Option<String>,
     arguments: Vec<String>,
     checkers: Registry,
+    pub(super) application: Arc<dyn AnyApplication>,
+    /// Otherwise the step `recipes` does.
+    pub(super) starts_clients: bool,
 }
 
 /// Opens a store on a disk.
@@ -133,6 +137,8 @@ impl Testbed {
             command: None,
             arguments: Vec::new(),
             checkers: registry(),
+            application: Arc::new(recipes()),
+            starts_clients: false,
         };
         none.add_store(PartName::REDB_KEYS.as_str(), |disk, host| KeyedStore::open(&disk, host));
         none.add_store(PartName::REDB.as_str(), |disk, host| host.open_streaming(&disk));
@@ -244,6 +250,10 @@ impl Testbed {
         Self { checkers: self.checkers.with(new), ..self }
     }
 
+    pub(crate) fn with_application(self, application: Arc<dyn AnyApplication>) -> Self {
+        Self { application, starts_clients: true, ..self }
+    }
+
     pub(crate) fn checkers(&self) -> &Registry {
         &self.checkers
     }
@@ -301,6 +311,7 @@ impl Testbed {
             None => scenario,
         };
         add_triggers(&mut scenario);
+        add_recipes(&mut scenario, &self.application.names());
         self.faults.generate(&mut scenario);
         scenario
     }

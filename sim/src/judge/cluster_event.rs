@@ -1,10 +1,11 @@
-//! What the built-in checkers learn about a Raft cluster besides [events](super::Event). Not a stable API.
+//! What the built-in checkers learn about a cluster and its clients besides [events](super::Event). Not a stable API.
 #![allow(missing_docs, reason = "it is hidden")]
 
 use std::time::Duration;
 
 use lessor::backend::Stored;
-use lessor::{LogIndex, MemberId};
+use lessor::driver::WatchEvent;
+use lessor::{LeaseId, LogIndex, MemberId};
 use lessor_raft::simulation::Stats;
 
 use crate::model::State;
@@ -30,6 +31,34 @@ pub enum ClusterEvent<'a> {
         persisted: LogIndex,
     },
     RestoreFailed(&'a str),
+    /// From the built-in client of this name.
+    Recipe(&'a str, &'a RecipeEvent<'a>),
+}
+
+/// A client has one session, and waits for or holds one thing at a time.
+#[derive(Debug)]
+pub enum RecipeEvent<'a> {
+    Opened(LeaseId),
+    Exited,
+    Waits {
+        is_election: bool,
+    },
+    Queued,
+    Acquired(LogIndex),
+    /// It is about to release, or has stopped waiting.
+    Released,
+    /// What `Election::leader` returned to the leader.
+    ReadLeader(Option<LogIndex>),
+    Observed {
+        token: LogIndex,
+        is_intact: bool,
+    },
+    Watched {
+        key: &'a [u8],
+        is_prefix: bool,
+        index: LogIndex,
+        event: &'a WatchEvent,
+    },
 }
 
 #[derive(Clone, Debug, Default)]

@@ -323,6 +323,10 @@ impl Oracle {
         }
     }
 
+    pub(crate) fn report_application(&mut self, now: Duration, broken: Broken) {
+        self.report_violation(now, NO_MEMBER, broken);
+    }
+
     pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Scenario) {
         self.checkers = registry.build(scenario, &mut self.judged);
     }

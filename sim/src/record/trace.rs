@@ -282,7 +282,7 @@ pub fn folded(lines: &[&Line]) -> Vec<String> {
 }
 
 /// A text of which at most so many characters are shown. Keys may have thousands.
-pub(super) fn shortened(text: &str, longest: usize) -> String {
+pub(crate) fn shortened(text: &str, longest: usize) -> String {
     match text.char_indices().nth(longest) {
         Some((end, _)) => format!("{}…({} characters)", &text[..end], text.chars().count()),
         None => text.to_owned(),

@@ -11,6 +11,7 @@ use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Tt
 use serde::Deserialize;
 
 mod check;
+pub(crate) mod client_fault;
 mod error;
 mod expect;
 mod fault;

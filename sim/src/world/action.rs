@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use lessor::driver::LogEvent;
-use lessor::{LeaseId, MemberId, Request};
+use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 /// What the world wants done.
 #[derive(Debug)]
 pub(crate) enum HostAction {
+    Client(ClientTask),
     /// Start this member's process.
     Boot(MemberId),
     /// End this member's process at once.
@@ -70,4 +71,16 @@ pub(crate) enum HostAction {
         lease: LeaseId,
         lessee: usize,
     },
+}
+
+/// What the world wants done to the clients of an application.
+#[derive(Debug)]
+pub(crate) enum ClientTask {
+    Start(usize),
+    Kill(usize),
+    /// Ends the client's watches, because it now uses another member.
+    Reconnect(usize),
+    Respond(u64, Result<Response, RequestError>),
+    /// Checks what must hold at the end.
+    Finish,
 }

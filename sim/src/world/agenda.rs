@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{MemberId, Request, RequestError, Response};
 
 use crate::env::packet::Packet;
 
@@ -41,6 +41,21 @@ pub(super) enum Due {
     Ending,
     Elect,
     Revive(MemberId),
+    Client(ClientDue),
+}
+
+#[derive(Debug)]
+pub(super) enum ClientDue {
+    Start(usize),
+    /// A request reaches the cluster.
+    Arrive {
+        client: usize,
+        id: u64,
+        request: Request,
+    },
+    /// A response or a timeout reaches the client. The first one counts.
+    Respond(u64, Result<Response, RequestError>),
+    Finish,
 }
 
 impl Agenda {

@@ -59,6 +59,8 @@ pub(super) enum Caller {
     Step(usize),
     Lessee(usize),
     Expect(usize),
+    /// An application's client, and the number of its request.
+    Client(usize, u64),
 }
 
 impl Calls {
@@ -104,10 +106,10 @@ impl World {
         let was = match asker {
             Caller::Step(step) => self.calls.errands.get(&step).map(|errand| errand.whom),
             Caller::Lessee(number) => Some(self.herds.lessees[number].whom()),
-            Caller::Expect(_) => None,
+            Caller::Expect(_) | Caller::Client(..) => None,
         };
         let counts = match asker {
-            Caller::Step(_) => served,
+            Caller::Step(_) | Caller::Client(..) => served,
             Caller::Lessee(_) | Caller::Expect(_) => answer.is_ok(),
         };
         let elsewhere = counts && matches!(was, Some(Whom::After(_)));
@@ -116,10 +118,10 @@ impl World {
                 let lessee = &mut self.herds.lessees[number];
                 Some(lessee.answered(self.now, sent, Some((member, &answer))))
             }
-            Caller::Step(_) | Caller::Expect(_) => None,
+            Caller::Step(_) | Caller::Expect(_) | Caller::Client(..) => None,
         };
-        let scenario = self.scenario.clone();
-        let by = by(&scenario.steps, asker, next.map_or("", |next| next.label));
+        let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
+        let by = by(&scenario.steps, &clients, asker, next.map_or("", |next| next.label));
         let (request, answer) = (&request, &answer);
         self.emit(Some(member), Kind::Answered { call, by, request, sent, elsewhere, answer });
         match asker {
@@ -135,6 +137,7 @@ impl World {
                     self.ask(asker, Some(member), next, false);
                 }
             }
+            Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
             Caller::Expect(position) => self.judge_remaining(position, answer),
             Caller::Lessee(number) => self.plan_lessee(number, next.and_then(|next| next.at)),
         }
@@ -148,17 +151,19 @@ impl World {
         self.actions.push_back(HostAction::GiveUp(call));
         let next = match asker {
             Caller::Lessee(number) => Some(self.herds.lessees[number].gave_up(self.now, member)),
-            Caller::Step(_) => None,
+            Caller::Step(_) | Caller::Client(..) => None,
             Caller::Expect(_) => unreachable!("an expectation waits for ever"),
         };
-        let scenario = self.scenario.clone();
-        let by = by(&scenario.steps, asker, next.map_or("", |next| next.label));
+        let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
+        let by = by(&scenario.steps, &clients, asker, next.map_or("", |next| next.label));
         self.emit(Some(member), Kind::GaveUp { call, by, request: &request, lost });
         match asker {
             Caller::Lessee(number) => {
                 self.wants_no_guard(number);
                 self.plan_lessee(number, next.and_then(|next| next.at));
             }
+            // It has its own timer.
+            Caller::Client(..) => {}
             Caller::Step(step) | Caller::Expect(step) => {
                 self.calls.answers.insert(step, AnswerKind::Unknown);
                 if let Some(errand) = self.calls.errands.get_mut(&step) {
@@ -297,8 +302,8 @@ impl World {
         request: Request,
         again: bool,
     ) {
-        let scenario = self.scenario.clone();
-        let by = by(&scenario.steps, asker, "");
+        let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
+        let by = by(&scenario.steps, &clients, asker, "");
         let anybody = matches!(asker, Caller::Step(_))
             && !matches!(request, Request::Promote | Request::Demote);
         let in_turn = if anybody { self.next_in_turn() } else { None };
@@ -344,7 +349,9 @@ impl World {
     /// and promote or demote callers are local to the member.
     fn goes_by_link(&self, asker: Caller, request: &Request) -> bool {
         match asker {
-            Caller::Step(_) => !matches!(request, Request::Promote | Request::Demote),
+            Caller::Step(_) | Caller::Client(..) => {
+                !matches!(request, Request::Promote | Request::Demote)
+            }
             Caller::Lessee(number) => !self.herds.lessees[number].wants_guard(),
             Caller::Expect(_) => false,
         }
@@ -355,8 +362,8 @@ impl World {
         let Some(lost) = self.calls.on_their_way.get_mut(&call) else { return };
         lost.lost = true;
         let (asker, member, request) = (lost.asker, lost.member, lost.request.clone());
-        let scenario = self.scenario.clone();
-        let by = by(&scenario.steps, asker, "");
+        let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
+        let by = by(&scenario.steps, &clients, asker, "");
         self.emit(Some(member), Kind::LostOnTheWay { call, by, request: &request, answer });
         let kind = if answer.is_some() { FaultKind::LoseAnswers } else { FaultKind::LoseRequests };
         self.injected.meets_member(kind, member);
@@ -373,6 +380,7 @@ impl World {
                 scenario::Action::Fault(_) => None,
             },
             Caller::Lessee(number) => Some(self.herds.lessees[number].patience()),
+            Caller::Client(..) => Some(self.client_timeout()),
             Caller::Expect(_) => None,
         }
     }
@@ -397,9 +405,17 @@ fn next_page(request: &Request, answer: &Result<Response, RequestError>) -> Opti
 const LONGEST_TTL: Duration = Duration::from_secs(60);
 
 /// Who asks, for an event.
-fn by<'a>(steps: &'a [scenario::Step], asker: Caller, outcome: &'static str) -> judge::Asker<'a> {
+fn by<'a>(
+    steps: &'a [scenario::Step],
+    clients: &'a [String],
+    asker: Caller,
+    outcome: &'static str,
+) -> judge::Asker<'a> {
     match asker {
         Caller::Lessee(_) => judge::Asker::Herd { outcome },
+        Caller::Client(client, _) => {
+            judge::Asker::Step { lessee: Some(&clients[client]), member: None, line: 0 }
+        }
         Caller::Expect(_) => judge::Asker::Expectation,
         Caller::Step(step) => match &steps[step].action {
             scenario::Action::Ask { lessee, member, .. } => {

@@ -142,6 +142,7 @@ impl World {
     pub(super) fn observe_cluster(&mut self, member: Option<MemberId>, event: &ClusterEvent<'_>) {
         if !self.has_ended() {
             self.watch.oracle.observe_cluster(self.now, member, event);
+            self.watch.write_violations(self.now);
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::scenario::{self, Expectation, FaultKind, PartName, Scenario};
 
 use self::agenda::{Agenda, Due};
 use self::calls::Calls;
+use self::clients::Clients;
 use self::deployment::Deployment;
 use self::elections::Elections;
 use self::guard::Herds;
@@ -38,6 +39,7 @@ use self::watch::Watch;
 mod action;
 mod agenda;
 mod calls;
+mod clients;
 mod deployment;
 mod elections;
 mod ending;
@@ -59,7 +61,7 @@ mod streams;
 mod tests;
 mod watch;
 
-pub(crate) use self::action::HostAction;
+pub(crate) use self::action::{ClientTask, HostAction};
 pub(crate) use self::deployment::Restored;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
@@ -86,6 +88,7 @@ pub(crate) struct World {
     deployment: Deployment,
     herds: Herds,
     calls: Calls,
+    clients: Clients,
     injected: Injected,
     injectors: Injectors,
     elections: Elections,
@@ -150,6 +153,7 @@ impl World {
             deployment: Deployment::new(scenario),
             herds: Herds::default(),
             calls: Calls::default(),
+            clients: Clients::default(),
             injected: Injected::default(),
             injectors: Injectors::default(),
             elections: Elections::new(stream(scenario.seed, ELECTIONS)),
@@ -270,6 +274,7 @@ impl World {
                     self.sample_health();
                     self.agenda.plan(self.now + health::SAMPLE_INTERVAL, Due::Health);
                 }
+                Due::Client(due) => self.client_due(due),
                 Due::Ending => self.begin_ending(),
                 Due::Elect => self.hold_election(),
                 Due::Revive(member) => self.revive(member),

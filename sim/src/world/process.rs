@@ -105,6 +105,7 @@ impl World {
         let entries = &bridge(&State::default(), term, *applied, snapshot, data);
         let config = &self.scenario.config.clone();
         self.emit(None, Kind::BeganAnew { config, entries });
+        self.restart_clients();
     }
 
     /// A member could not read its store.

@@ -44,6 +44,13 @@ impl Watch {
         self.oracle.observe(event);
     }
 
+    /// Writes the violations that no event has caused.
+    pub(super) fn write_violations(&mut self, now: std::time::Duration) {
+        if let Some(events) = &mut self.events {
+            events.violations(now, &self.oracle);
+        }
+    }
+
     /// The same event, once it is judged: on this member, with its role and its clock.
     pub(super) fn write(
         &mut self,

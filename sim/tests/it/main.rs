@@ -1,5 +1,6 @@
 //! The tests of the simulator through its library and its command line.
 
+mod application;
 mod bank;
 #[cfg(madsim)]
 mod command_line;

@@ -33,6 +33,7 @@ mod conformance;
 mod driver;
 mod expiry;
 mod liveness;
+mod recipes;
 mod replication;
 mod storage;
 mod waiting;
@@ -72,12 +73,17 @@ pub(crate) fn registry() -> Registry {
         .with(cluster::resources::Resources::new)
         .with(cluster::membership::Membership::new)
         .with(cluster::backup::Backup::new)
+        .with(recipes::Recipe::<recipes::locks::Exclusion>::new)
+        .with(recipes::Recipe::<recipes::locks::Tokens>::new)
+        .with(recipes::Recipe::<recipes::locks::Fairness>::new)
+        .with(recipes::Recipe::<recipes::watch::WatchOrder>::new)
         .with(cluster::availability::Availability::new)
         .with(cluster::availability::Service::new)
         .with(cluster::handover::Handover::new)
         .with(cluster::stability::Stability::new)
         .with(cluster::catch_up::CatchUp::new)
         .with(cluster::redirect::Redirect::new)
+        .with(recipes::Recipe::<recipes::wake_up::WakeUp>::new)
 }
 
 /// The checkers of [`Property`], in the order in which they run.

@@ -284,6 +284,12 @@ pub(super) enum Body<'a> {
         /// The causes that lead to it, the first one first.
         because: Vec<u64>,
     },
+    Client {
+        by: &'a str,
+        what: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        until: Option<Number>,
+    },
     Bin {
         /// The herd whose leases it is about.
         #[serde(skip_serializing_if = "Option::is_none")]

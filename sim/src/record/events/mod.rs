@@ -26,6 +26,8 @@ mod outside;
 
 /// The version of the form of a file.
 pub const SCHEMA: &str = "lessor-sim/events@1";
+/// Adds the kind `client`. Files without it keep version 1.
+const SCHEMA_WITH_CLIENTS: &str = "lessor-sim/events@2";
 
 /// What is written event by event; the rest is counted, a line a second.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +67,7 @@ const SHORT: u64 = 20_000;
 
 /// Writes events down.
 pub struct EventLog {
+    schema: &'static str,
     detail: Detail,
     herds: Vec<Herd>,
     /// The line of each step in its file.
@@ -194,6 +197,7 @@ impl EventLog {
     #[must_use]
     pub fn new(scenario: &Scenario, detail: Detail) -> Self {
         Self {
+            schema: SCHEMA,
             detail,
             herds: scenario.herds.clone(),
             steps: scenario.steps.iter().map(|step| step.line).collect(),
@@ -245,8 +249,34 @@ impl EventLog {
             because.push(n);
             self.deviated = Some((n, because));
         }
-        for violation in &seen.oracle.violations()[self.judged..] {
-            let member = violation.member.or(event.member);
+        at.member = event.member;
+        self.write_violations(at, before, seen.oracle);
+    }
+
+    /// Writes a line of an application's client.
+    pub(crate) fn client(
+        &mut self,
+        now: Duration,
+        by: &str,
+        what: &str,
+        text: &str,
+        until: Option<Duration>,
+    ) {
+        self.pass(now);
+        self.schema = SCHEMA_WITH_CLIENTS;
+        let mut at = At { now, words: [format!("{by}: {text}")].into(), ..At::default() };
+        self.push(&mut at, None, Body::Client { by, what, until: until.map(nanos) });
+    }
+
+    /// Writes the violations that were found between events.
+    pub(crate) fn violations(&mut self, now: Duration, oracle: &Oracle) {
+        self.write_violations(At { now, ..At::default() }, self.written, oracle);
+    }
+
+    fn write_violations(&mut self, mut at: At, before: u64, oracle: &Oracle) {
+        let of_event = at.member;
+        for violation in &oracle.violations()[self.judged..] {
+            let member = violation.member.or(of_event);
             let (last, because) = match &self.deviated {
                 // It is judged at the end of the run.
                 Some(first) if violation.id() == Property::SPEC.id() => first.clone(),
@@ -262,7 +292,7 @@ impl EventLog {
             let body = Body::Judge { property, title, what, lease, index, call, because };
             self.push(&mut at, Some(last), body);
         }
-        self.judged = seen.oracle.violations().len();
+        self.judged = oracle.violations().len();
     }
 
     /// All of it as a file.
@@ -299,7 +329,7 @@ impl EventLog {
         };
         let header = json!({
             "n": 0,
-            "schema": SCHEMA,
+            "schema": self.schema,
             "name": scenario.name,
             "story": scenario.story,
             "seed": Number::from(scenario.seed),

@@ -6,7 +6,7 @@ const MEMBER = ['#888888', '#0072B2', '#E69F00', '#009E73', '#CC79A7', '#56B4E9'
 const INK = ['#000', '#fff', '#000', '#000', '#000', '#000', '#000', '#000'];
 const WRONG = '#D55E00';
 const FONT = 'system-ui, "DejaVu Sans", sans-serif';
-const HEIGHT = { story: 58, disk: 46, why: 52, world: 68, member: 84, lease: 100, herd: 60 };
+const HEIGHT = { story: 58, disk: 46, why: 52, world: 68, member: 84, lease: 100, herd: 60, client: 64 };
 
 const color = (m) => MEMBER[m] ?? MEMBER[0];
 
@@ -22,6 +22,7 @@ class View {
     const lanes = [{ kind: 'world', name: 'log and network' }];
     if (this.model.header.why) lanes.unshift({ kind: 'why', name: 'failure rate' });
     if (this.badges.size) lanes.unshift({ kind: 'story', name: 'causes' });
+    for (const name of [...this.model.clients.keys()].sort()) lanes.push({ kind: 'client', name });
     for (const member of this.model.members.values()) {
       lanes.push({ kind: 'member', name: `member ${member.id}`, member });
       // Where the story, or else a power cut, makes it worth a look.
@@ -40,6 +41,7 @@ class View {
   }
 
   eventsOf(lane) {
+    if (lane.kind === 'client') return this.model.clients.get(lane.name);
     if (lane.kind === 'member') return lane.member.events.filter((e) => !INSIDE.has(e.k) || e.k === 'commit');
     if (lane.kind === 'disk') return lane.member.events.filter((e) => e.k === 'disk');
     if (lane.kind === 'lease') return lane.lease.events.filter((e) => ['ask', 'told', 'gave-up', 'lost', 'expire', 'guard', 'judge'].includes(e.k));
@@ -195,6 +197,22 @@ class View {
     this.ticks(lane.disk ??= member.events.filter((e) => e.k === 'disk'), y + 79, 4, this.c.dim);
   }
 
+  // The latest events are labelled first, since they lead to the violation.
+  client(lane) {
+    const font = `10.5px ${FONT}`, free = [Infinity, Infinity, Infinity];
+    for (const e of [...lane.events].reverse()) {
+      const x = this.x(e.t), what = e.w.slice(e.by.length + 2, e.by.length + 62);
+      if (e.until != null) { this.bar({ from: e.t, to: +e.until, last: +e.until, what }, lane.y + 2, 13); continue; }
+      if (x < GUTTER || x > this.width) continue;
+      this.g.fillStyle = e.what === 'log' ? this.c.dim : this.c.fg;
+      this.diamond(x, lane.y + 21, 3.5);
+      const row = free.findIndex((left) => x < left);
+      if (row < 0) continue;
+      this.text(what, x + 3, lane.y + 32 + row * 12, this.c.fg, font, 'right');
+      free[row] = x - this.g.measureText(what).width - 8;
+    }
+  }
+
   mark(e, x, y) {
     const g = this.g;
     if (e.k === 'expire') { g.fillStyle = WRONG; this.triangle(x, y, 5); return; }
@@ -322,6 +340,7 @@ class View {
   }
 
   laneOf(e) {
+    if (e.k === 'client') return this.lanes.find((lane) => lane.kind === 'client' && lane.name === e.by);
     const of = ['ask', 'told', 'gave-up', 'lost', 'judge', 'guard'].includes(e.k) && e.lease != null
       ? this.lanes.find((lane) => lane.kind === 'lease' && lane.lease.id === String(e.lease)) : null;
     const disk = e.k === 'disk' ? this.lanes.find((lane) => lane.kind === 'disk' && lane.member.id === e.m) : null;
@@ -330,6 +349,7 @@ class View {
 
   place(e) {
     const lane = this.laneOf(e);
+    if (lane.kind === 'client') return lane.y + 21;
     if (lane.kind === 'lease') return lane.y + 12;
     if (lane.kind === 'world') return lane.y + 40;
     if (lane.kind === 'disk') return lane.y + 27;

@@ -65,7 +65,7 @@ function readModel(events) {
   const header = events.shift();
   const model = {
     header, events, end: Math.max(header.duration, events.length ? events[events.length - 1].t : 0),
-    members: new Map(), leases: new Map(), world: { bars: [], notes: [] },
+    members: new Map(), leases: new Map(), clients: new Map(), world: { bars: [], notes: [] },
     messages: [], violations: [], bins: [],
   };
   for (const m of header.members) {
@@ -180,6 +180,10 @@ function take(model, e) {
       model.violations.push(at ? Object.create(e, { n: { value: at.n }, t: { value: at.t } }) : e);
       break;
     }
+    case 'client':
+      if (!model.clients.has(e.by)) model.clients.set(e.by, []);
+      model.clients.get(e.by).push(e);
+      break;
     case 'bin': model.bins.push(e); break;
   }
 }

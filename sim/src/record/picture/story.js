@@ -16,7 +16,8 @@ const isSaid = (model, e) => {
 
 // Sections of steps; a step is an event, or some text. Not all is told at first.
 function tell(model, v, whole) {
-  const tale = v.m && v.property.startsWith('S4') ? ofStore(model, v) : v.lease != null ? ofCalls(model, v) : ofMember(model, v);
+  const tale = v.m && v.property.startsWith('S4') ? ofStore(model, v) : v.lease != null ? ofCalls(model, v)
+    : !v.m && model.clients.size ? ofClients(model, v) : ofMember(model, v);
   const { good, bad, start, begins, last } = tale;
   const told = new Map();
   const add = (events, weight, kind) => { for (const e of events) if (e && e.n < v.n && !told.has(e.n)) told.set(e.n, { e, weight, kind }); };
@@ -95,6 +96,15 @@ function ofStore(model, v) {
   };
 }
 
+// Of an application: the last faults and acquires of its clients, and what each did last.
+function ofClients(model, v) {
+  const all = model.events.filter((e) => e.k === 'client' && e.n < v.n);
+  const last = (what) => all.filter((e) => e.what === what).slice(-2);
+  const latest = [...model.clients.values()].map((events) => events.findLast((e) => e.n < v.n)).filter(Boolean);
+  const bad = [...last('fault'), ...last('acquire'), ...latest, ...all.slice(-3)].sort((a, b) => a.n - b.n);
+  return { good: [], bad, start: bad[0]?.t ?? 0, begins: 0, bears: (e) => ['client', 'effect', 'log'].includes(e.k) };
+}
+
 // Of a member, or of nobody: what was written as the causes.
 function ofMember(model, v) {
   const bad = v.because.map((n) => byN(model, n)).filter((e) => e && e.k !== 'fault' && (!v.m || !e.m || e.m === v.m)).slice(-6);
@@ -143,6 +153,7 @@ function briefly(e) {
     case 'disk': return e.op === 'sync' ? `part ${e.part} synced` : e.op === 'cut' ? 'power cut' : e.op;
     case 'judge': return `${e.title} violated`;
     case 'deviate': return 'deviates';
+    case 'client': return `${e.by}: ${e.what}`;
     case 'role': return e.role;
     case 'due': return e.why === 'end' ? 'is gone' : 'time left';
     case 'process': case 'effect': case 'log': return e.what;

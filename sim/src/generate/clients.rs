@@ -1,0 +1,82 @@
+//! Faults of an application's clients, and whole scenarios for a user's application.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+use strum::VariantArray;
+
+use super::draw::Draw;
+use super::faults::Limits;
+use super::{inject, step};
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::{Ending, FaultKind, PartName, Scenario, Span, Step};
+
+/// Gives some generated scenarios the built-in clients, which need the product's handle.
+pub(crate) fn add_recipes(scenario: &mut Scenario, clients: &[String]) {
+    let draw = &mut Draw::stream(scenario.seed, "recipes");
+    if let Some(Ending { at, .. }) = scenario.ending
+        && scenario.host == PartName::DRIVER
+        && at <= Duration::from_secs(30)
+        && draw.chance(10)
+    {
+        scenario
+            .steps
+            .push(step(Duration::ZERO, inject("recipes", MemberId(1), None, toml::Table::new())));
+        scenario.steps.extend(client_faults(draw, clients, at));
+        scenario.steps.sort_by_key(|step| step.at);
+    }
+}
+
+/// Adds faults to the first two thirds of an empty scenario. All are within what the engine tolerates: no lost disk,
+/// no restore, no clock step. Most seeds use the modelled log, which is several times cheaper.
+pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -> Scenario {
+    use FaultKind::{Block, Crash, Delay, Isolate, Kill, Noise, Partition, Pause, SlowDisk, Stop};
+    let draw = &mut Draw::stream(seed, "application");
+    let until = Duration::from_secs(empty.duration.as_secs() * 2 / 3);
+    let mut scenario = Scenario {
+        name: format!("seed-{seed}"),
+        seed,
+        may_miss: true,
+        forwards: empty.members > 1,
+        store: PartName::JOURNAL,
+        ending: Some(Ending { at: until, core: Vec::new() }),
+        steps: client_faults(draw, clients, until),
+        ..empty.clone()
+    };
+    scenario.clocks.bound_ppm = 200;
+    scenario.network.latency = draw.span_ms(1, 10);
+    scenario.upkeep.election_timeout = Some(Duration::from_secs(1));
+    scenario.upkeep.compact_every = draw.chance(30).then_some(5);
+    let limits = Limits { members: empty.members, until, operations: 3 };
+    for _ in 0..draw.below(5) {
+        let kind = draw
+            .pick(&[Crash, Kill, Stop, Pause, SlowDisk, Isolate, Partition, Block, Delay, Noise]);
+        if empty.members > 1 || !kind.is_of_links() {
+            kind.strike(draw, &limits, &mut scenario.steps);
+        }
+    }
+    scenario.steps.sort_by_key(|step| step.at);
+    match empty.members {
+        1 => scenario.on_log(PartName::LOCAL),
+        _ if seed % 10 == 9 => scenario.on_log(PartName::RAFT),
+        _ => scenario,
+    }
+}
+
+fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<Step> {
+    let longest = u32::try_from(until.as_millis() / 2).unwrap_or(u32::MAX / 2).max(100);
+    let count = draw.below(7);
+    let fault = |_| {
+        let on = draw.chance(75).then(|| draw.pick(ClientWindow::VARIANTS));
+        let action =
+            if draw.chance(25) { ClientAction::Pause } else { draw.pick(ClientAction::VARIANTS) };
+        // The TTL is not known here, and most bugs need a fault that outlasts it.
+        let shortest = draw.pick(&[100, longest / 2]);
+        let lasts = Span(draw.span_ms(shortest, longest));
+        let client = (on.is_none() || draw.chance(20)).then(|| draw.pick(clients));
+        let parameters = toml::Table::try_from(ClientFault { action, lasts, client, on });
+        let at = if draw.chance(15) { Duration::ZERO } else { draw.moment(until) };
+        step(at, inject("client", MemberId(1), None, parameters.expect("it is a struct")))
+    };
+    (0..count).map(fault).collect()
+}

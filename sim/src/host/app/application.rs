@@ -1,0 +1,82 @@
+//! What a user's test defines: state, clients and invariants.
+
+use std::fmt::Debug;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::LocalBoxFuture;
+use lessor::driver::Handle;
+
+pub(crate) use super::client::Invariant;
+use super::client::{Client, ClientError, RunState};
+use super::process::Process;
+use crate::host::Shared;
+
+pub(crate) struct Application<S> {
+    new_state: Box<dyn Fn() -> S + Send + Sync>,
+    clients: Vec<(String, Arc<Main<S>>)>,
+    pub(crate) invariants: Vec<Arc<Invariant<S>>>,
+    /// Whether a client has used the state in any run.
+    pub(crate) is_exercised: Arc<AtomicBool>,
+}
+
+type Main<S> = dyn Fn(Client<S>) -> Running + Send + Sync;
+type Running = LocalBoxFuture<'static, Result<(), ClientError>>;
+
+impl<S: Debug + Send + 'static> Application<S> {
+    pub(crate) fn new(new_state: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self {
+            new_state: Box::new(new_state),
+            clients: Vec::new(),
+            invariants: Vec::new(),
+            is_exercised: Arc::default(),
+        }
+    }
+
+    pub(crate) fn add_clients(
+        &mut self,
+        names: impl IntoIterator<Item: Into<String>>,
+        main: impl AsyncFn(Client<S>) -> Result<(), ClientError> + Send + Sync + 'static,
+    ) {
+        let main = Arc::new(main);
+        let main: Arc<Main<S>> = Arc::new(move |client| {
+            let main = main.clone();
+            Box::pin(async move { main(client).await })
+        });
+        self.clients.extend(names.into_iter().map(|name| (name.into(), main.clone())));
+    }
+}
+
+/// An [`Application`] with any state.
+pub(crate) trait AnyApplication: Send + Sync {
+    fn names(&self) -> Vec<String>;
+    fn new_run(self: Arc<Self>) -> Run;
+}
+
+/// The closures of one run, which share its state.
+pub(crate) struct Run {
+    pub(super) start: Box<dyn Fn(Process, Handle) -> Running>,
+    pub(super) finish: Box<dyn Fn(&Shared)>,
+}
+
+impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
+    fn names(&self) -> Vec<String> {
+        self.clients.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    fn new_run(self: Arc<Self>) -> Run {
+        let state = Arc::new(RunState {
+            value: Mutex::new((self.new_state)()),
+            invariants: self.invariants.clone(),
+            is_exercised: self.is_exercised.clone(),
+        });
+        let at_end = state.clone();
+        Run {
+            start: Box::new(move |process, handle| {
+                let (name, main) = &self.clients[process.client];
+                main(Client { name: name.clone(), process, handle, state: state.clone() })
+            }),
+            finish: Box::new(move |shared| at_end.finish(shared)),
+        }
+    }
+}

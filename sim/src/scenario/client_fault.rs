@@ -1,0 +1,45 @@
+//! The parameters of the `client` fault.
+
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
+
+use super::Span;
+
+/// A fault of an application's process.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ClientFault {
+    pub(crate) action: ClientAction,
+    pub(crate) lasts: Span,
+    /// By default the first client that reaches the window, or without a window all.
+    pub(crate) client: Option<String>,
+    pub(crate) on: Option<ClientWindow>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ClientAction {
+    Pause,
+    /// It restarts when the fault ends.
+    Kill,
+    /// From the members, not from the resource.
+    CutOff,
+    /// Its next request or resource call, on the way there.
+    Delay,
+}
+
+/// A moment after which a client acts on what may no longer hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ClientWindow {
+    /// It got a lock, won an election or claimed an item.
+    Acquire,
+    /// It found its lease or lock valid.
+    Check,
+    /// It is about to call the resource.
+    Call,
+    /// It sends a renew.
+    Renew,
+    /// It sends any other request.
+    Request,
+}

@@ -1,0 +1,85 @@
+//! What the test harness and the environment say about a simulation.
+#![expect(clippy::disallowed_methods, reason = "read once, outside the replays")]
+
+use std::env;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use crate::cli::shell::{quote, quote_path};
+
+pub(super) struct Invocation {
+    /// Replayed before the seeds.
+    pub(super) files: Vec<PathBuf>,
+    pub(super) seeds: Range<u64>,
+    pub(super) regressions: PathBuf,
+    pub(super) timelines: PathBuf,
+    /// libtest names a test's thread after it.
+    test: Option<String>,
+    package_root: PathBuf,
+}
+
+impl Invocation {
+    pub(super) fn read(
+        mut seeds: Range<u64>,
+        regressions: Option<PathBuf>,
+    ) -> Result<Self, String> {
+        let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
+        let folder = test
+            .as_deref()
+            .unwrap_or("main")
+            .replace(|c: char| !c.is_alphanumeric() && c != '_', "-");
+        let package_root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+        let regressions = package_root
+            .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&folder)));
+        if let Ok(text) = env::var(SEEDS) {
+            let (start, end) = text.split_once("..").unwrap_or(("0", &text));
+            let parsed = start.parse().and_then(|start| Ok(start..end.parse()?));
+            seeds = parsed.map_err(|_| {
+                format!("{SEEDS} is {text:?}; use a count, or a range such as 100..200")
+            })?;
+        }
+        let files = match env::var_os(REPLAY) {
+            Some(file) => {
+                seeds = 0..0;
+                vec![package_root.join(file)]
+            }
+            None => scenario_files(&regressions)
+                .map_err(|error| format!("{}: {error}", regressions.display()))?,
+        };
+        if files.is_empty() && seeds.is_empty() {
+            return Err(format!(
+                "the seeds {seeds:?} are empty and no failure is saved; use at least one seed"
+            ));
+        }
+        // Test programs are in `target/<profile>/deps`.
+        let program = env::current_exe().unwrap_or_default();
+        let profile = program.parent().filter(|deps| deps.ends_with("deps")).and_then(Path::parent);
+        let timelines =
+            profile.map_or_else(env::temp_dir, Path::to_owned).join("sim-timelines").join(folder);
+        Ok(Self { files, seeds, regressions, timelines, test, package_root })
+    }
+
+    pub(super) fn replay_command(&self, file: &Path) -> String {
+        let file = quote_path(file.strip_prefix(&self.package_root).unwrap_or(file));
+        let release = if cfg!(debug_assertions) { "" } else { " --release" };
+        let package = env::var("CARGO_PKG_NAME")
+            .map_or(String::new(), |name| format!(" -p {}", quote(&name)));
+        let test =
+            self.test.as_ref().map_or(String::new(), |test| format!(" -- --exact {}", quote(test)));
+        format!("{REPLAY}={file} cargo test{release}{package}{test}")
+    }
+}
+
+fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files: Vec<_> = match directory.read_dir() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?,
+    };
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "toml"));
+    files.sort();
+    Ok(files)
+}
+
+const SEEDS: &str = "LESSOR_SIM_SEEDS";
+const REPLAY: &str = "LESSOR_SIM_REPLAY";

@@ -1,0 +1,208 @@
+//! An application under the simulator, as an ordinary `#[test]`.
+
+use std::fmt::Debug;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lessor::Config;
+
+pub use self::failure::Failure;
+use self::invocation::Invocation;
+use self::runner::Runner;
+use crate::host::Testbed;
+use crate::host::app::{AnyApplication, Application, Client, ClientError, Invariant};
+use crate::scenario::Scenario;
+
+mod failure;
+mod invocation;
+mod runner;
+
+/// Runs an application's clients against a cluster under faults, once per seed. docs/APPLICATIONS.md is the guide.
+///
+/// `S` is the state that the clients of one run share: external resources, and whatever the invariants need.
+///
+/// ```
+/// use lessor::concurrency::{Mutex, Session};
+///
+/// lessor_sim::Simulation::new(|| 0)
+///     .clients(["a", "b"], async |client| {
+///         let session = Session::new(client.handle(), lessor::Ttl::from_secs(5)).await?;
+///         let guard = Mutex::new(&session, "counter")?.lock().await?;
+///         client.call("increment", |count| *count += 1).await;
+///         Ok(guard.unlock().await?)
+///     })
+///     .finally("both get a turn", |count| *count >= 2)
+///     .seeds(0..5)
+///     .run();
+/// ```
+#[must_use = "call `run`"]
+pub struct Simulation<S> {
+    application: Application<S>,
+    members: u8,
+    config: Config,
+    duration: Duration,
+    seeds: Range<u64>,
+    regressions: Option<PathBuf>,
+}
+
+impl<S: Debug + Send + 'static> Simulation<S> {
+    /// Takes the function that creates each run's shared state.
+    pub fn new(state: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self {
+            application: Application::new(state),
+            members: 3,
+            config: Config::default(),
+            duration: Duration::from_secs(60),
+            seeds: 0..100,
+            regressions: None,
+        }
+    }
+
+    /// The size of the cluster, from 1 to 7. The default is 3.
+    pub fn members(self, members: u8) -> Self {
+        Self { members, ..self }
+    }
+
+    /// The members' settings. The simulator picks the hash key and the ID salt.
+    pub fn config(self, config: Config) -> Self {
+        Self { config, ..self }
+    }
+
+    /// The virtual time of each run, from 3 s to a day; by default 60 s. Faults end after two thirds of it, and each
+    /// lasts up to a third. So use at least six times your longest TTL.
+    pub fn duration(self, duration: Duration) -> Self {
+        Self { duration, ..self }
+    }
+
+    /// The default is `0..100`. The environment variable `LESSOR_SIM_SEEDS` overrides it.
+    pub fn seeds(self, seeds: Range<u64>) -> Self {
+        Self { seeds, ..self }
+    }
+
+    /// Where shrunk failures are saved, and replayed from before any seed. The default is `sim-regressions/<test>` in
+    /// the package.
+    pub fn regressions(self, directory: impl Into<PathBuf>) -> Self {
+        Self { regressions: Some(directory.into()), ..self }
+    }
+
+    /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
+    /// tasks end. A panic fails the test.
+    pub fn client(
+        self,
+        name: &str,
+        main: impl AsyncFn(Client<S>) -> Result<(), ClientError> + Send + Sync + 'static,
+    ) -> Self {
+        self.clients([name], main)
+    }
+
+    /// Adds several [processes](Self::client) that run the same code.
+    pub fn clients(
+        mut self,
+        names: impl IntoIterator<Item: Into<String>>,
+        main: impl AsyncFn(Client<S>) -> Result<(), ClientError> + Send + Sync + 'static,
+    ) -> Self {
+        self.application.add_clients(names, main);
+        self
+    }
+
+    /// Adds a condition that must hold after every access to the state.
+    pub fn invariant(self, name: &str, holds: impl Fn(&S) -> bool + Send + Sync + 'static) -> Self {
+        self.with_invariant(Invariant {
+            name: name.to_owned(),
+            is_final: false,
+            holds: Box::new(holds),
+        })
+    }
+
+    /// Adds a condition that must hold at the end of each run, whose last third has no faults.
+    pub fn finally(self, name: &str, holds: impl Fn(&S) -> bool + Send + Sync + 'static) -> Self {
+        self.with_invariant(Invariant {
+            name: name.to_owned(),
+            is_final: true,
+            holds: Box::new(holds),
+        })
+    }
+
+    /// Replays the saved failures, then runs the seeds on all cores.
+    ///
+    /// # Panics
+    ///
+    /// With the [`Failure`], if there is one.
+    #[track_caller]
+    pub fn run(self) {
+        if let Err(failure) = self.try_run() {
+            panic!("{failure}");
+        }
+    }
+
+    /// As [`run`](Self::run), for a test that expects a failure.
+    ///
+    /// # Errors
+    ///
+    /// If an invariant or a property of the engine is violated, a client panics or is not deterministic, no client ever
+    /// uses the state that the invariants read, or the settings are invalid.
+    pub fn try_run(self) -> Result<(), Failure> {
+        let empty = self.empty_scenario().map_err(Failure::other)?;
+        let invocation = Invocation::read(self.seeds, self.regressions).map_err(Failure::other)?;
+        let application = Arc::new(self.application);
+        let is_exercised =
+            (!application.invariants.is_empty()).then(|| application.is_exercised.clone());
+        let clients = application.names();
+        Runner {
+            testbed: Testbed::new().with_application(application),
+            clients,
+            empty,
+            invocation,
+            is_exercised,
+        }
+        .run()
+    }
+
+    fn with_invariant(mut self, invariant: Invariant<S>) -> Self {
+        self.application.invariants.push(Arc::new(invariant));
+        self
+    }
+
+    fn empty_scenario(&self) -> Result<Scenario, String> {
+        let Self { members, duration, .. } = self;
+        let clients = self.application.names();
+        if !(1..=7).contains(members) {
+            return Err(format!("a simulation has {members} members; use 1 to 7"));
+        }
+        if !(3..=86_400).contains(&duration.as_secs()) {
+            return Err(format!("a simulation lasts {duration:?}; use 3 s to a day"));
+        }
+        if clients.is_empty() {
+            return Err("the simulation has no client; add one with `client`".to_owned());
+        }
+        check_names("client", &clients)?;
+        check_names(
+            "invariant",
+            &Vec::from_iter(self.application.invariants.iter().map(|it| it.name.clone())),
+        )?;
+        self.config.check().map_err(|error| error.to_string())?;
+        let parse =
+            |text: &str| Scenario::parse("simulation", text).map_err(|error| error.to_string());
+        let mut empty = parse(&format!(
+            "schema = 2\nmembers = {members}\nduration = '{}s'",
+            duration.as_secs()
+        ))?;
+        empty.config.all = self.config.clone().with_hash_key(empty.config.all.hash_key);
+        // Through its text, so that a saved failure has the same settings as the run.
+        parse(&empty.to_toml())
+    }
+}
+
+fn check_names(kind: &str, names: &[String]) -> Result<(), String> {
+    for (position, name) in names.iter().enumerate() {
+        if name.is_empty() || name.contains(|c: char| c == ']' || c.is_control()) {
+            return Err(format!("invalid {kind} name {name:?}: use one line of text without `]`"));
+        }
+        if names[..position].contains(name) {
+            return Err(format!("the {kind} name {name:?} is used twice; rename one"));
+        }
+    }
+    Ok(())
+}

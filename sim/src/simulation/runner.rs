@@ -1,0 +1,177 @@
+//! Replays saved failures, searches seeds, and shrinks and saves what fails.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::failure::{Failure, last_events};
+use super::invocation::Invocation;
+use crate::campaign::pool;
+use crate::campaign::seeds::fingerprint;
+use crate::campaign::shrink::{Budget, shrink_by};
+use crate::generate::for_application;
+use crate::host::{Options, Testbed};
+use crate::record::picture::picture;
+use crate::record::report::{Report, Verdict};
+use crate::scenario::Scenario;
+
+pub(super) struct Runner {
+    pub(super) testbed: Testbed,
+    pub(super) clients: Vec<String>,
+    /// The cluster's shape, without faults.
+    pub(super) empty: Scenario,
+    pub(super) invocation: Invocation,
+    /// Set once a client uses the state, if there are invariants.
+    pub(super) is_exercised: Option<Arc<AtomicBool>>,
+}
+
+impl Runner {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        for file in &self.invocation.files {
+            let scenario = self.load(file).map_err(Failure::other)?;
+            if let Some(report) = self.replay(&scenario, true)? {
+                return Err(self.explain(&scenario, &report, Ok(file.clone())));
+            }
+        }
+        if let Some(report) = self.search()? {
+            let scenario = self.shrink(&report);
+            let Some(shrunk) = self.replay(&scenario, true)? else {
+                return Err(Failure::nondeterministic(
+                    &report,
+                    &self.testbed.replay(&self.scenario(report.seed)),
+                ));
+            };
+            let name = format!("{}-{}.toml", scenario.name, &shrunk.trace.hash()[..6]);
+            return Err(self.explain(
+                &scenario,
+                &shrunk,
+                save(&self.invocation.regressions, &name, &scenario.to_toml()),
+            ));
+        }
+        let is_vacuous =
+            self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed));
+        if is_vacuous && !self.invocation.seeds.is_empty() {
+            let events =
+                last_events(&self.testbed.replay(&self.scenario(self.invocation.seeds.start)));
+            return Err(Failure::other(format!(
+                "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
+            )));
+        }
+        Ok(())
+    }
+
+    fn scenario(&self, seed: u64) -> Scenario {
+        for_application(&self.empty, seed, &self.clients)
+    }
+
+    fn load(&self, file: &Path) -> Result<Scenario, String> {
+        let scenario = Scenario::load(file).map_err(|error| error.to_string())?;
+        self.testbed.validate(&scenario).map_err(|error| error.to_string())?;
+        for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
+            let name = injection.parameters.get("client").and_then(toml::Value::as_str);
+            if let Some(name) = name.filter(|name| self.clients.iter().all(|client| client != name))
+            {
+                let (file, clients) = (file.display(), &self.clients);
+                return Err(format!(
+                    "{file} names the client {name:?}, but the test has {clients:?}; edit or delete it"
+                ));
+            }
+        }
+        Ok(scenario)
+    }
+
+    /// The report of the lowest seed that fails.
+    fn search(&self) -> Result<Option<Report>, Failure> {
+        let seeds = &self.invocation.seeds;
+        let (end, outcome) = (AtomicU64::new(seeds.end), Mutex::new(Ok(None)));
+        pool::each(None, |number| {
+            let seed = seeds.start.saturating_add(number);
+            if seed >= end.load(Ordering::Relaxed) {
+                return false;
+            }
+            let result = self.replay(&self.scenario(seed), number % VERIFIED == 0);
+            let mut outcome = outcome.lock().expect("no holder panics");
+            if !matches!(result, Ok(None)) && seed < end.fetch_min(seed, Ordering::Relaxed) {
+                *outcome = result;
+            }
+            true
+        });
+        outcome.into_inner().expect("no holder panics")
+    }
+
+    /// The report, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
+    fn replay(&self, scenario: &Scenario, verifies: bool) -> Result<Option<Report>, Failure> {
+        let report = self.testbed.replay(scenario);
+        let fails = !fingerprint(&report).is_empty();
+        if fails || verifies {
+            let again = self.testbed.replay(scenario);
+            if again.trace.hash() != report.trace.hash() {
+                return Err(Failure::nondeterministic(&report, &again));
+            }
+        }
+        Ok(fails.then_some(report))
+    }
+
+    /// Shrinks only the steps. The cluster stays as the test defines it, and so does the calm end, without which a
+    /// `finally` condition would fail even after the fix.
+    fn shrink(&self, report: &Report) -> Scenario {
+        let (original, goal) = (self.scenario(report.seed), fingerprint(report));
+        let until = (report.verdict() == Verdict::Safety)
+            .then(|| report.failed_at() + self.empty.duration / 6);
+        let fails = |candidate: &Scenario, cancelled: &Arc<AtomicBool>| {
+            let options = Options { give_up: Some(cancelled.clone()), until, ..Options::default() };
+            Scenario { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() }
+                == original
+                && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
+                && self.testbed.check(candidate).is_ok()
+                && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
+                && !cancelled.load(Ordering::Relaxed)
+        };
+        let budget = Budget { time: SHRINK_TIME, jobs: None, interrupted: Arc::default() };
+        let story = format!(
+            "Shrunk from seed {}. Commit this file: its test replays it first.",
+            report.seed
+        );
+        Scenario { story, ..shrink_by(&original, &budget, fails, |_| {}).scenario }
+    }
+
+    fn explain(
+        &self,
+        scenario: &Scenario,
+        report: &Report,
+        file: Result<PathBuf, String>,
+    ) -> Failure {
+        let page = picture(&self.testbed.events(scenario, report));
+        let timeline = save(&self.invocation.timelines, &format!("{}.html", scenario.name), &page);
+        let show = |path: &Result<PathBuf, String>| {
+            path.as_ref().map_or_else(Clone::clone, |it| it.display().to_string())
+        };
+        let mut failure = Failure::of(report);
+        let _ = write!(
+            failure.text,
+            "\nsteps:    {}\nscenario: {}\ntimeline: {}\nreplay:   {}",
+            scenario.steps.len(),
+            show(&file),
+            show(&timeline),
+            match &file {
+                Ok(file) => self.invocation.replay_command(file),
+                Err(_) => format!("save this as that file:\n{}", scenario.to_toml()),
+            },
+        );
+        Failure { scenario: file.ok(), timeline: timeline.ok(), ..failure }
+    }
+}
+
+fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
+    let path = directory.join(name);
+    let written = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, text));
+    written.map_err(|error| format!("cannot write {}: {error}", path.display())).map(|()| path)
+}
+
+/// One passing seed in so many runs twice.
+const VERIFIED: u64 = 16;
+/// Faults that wait for a window depend little on the seed, so a candidate gets few others.
+const OTHER_SEEDS: u64 = 2;
+const SHRINK_TIME: Duration = Duration::from_secs(30);

@@ -1,0 +1,317 @@
+//! The processes of an application: their clocks, their faults, and their links to the members.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::driver::simulation::QUEUES;
+use lessor::{MemberId, Request, RequestError, Response};
+
+use super::action::{ClientTask, HostAction};
+use super::agenda::{ClientDue, Due};
+use super::calls::Caller;
+use super::{Phase, World};
+use crate::generate::draw::Draw;
+use crate::judge::{Broken, ClusterEvent, RecipeEvent};
+use crate::model::clock::Clock;
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+
+#[derive(Default)]
+pub(super) struct Clients {
+    pub(super) names: std::sync::Arc<[String]>,
+    /// Empty until they are started.
+    all: Vec<ClientState>,
+    /// Faults that wait for their window.
+    armed: Vec<ClientFault>,
+    /// Requests whose client awaits a response, and whether that opens [`ClientWindow::Acquire`].
+    pending: BTreeMap<u64, (usize, bool)>,
+    last_request: u64,
+}
+
+struct ClientState {
+    clock: Clock,
+    /// For the application, and for its links.
+    random: (Draw, Draw),
+    /// The member that it is connected to.
+    member: MemberId,
+    is_up: bool,
+    paused_until: Duration,
+    cut_off_until: Duration,
+    /// Of its next request or resource call.
+    delay: Duration,
+}
+
+impl World {
+    pub(crate) fn set_clients(&mut self, names: Vec<String>) {
+        self.clients.names = names.into();
+    }
+
+    pub(crate) fn start_clients(&mut self) {
+        if !self.clients.all.is_empty() {
+            return;
+        }
+        for (client, name) in self.clients.names.clone().iter().enumerate() {
+            let mut draw = Draw::stream(self.scenario.seed, &format!("links/{name}"));
+            self.plan_client(draw.span_ms(1, 200), ClientDue::Start(client));
+            self.clients.all.push(ClientState {
+                clock: Clock::new(draw.span(0, 86_400), draw.rate(self.scenario.clocks.bound_ppm)),
+                member: draw.member(self.scenario.members),
+                random: (Draw::stream(self.scenario.seed, &format!("client/{name}")), draw),
+                is_up: false,
+                paused_until: Duration::ZERO,
+                cut_off_until: Duration::ZERO,
+                delay: Duration::ZERO,
+            });
+        }
+        let left = self.scenario.duration.saturating_sub(self.now + Duration::from_millis(2));
+        self.plan_client(left, ClientDue::Finish);
+    }
+
+    pub(crate) fn client_clock(&self, client: usize) -> Clock {
+        self.clients.all[client].clock
+    }
+
+    pub(crate) fn client_random(&mut self, client: usize) -> u64 {
+        self.clients.all[client].random.0.bits()
+    }
+
+    /// How long until the client may run; `None` if it may not run again.
+    pub(crate) fn client_pause(&self, client: usize) -> Option<Duration> {
+        let state = &self.clients.all[client];
+        (state.is_up && !self.has_ended()).then(|| state.paused_until.saturating_sub(self.now))
+    }
+
+    pub(crate) fn client_cut_off(&self, client: usize) -> Duration {
+        self.clients.all[client].cut_off_until.saturating_sub(self.now)
+    }
+
+    pub(crate) fn faults_are_over(&self) -> bool {
+        self.phase != Phase::Faulty
+    }
+
+    /// The running member that serves a client. A refused connection makes it try the next.
+    pub(crate) fn client_member(&mut self, client: usize) -> Option<MemberId> {
+        let member = self.clients.all[client].member;
+        if !self.machines.is_up(member) {
+            self.reconnect(client, None);
+        }
+        Some(self.clients.all[client].member).filter(|member| self.machines.is_up(*member))
+    }
+
+    /// The time to the resource and back.
+    pub(crate) fn resource_latency(&mut self, client: usize) -> (Duration, Duration) {
+        let ClientState { random: (_, draw), delay, .. } = &mut self.clients.all[client];
+        (draw.span_ms(1, 20) + std::mem::take(delay), draw.span_ms(1, 20))
+    }
+
+    /// Returns the number under which the response comes.
+    pub(crate) fn client_sends(&mut self, client: usize, request: Request) -> u64 {
+        let is_renew = matches!(request, Request::Renew { .. });
+        self.client_reaches(
+            client,
+            if is_renew { ClientWindow::Renew } else { ClientWindow::Request },
+        );
+        let acquires = matches!(&request, Request::Claim { items, .. }
+            if items.iter().any(|item| !item.key().starts_with(QUEUES)));
+        self.clients.last_request += 1;
+        let id = self.clients.last_request;
+        self.clients.pending.insert(id, (client, acquires));
+        let latency =
+            self.client_latency(client) + std::mem::take(&mut self.clients.all[client].delay);
+        self.plan_client(latency, ClientDue::Arrive { client, id, request });
+        self.plan_client(self.client_timeout(), ClientDue::Respond(id, Err(RequestError::Unknown)));
+        id
+    }
+
+    /// Like a supervisor, restarts a client that fails.
+    pub(crate) fn client_exits(&mut self, client: usize, error: Option<String>) {
+        let text = error.as_ref().map_or("exits".to_owned(), |error| format!("fails: {error}"));
+        self.client_note(client, "process", &text);
+        self.kill_client(client, error.map(|_| RESTART_DELAY));
+    }
+
+    pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
+        let Clients { names, armed, .. } = &mut self.clients;
+        let fires = |fault: &ClientFault| {
+            fault.on == Some(window)
+                && fault.client.as_ref().is_none_or(|name| *name == names[client])
+        };
+        if let Some(position) = armed.iter().position(fires) {
+            let fault = armed.remove(position);
+            self.strike_client(client, &fault);
+        }
+    }
+
+    /// Adds a line to the trace and to the client's lane.
+    pub(crate) fn client_note(&mut self, client: usize, what: &'static str, text: &str) {
+        self.note_until(client, what, text, None);
+    }
+
+    pub(crate) fn recipe_event(&mut self, client: usize, event: &RecipeEvent<'_>) {
+        self.observe_cluster(
+            None,
+            &ClusterEvent::Recipe(&self.clients.names.clone()[client], event),
+        );
+    }
+
+    /// An invariant of the application does not hold.
+    pub(crate) fn application_fails(&mut self, broken: Broken) {
+        if !self.has_ended() {
+            self.watch.oracle.report_application(self.now, broken);
+            self.watch.write_violations(self.now);
+        }
+    }
+
+    pub(crate) fn application_ends(&mut self, state: String) {
+        self.watch.recorder.record(self.now, None, "state", state);
+    }
+
+    /// Returns whether there is such a client.
+    pub(super) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
+        let names = self.clients.names.iter().take(self.clients.all.len()).enumerate();
+        let named =
+            names.filter(|(_, name)| fault.client.as_ref().is_none_or(|client| client == *name));
+        let clients: Vec<_> = named.map(|(client, _)| client).collect();
+        if fault.on.is_some() {
+            self.clients.armed.push(fault);
+        } else {
+            for client in &clients {
+                self.strike_client(*client, &fault);
+            }
+        }
+        !clients.is_empty()
+    }
+
+    /// A restore restarts every process, and so ends all sessions.
+    pub(super) fn restart_clients(&mut self) {
+        for client in 0..self.clients.all.len() {
+            self.kill_client(client, Some(RESTART_DELAY));
+        }
+    }
+
+    pub(super) fn client_answered(
+        &mut self,
+        client: usize,
+        id: u64,
+        answer: Result<Response, RequestError>,
+    ) {
+        let latency = self.client_latency(client);
+        self.plan_client(latency, ClientDue::Respond(id, answer));
+    }
+
+    /// After this time a request returns `Unknown`, although it may still arrive.
+    pub(super) fn client_timeout(&self) -> Duration {
+        let log = self.scenario.log;
+        Duration::from_secs(2) + 2 * (log.commit + log.apply + log.confirm) + self.round_trips()
+    }
+
+    pub(super) fn client_due(&mut self, due: ClientDue) {
+        match due {
+            ClientDue::Start(client) => {
+                self.clients.all[client].is_up = true;
+                self.client_note(client, "process", "starts");
+                self.actions.push_back(HostAction::Client(ClientTask::Start(client)));
+            }
+            ClientDue::Arrive { client, id, request } => match self.client_member(client) {
+                None => {
+                    self.client_answered(
+                        client,
+                        id,
+                        Err(RequestError::NotPrimary { leader: None }),
+                    );
+                }
+                member => self.ask(Caller::Client(client, id), member, request, false),
+            },
+            ClientDue::Respond(id, mut answer) => {
+                let Some((client, acquires)) = self.clients.pending.remove(&id) else { return };
+                if answer == Err(RequestError::Stopped) {
+                    // The member has stopped, not the client.
+                    answer = Err(RequestError::NotPrimary { leader: None });
+                }
+                match answer {
+                    Ok(_) if acquires => self.client_reaches(client, ClientWindow::Acquire),
+                    Ok(_) | Err(RequestError::Refused(_)) => {}
+                    Err(RequestError::NotPrimary { leader }) => self.reconnect(client, leader),
+                    Err(_) => self.reconnect(client, None),
+                }
+                self.actions.push_back(HostAction::Client(ClientTask::Respond(id, answer)));
+            }
+            ClientDue::Finish => self.actions.push_back(HostAction::Client(ClientTask::Finish)),
+        }
+    }
+
+    fn strike_client(&mut self, client: usize, fault: &ClientFault) {
+        let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
+        let lasts = fault.lasts.0.min(healed.saturating_sub(self.now));
+        let (state, until) = (&mut self.clients.all[client], self.now.saturating_add(lasts));
+        if lasts.is_zero() || !state.is_up {
+            return;
+        }
+        let what = match fault.action {
+            ClientAction::Pause => {
+                state.paused_until = state.paused_until.max(until);
+                "paused"
+            }
+            ClientAction::CutOff => {
+                state.cut_off_until = state.cut_off_until.max(until);
+                "cut off"
+            }
+            ClientAction::Delay => {
+                state.delay = lasts;
+                "next message delayed"
+            }
+            ClientAction::Kill => {
+                self.kill_client(client, Some(lasts));
+                "killed, down"
+            }
+        };
+        self.note_until(client, "fault", &format!("{what} for {lasts:.1?}"), Some(until));
+    }
+
+    fn kill_client(&mut self, client: usize, restart_after: Option<Duration>) {
+        if std::mem::take(&mut self.clients.all[client].is_up) {
+            self.recipe_event(client, &RecipeEvent::Exited);
+            self.actions.push_back(HostAction::Client(ClientTask::Kill(client)));
+            if let Some(delay) = restart_after {
+                self.plan_client(delay, ClientDue::Start(client));
+            }
+        }
+    }
+
+    fn reconnect(&mut self, client: usize, to: Option<MemberId>) {
+        let member = &mut self.clients.all[client].member;
+        if let Some(next) = to.or(self.machines.next_up(*member)).filter(|next| next != member) {
+            *member = next;
+            self.actions.push_back(HostAction::Client(ClientTask::Reconnect(client)));
+        }
+    }
+
+    /// Like TCP, a link that is cut off delivers late.
+    fn client_latency(&mut self, client: usize) -> Duration {
+        self.client_cut_off(client) + self.clients.all[client].random.1.span_ms(1, 5)
+    }
+
+    fn note_until(
+        &mut self,
+        client: usize,
+        what: &'static str,
+        text: &str,
+        until: Option<Duration>,
+    ) {
+        if self.has_ended() {
+            return;
+        }
+        let name = &self.clients.names[client];
+        let text = text.replace(char::is_control, " ");
+        let kind = if what == "fault" { what } else { "client" };
+        self.watch.recorder.record(self.now, None, kind, format!("{name}: {text}"));
+        if let Some(events) = &mut self.watch.events {
+            events.client(self.now, name, what, &text, until);
+        }
+    }
+
+    fn plan_client(&mut self, delay: Duration, due: ClientDue) {
+        self.agenda.plan(self.now.saturating_add(delay), Due::Client(due));
+    }
+}
+
+const RESTART_DELAY: Duration = Duration::from_secs(1);

@@ -1,0 +1,139 @@
+//! `Simulation`, as an application's tests use it.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lessor::concurrency::Session;
+use lessor::{LogIndex, Ttl};
+use lessor_sim::scenario::Scenario;
+use lessor_sim::{Client, ClientError, Simulation};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A lock from the bare calls, with `keep_alive`.
+fn ledger(directory: &Path, is_fenced: bool) -> Simulation<Vec<LogIndex>> {
+    Simulation::new(Vec::new)
+        .clients(["a", "</script> 'b'"], async move |client| {
+            let leases = client.handle();
+            let id = leases.grant(None, Ttl::from_secs(2)).await?.id;
+            let alive = leases.keep_alive(id).await?;
+            let token = leases.claim(id, ["ledger"]).await?;
+            while alive.is_valid() {
+                tracing::info!(%token, "writing");
+                let admits = move |writes: &[LogIndex]| !is_fenced || writes.last() <= Some(&token);
+                client
+                    .call("write", move |writes| admits(writes).then(|| writes.push(token)))
+                    .await;
+                client.sleep(SECOND).await;
+            }
+            Err("lost".into())
+        })
+        .invariant("tokens never fall", |writes| writes.is_sorted())
+        .duration(21 * SECOND)
+        .seeds(0..20)
+        .regressions(directory)
+}
+
+fn failure_of(
+    main: impl AsyncFn(Client<u64>) -> Result<(), ClientError> + Send + Sync + 'static,
+) -> String {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = Simulation::new(|| 0)
+        .members(1)
+        .client("a", main)
+        .invariant("small", |count| *count < 1_000);
+    simulation
+        .duration(6 * SECOND)
+        .seeds(0..2)
+        .regressions(directory.path())
+        .try_run()
+        .unwrap_err()
+        .to_string()
+}
+
+#[test]
+fn a_failure_is_named_shrunk_saved_and_replayed_first() {
+    let directory = tempfile::Builder::new().prefix("it's ").tempdir().unwrap();
+    let failure = ledger(directory.path(), false).try_run().unwrap_err();
+    assert_eq!(failure.invariant(), Some("tokens never fall"), "{failure}");
+    assert!(Scenario::load(failure.scenario().unwrap()).unwrap().steps.len() <= 2, "{failure}");
+    assert!(failure.timeline().unwrap().exists());
+    for part in
+        ["writing token=#", r"it'\''s ", "cargo test", "--exact application::a_failure_is_named"]
+    {
+        assert!(failure.to_string().contains(part), "{part}: {failure}");
+    }
+    let again = ledger(directory.path(), false).seeds(0..0).try_run().unwrap_err();
+    assert_eq!((again.scenario(), again.invariant()), (failure.scenario(), failure.invariant()));
+    ledger(directory.path(), true).run();
+}
+
+#[test]
+fn faults_of_a_client_leave_the_others_alone() {
+    // Whether the client restarts, loses its session, and misses ticks.
+    for (action, expected) in
+        [("pause", (1, 1, true)), ("kill", (2, 0, true)), ("cut-off", (1, 1, false))]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let step = format!(
+            "fault = 'client', member = 1, client = 'a', action = '{action}', lasts = '8s'"
+        );
+        let text =
+            format!("schema = 2\nduration = '20s'\n[[step]]\nat = '5s'\ninject = {{ {step} }}");
+        std::fs::write(directory.path().join("fault.toml"), text).unwrap();
+        Simulation::new(|| [(0, 0, 0); 2])
+            .clients(["a", "b"], async |client| {
+                let (own, ticker) = (usize::from(client.name() == "b"), client.clone());
+                client.state(|state| state[own].0 += 1);
+                client.handle().executor().spawn(async move {
+                    loop {
+                        ticker.sleep(SECOND).await;
+                        ticker.state(|state| state[own].2 += 1);
+                    }
+                });
+                Session::new(client.handle(), 3 * SECOND).await?.lost().await;
+                client.state(|state| state[own].1 += 1);
+                std::future::pending().await
+            })
+            .finally(action, move |[a, b]| (a.0, a.1, a.2 < 15) == expected && *b == (1, 0, 19))
+            .seeds(0..0)
+            .regressions(directory.path())
+            .run();
+    }
+}
+
+#[test]
+fn nondeterminism_is_reported_with_the_first_differing_event() {
+    static RUNS: AtomicU64 = AtomicU64::new(0);
+    let text = failure_of(async |_| {
+        tracing::info!(run = RUNS.fetch_add(1, Ordering::Relaxed));
+        Ok(())
+    });
+    assert!(text.contains("not deterministic") && text.matches("a: run=").count() == 2, "{text}");
+}
+
+#[test]
+fn mistakes_in_a_test_get_a_remedy() {
+    let text = failure_of(async |_| Err("bad setting".into()));
+    assert!(text.contains("prove nothing") && text.contains("bad setting"), "{text}");
+    let text = failure_of(async |_| {
+        tokio::time::sleep(SECOND).await;
+        Ok(())
+    });
+    assert!(text.contains("Handle::executor"), "{text}");
+
+    let directory = tempfile::tempdir().unwrap();
+    let valid = || ledger(directory.path(), true);
+    for (simulation, remedy) in [
+        (valid().members(0), "use 1 to 7"),
+        (valid().duration(Duration::MAX), "use 3 s"),
+        (valid().seeds(5..5), "at least one seed"),
+        (valid().client("a", async |_| Ok(())), "used twice"),
+        (valid().finally("never", |_| false).members(1).duration(3 * SECOND), "never (A2)"),
+        (Simulation::new(Vec::new), "no client"),
+    ] {
+        let text = simulation.try_run().unwrap_err().to_string();
+        assert!(text.contains(remedy), "{text}");
+    }
+}
