@@ -42,6 +42,8 @@ pub enum RecipeEvent<'a> {
     Exited,
     Waits {
         is_election: bool,
+        /// A `try_lock` leaves the queue before it returns.
+        is_try: bool,
     },
     Queued,
     Acquired(LogIndex),

@@ -33,7 +33,9 @@ async fn contend(client: &Client<()>, session: &Session, election: &Election) ->
     let (mutex, executor) = (Mutex::new(session, NAME)?, client.handle().executor());
     while !client.process.shared.world().faults_are_over() {
         let (choice, waits_for_release) = (below(client, 10), below(client, 2) == 0);
-        client.process.announce(&RecipeEvent::Waits { is_election: choice < 3 });
+        client
+            .process
+            .announce(&RecipeEvent::Waits { is_election: choice < 3, is_try: choice == 3 });
         let guard = match choice {
             0..3 => {
                 let leadership = election.campaign(session.lease().to_string()).await?;

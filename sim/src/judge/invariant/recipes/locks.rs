@@ -86,7 +86,9 @@ impl Rule for Fairness {
         let (RecipeEvent::Acquired(_), Some(own)) = (event, sessions.attempt(client)) else {
             return Check::skip();
         };
-        let mut waiters = sessions.rivals(client, own).filter(|(_, rival)| rival.token.is_none());
+        let mut waiters = sessions
+            .rivals(client, own)
+            .filter(|(_, rival)| rival.token.is_none() && !rival.is_try);
         match waiters.find(|(_, rival)| rival.queued.is_some_and(|queued| queued < own.called)) {
             Some((first, _)) => {
                 Check::fail(format_args!("{first}, which was queued first"), client)

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{Command, Entry, LeaseId, LogIndex};
+use lessor::{Entry, LeaseId, LogIndex};
 
-use crate::judge::{Check, Checker, ClusterEvent, End, Event, Kind, PropertyDef, RecipeEvent};
+use crate::judge::{
+    Check, Checker, ClusterEvent, End, Event, Fact, Kind, PropertyDef, RecipeEvent, Scene,
+};
 use crate::scenario::Scenario;
 
 pub(super) mod locks;
@@ -52,6 +54,7 @@ struct Session {
 #[derive(Clone, Copy)]
 struct Attempt {
     is_election: bool,
+    is_try: bool,
     called: Duration,
     queued: Option<Duration>,
     token: Option<LogIndex>,
@@ -63,6 +66,12 @@ impl<R: Rule> Recipe<R> {
             applies: scenario.steps.iter().any(|step| step.action.injects("recipes")),
             ..Self::default()
         }
+    }
+
+    fn on_agreed(&mut self, now: Duration, entry: &Entry, revoked: Option<LeaseId>) {
+        self.sessions.revoked.extend(revoked);
+        self.sessions.live.retain(|_, session| Some(session.lease) != revoked);
+        self.rule.on_entry(now, entry);
     }
 }
 
@@ -76,15 +85,6 @@ impl<R: Rule> Checker for Recipe<R> {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         self.sessions.now = event.now;
         match event.kind {
-            Kind::Committed(entry) => {
-                let proposal =
-                    entry.proposal.as_ref().filter(|proposal| proposal.term == entry.term);
-                if let Some(Command::Revoke { id }) = proposal.map(|proposal| &proposal.command) {
-                    self.sessions.revoked.insert(*id);
-                    self.sessions.live.retain(|_, session| session.lease != *id);
-                }
-                self.rule.on_entry(event.now, entry);
-            }
             Kind::BeganAnew { entries, .. } => {
                 (self.sessions, self.rule) = Default::default();
                 for entry in entries {
@@ -93,6 +93,14 @@ impl<R: Rule> Checker for Recipe<R> {
             }
             Kind::Ended(end) => return self.rule.on_end(&self.sessions, end),
             _ => {}
+        }
+        Check::skip()
+    }
+
+    fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
+        // Not `Kind::Committed`: a crash can still take that entry from a local log.
+        if let Fact::Agreed { entry, applied } = fact {
+            self.on_agreed(scene.now, entry, applied.revoked.as_ref().map(|(id, _)| *id));
         }
         Check::skip()
     }
@@ -123,9 +131,14 @@ impl Sessions {
                 self.live.insert(client.to_owned(), Session { lease, attempt: None });
             }
             (RecipeEvent::Exited, _) => drop(self.live.remove(client)),
-            (&RecipeEvent::Waits { is_election }, Some(attempt)) => {
-                *attempt =
-                    Some(Attempt { is_election, called: self.now, queued: None, token: None });
+            (&RecipeEvent::Waits { is_election, is_try }, Some(attempt)) => {
+                *attempt = Some(Attempt {
+                    is_election,
+                    is_try,
+                    called: self.now,
+                    queued: None,
+                    token: None,
+                });
             }
             (RecipeEvent::Queued, Some(Some(attempt))) => attempt.queued = Some(self.now),
             (RecipeEvent::Acquired(token), Some(Some(attempt))) => attempt.token = Some(*token),

@@ -1,7 +1,7 @@
 //! A canary for each rule, beside the nearest history that it must accept.
 
 use lessor::driver::WatchEvent;
-use lessor::{Instant, MemberId, Proposal, Term, Ttl};
+use lessor::{Command, Instant, MemberId, Proposal, Term, Ttl};
 
 use super::super::harness::fails;
 use super::*;
@@ -17,7 +17,7 @@ impl<R: Rule> Run<R> {
         for (client, id) in [("a", lease(1)), ("b", lease(2))] {
             run.commit(Command::Grant { id, ttl: Ttl::from_secs(5) });
             assert!(
-                ![Opened(id), Waits { is_election: false }, Queued]
+                ![Opened(id), Waits { is_election: false, is_try: false }, Queued]
                     .iter()
                     .any(|it| run.tell(client, it))
             );
@@ -38,11 +38,10 @@ impl<R: Rule> Run<R> {
 
     fn commit(&mut self, command: Command) {
         self.1 += 1;
+        let revoked = if let Command::Revoke { id } = command { Some(id) } else { None };
         let proposal = Some(Proposal { term: Term(1), sequence: self.1, command });
-        assert!(!self.event(
-            self.1,
-            Kind::Committed(&Entry { index: LogIndex(self.1), term: Term(1), proposal })
-        ));
+        let entry = Entry { index: LogIndex(self.1), term: Term(1), proposal };
+        self.0.on_agreed(Duration::from_secs(self.1), &entry, revoked);
     }
 }
 
