@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::{
-    Command, Instant, LeaseId, LogIndex, Output, RequestError, Response, Ticket, Transaction,
+    Change, Checkpoint, Command, Instant, LeaseId, LogIndex, Output, RequestError, Response,
+    Ticket, Transaction, Write,
 };
 
 /// The outputs of a member, in the order in which they were decided.
@@ -95,8 +96,13 @@ impl Outbox {
             self.batched.clear();
             self.fail_host_replies(transaction.after);
         }
+        // Checkpoint batches ignore the chunk size. With an fsync each, they could outrun the disk.
+        let is_record = |change: &Change| matches!(change, Change::Write(Write::PutLease(_)));
+        let changes = &transaction.changes;
+        let is_small = changes.len() <= self.batch_limit
+            || changes.len() <= Checkpoint::MAX_BATCH && changes.iter().all(is_record);
         match self.batched.back_mut() {
-            Some(Output::Commit(batched)) if transaction.changes.len() <= self.batch_limit => {
+            Some(Output::Commit(batched)) if is_small => {
                 batched.applied = transaction.applied;
                 batched.digest = transaction.digest;
                 batched.changes.extend(transaction.changes);
