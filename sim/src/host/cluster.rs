@@ -119,7 +119,8 @@ impl Cluster {
                 self.serves_no_more(member);
                 let running = self.tasks.remove(&member).expect("it is up");
                 if let Some(Service::Handle(handle)) = service.filter(|_| by_handle) {
-                    // Its log stays, for an engine that loses it ends anyway.
+                    // Its log stays, even past a restart, for an engine that loses it ends anyway.
+                    let log = self.logs.get(&member).cloned();
                     handle.abort();
                     let shared = self.shared.clone();
                     let at = shared.now();
@@ -128,6 +129,7 @@ impl Cluster {
                         if madsim::time::timeout(at_once, running).await.is_err() {
                             shared.tell(|world| world.ignores_abort(member, at));
                         }
+                        drop(log);
                     });
                 } else {
                     running.abort();
@@ -136,12 +138,15 @@ impl Cluster {
                 self.aborted.insert(member);
             }
             HostAction::EndLog(member) => drop(self.logs.remove(&member)),
+            // A later fault of the same instant may have ended the process.
+            HostAction::OpenAgain(member, process)
+                if !self.shared.world().is_running(member, process) => {}
             // An engine closes its store shortly before it ends.
-            HostAction::OpenAgain(member)
+            HostAction::OpenAgain(member, _)
                 if lock(&self.shared.stores)
                     .get(&member)
                     .is_some_and(|store| store.strong_count() == 0) => {}
-            HostAction::OpenAgain(member) => {
+            HostAction::OpenAgain(member, _) => {
                 let outcome = SimBackend::mount(self.shared.clone(), member, &*self.parts.open);
                 let refusal = outcome.err().map(|error| error.to_string());
                 self.shared.tell(|world| world.opened_again(member, refusal.as_deref()));

@@ -126,6 +126,9 @@ impl Seat {
     ///
     /// Why it cannot be opened.
     pub async fn open_backend(&self) -> Result<SimBackend, BackendError> {
+        while self.shared.world().awaits_restore(self.member) {
+            self.shared.time.sleep(TRY_AGAIN).await;
+        }
         loop {
             match SimBackend::mount(self.shared.clone(), self.member, &*self.parts.open) {
                 Err(BackendError::Locked { .. }) => {

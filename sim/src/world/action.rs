@@ -20,8 +20,8 @@ pub(crate) enum HostAction {
     },
     /// End this member's log, which tells its engine so.
     EndLog(MemberId),
-    /// Open this member's store once more.
-    OpenAgain(MemberId),
+    /// Open this member's store once more, beside the process with this number.
+    OpenAgain(MemberId, u64),
     /// Open the stream of this member's expired batches, read nothing while the fault of a step lasts, and
     /// then drop it or read on.
     Subscribe {

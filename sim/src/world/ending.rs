@@ -51,6 +51,16 @@ impl World {
         }
     }
 
+    /// The first store to open after a restore defines the log. An empty one waits for a restored one that may yet open.
+    pub(crate) fn awaits_restore(&self, member: MemberId) -> bool {
+        let has = |member, disk| self.machines.of(member).exchanged == Some(disk);
+        let may_open =
+            |other: &MemberId| self.phase == Phase::Faulty || self.core().contains(other);
+        self.restores
+            && has(member, Exchange::Empty)
+            && self.members().filter(may_open).any(|other| has(other, Exchange::Older))
+    }
+
     /// Whether a member leads a majority that hears it.
     pub(super) fn is_led(&self) -> bool {
         self.log.leader().is_some_and(|leader| self.can_lead(leader))

@@ -370,7 +370,7 @@ impl World {
         if !self.machines.is_up(member) {
             return HasEffect::Never;
         }
-        self.actions.push_back(HostAction::OpenAgain(member));
+        self.actions.push_back(HostAction::OpenAgain(member, self.process_number(member)));
         HasEffect::Later
     }
 
