@@ -274,6 +274,11 @@ impl Backend for KeyedStore {
         self.turns.begin(undeleted.collect());
         lock(&self.host.asked).clear();
         self.store.delete_again()?;
+        if lock(&self.host.asked).is_empty()
+            && let Some(Undeleted { lease, .. }) = self.store.undeleted().first()
+        {
+            self.is_wrong("expected a retry to call the range deleter, got no call", Some(*lease));
+        }
         for lease in std::mem::take(&mut *lock(&self.host.asked)) {
             if let Some(other) = self.turns.is_tried(lease) {
                 let what = format!(

@@ -77,6 +77,7 @@ pub(crate) fn registry() -> Registry {
         .with(recipes::Recipe::<recipes::locks::Tokens>::new)
         .with(recipes::Recipe::<recipes::locks::Fairness>::new)
         .with(recipes::Recipe::<recipes::watch::WatchOrder>::new)
+        .with(driver::role_change::RoleChange::new)
         .with(cluster::availability::Availability::new)
         .with(cluster::availability::Service::new)
         .with(cluster::handover::Handover::new)

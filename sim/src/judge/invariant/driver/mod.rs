@@ -3,6 +3,7 @@
 pub(super) mod admission;
 pub(super) mod cancellation;
 pub(super) mod forwarding;
+pub(super) mod role_change;
 pub(super) mod single_response;
 pub(super) mod subscription;
 pub(super) mod timeout;

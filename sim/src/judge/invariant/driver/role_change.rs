@@ -1,0 +1,83 @@
+//! S32, role change: `promote` and `demote` succeed only if the member has said so. Their response
+//! carries nothing that could be checked against the log.
+
+use lessor::{Output, Response};
+
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
+use crate::scenario::{PartName, Scenario};
+
+#[derive(Default)]
+pub(crate) struct RoleChange {
+    applies: bool,
+    /// Successes that members have output and no caller has received.
+    undelivered: u64,
+}
+
+impl RoleChange {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        Self { applies: scenario.host == PartName::DRIVER, undelivered: 0 }
+    }
+}
+
+impl Checker for RoleChange {
+    const PROPERTY: PropertyDef = PropertyDef::safety("S32", "role change");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        match event.kind {
+            Kind::Output(Output::Answer { answer: Ok(Response::Done), .. }) => {
+                self.undelivered += 1;
+            }
+            Kind::Answered { answer: Ok(Response::Done), request, .. } => {
+                let Some(left) = self.undelivered.checked_sub(1) else {
+                    return Check::fail(
+                        format_args!("the member's response to {request}"),
+                        "a success without one",
+                    );
+                };
+                self.undelivered = left;
+                return Check::pass();
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use lessor::{Instant, Request, Ticket};
+
+    use super::*;
+    use crate::judge::Asker;
+    use crate::judge::invariant::harness::fails;
+
+    #[test]
+    fn each_success_needs_a_response_of_the_member() {
+        let (now, request, answer) = (Duration::ZERO, &Request::Demote, &Ok(Response::Done));
+        let (mut checker, output) =
+            (RoleChange::default(), Output::Answer { ticket: Ticket(1), answer: answer.clone() });
+        let mut fails = |kind| {
+            fails::<RoleChange>(&checker.on_event(&Event {
+                now,
+                member: None,
+                clock: Instant::ZERO,
+                kind,
+            }))
+        };
+        let success = || Kind::Answered {
+            call: 1,
+            by: Asker::Expectation,
+            request,
+            sent: now,
+            elsewhere: false,
+            answer,
+        };
+        assert!(!fails(Kind::Output(&output)) && !fails(success()) && fails(success()));
+    }
+}
