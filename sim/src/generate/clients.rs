@@ -64,17 +64,22 @@ pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -
 }
 
 fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<Step> {
+    use ClientWindow::{Acquire, Call, Check, Renew, Request};
     let longest = u32::try_from(until.as_millis() / 2).unwrap_or(u32::MAX / 2).max(100);
     let count = draw.below(7);
     let fault = |_| {
-        let on = draw.chance(75).then(|| draw.pick(ClientWindow::VARIANTS));
+        let windows = [(2, Acquire), (2, Check), (4, Call), (3, Renew), (2, Request)];
+        let on = draw.chance(85).then(|| draw.weighted(&windows));
         let action =
-            if draw.chance(25) { ClientAction::Pause } else { draw.pick(ClientAction::VARIANTS) };
+            if draw.chance(35) { ClientAction::Pause } else { draw.pick(ClientAction::VARIANTS) };
         // The TTL is not known here, and most bugs need a fault that outlasts it.
-        let shortest = draw.pick(&[100, longest / 2]);
+        let shortest = draw.pick(&[100, longest / 2, longest / 2]);
         let lasts = Span(draw.span_ms(shortest, longest));
-        let client = (on.is_none() || draw.chance(20)).then(|| draw.pick(clients));
-        let parameters = toml::Table::try_from(ClientFault { action, lasts, client, on });
+        let client = draw.chance(if on.is_some() { 10 } else { 60 }).then(|| draw.pick(clients));
+        let holder = (on.is_some() && client.is_none() && draw.chance(60)).then_some(true);
+        let skip = on.and(draw.pick(&[None, None, None, Some(1), Some(1), Some(2), Some(3)]));
+        let parameters =
+            toml::Table::try_from(ClientFault { action, lasts, client, on, holder, skip });
         let at = if draw.chance(15) { Duration::ZERO } else { draw.moment(until) };
         step(at, inject("client", MemberId(1), None, parameters.expect("it is a struct")))
     };

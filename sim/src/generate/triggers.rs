@@ -87,7 +87,7 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [Step; 2] {
         member,
         when: CrashWhen::DuringCommit,
         disk_operation: (2 + draw.below(operations - 1)).into(),
-        unsynced: draw.pick(&[Unsynced::Keep, Unsynced::Tear]),
+        unsynced: draw.pick(&[Unsynced::Keep, Unsynced::Tear, Unsynced::Tear]),
     };
     let spec = TriggerSpec {
         on: Window::Commit,
@@ -95,7 +95,7 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [Step; 2] {
         hold: None,
         gap: None,
         restart_after: Some(Span(draw.span_ms(200, 1_000))),
-        times: Some(1 + draw.below(3)),
+        times: Some(2 + draw.below(4)),
         requests: Vec::new(),
         faults: vec![Fault::Crash(crash)],
     };

@@ -11,9 +11,13 @@ use super::Span;
 pub(crate) struct ClientFault {
     pub(crate) action: ClientAction,
     pub(crate) lasts: Span,
-    /// By default the first client that reaches the window, or without a window all.
+    /// By default the first client that reaches the window, or without a window the holder.
     pub(crate) client: Option<String>,
     pub(crate) on: Option<ClientWindow>,
+    /// Only windows of the client that acquired last count.
+    pub(crate) holder: Option<bool>,
+    /// How many windows pass first. After a quiet moment, the next would always be the first of a burst.
+    pub(crate) skip: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]

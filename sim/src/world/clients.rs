@@ -25,6 +25,8 @@ pub(super) struct Clients {
     /// Requests whose client awaits a response, and whether that opens [`ClientWindow::Acquire`].
     pending: BTreeMap<u64, (usize, bool)>,
     last_request: u64,
+    /// The client that acquired last.
+    holder: usize,
 }
 
 struct ClientState {
@@ -130,12 +132,19 @@ impl World {
     }
 
     pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
-        let Clients { names, armed, .. } = &mut self.clients;
-        let fires = |fault: &ClientFault| {
+        let Clients { names, armed, holder, .. } = &mut self.clients;
+        if window == ClientWindow::Acquire {
+            *holder = client;
+        }
+        let counts = |fault: &ClientFault| {
             fault.on == Some(window)
                 && fault.client.as_ref().is_none_or(|name| *name == names[client])
+                && (fault.holder != Some(true) || *holder == client)
         };
-        if let Some(position) = armed.iter().position(fires) {
+        let Some(position) = armed.iter().position(counts) else { return };
+        if let Some(skip @ 1..) = &mut armed[position].skip {
+            *skip -= 1;
+        } else {
             let fault = armed.remove(position);
             self.strike_client(client, &fault);
         }
@@ -167,18 +176,18 @@ impl World {
 
     /// Returns whether there is such a client.
     pub(super) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
-        let names = self.clients.names.iter().take(self.clients.all.len()).enumerate();
-        let named =
-            names.filter(|(_, name)| fault.client.as_ref().is_none_or(|client| client == *name));
-        let clients: Vec<_> = named.map(|(client, _)| client).collect();
+        let Clients { names, all, holder, .. } = &self.clients;
+        let client = fault
+            .client
+            .as_ref()
+            .map_or(Some(*holder), |name| names.iter().position(|it| it == name));
+        let Some(client) = client.filter(|_| !all.is_empty()) else { return false };
         if fault.on.is_some() {
             self.clients.armed.push(fault);
         } else {
-            for client in &clients {
-                self.strike_client(*client, &fault);
-            }
+            self.strike_client(client, &fault);
         }
-        !clients.is_empty()
+        true
     }
 
     /// A restore restarts every process, and so ends all sessions.

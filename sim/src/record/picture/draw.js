@@ -206,10 +206,11 @@ class View {
       if (x < GUTTER || x > this.width) continue;
       this.g.fillStyle = e.what === 'log' ? this.c.dim : this.c.fg;
       this.diamond(x, lane.y + 21, 3.5);
-      const row = free.findIndex((left) => x < left);
+      this.g.font = font;
+      const width = this.g.measureText(what).width, right = Math.max(x, GUTTER + width), row = free.findIndex((left) => right < left);
       if (row < 0) continue;
-      this.text(what, x + 3, lane.y + 32 + row * 12, this.c.fg, font, 'right');
-      free[row] = x - this.g.measureText(what).width - 8;
+      this.text(what, right + 3, lane.y + 32 + row * 12, this.c.fg, font, 'right');
+      free[row] = right - width - 8;
     }
   }
 
