@@ -1,7 +1,10 @@
 //! S32, role change: `promote` and `demote` succeed only if the member has said so. Their response
 //! carries nothing that could be checked against the log.
 
-use lessor::{Output, Response};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::{MemberId, Output, Response};
 
 use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::{PartName, Scenario};
@@ -11,11 +14,13 @@ pub(crate) struct RoleChange {
     applies: bool,
     /// Successes that members have output and no caller has received.
     undelivered: u64,
+    /// When each member last went down. Its outputs in that instant are not observed.
+    down: BTreeMap<Option<MemberId>, Duration>,
 }
 
 impl RoleChange {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        Self { applies: scenario.host == PartName::DRIVER, undelivered: 0 }
+        Self { applies: scenario.host == PartName::DRIVER, ..Self::default() }
     }
 }
 
@@ -31,7 +36,10 @@ impl Checker for RoleChange {
             Kind::Output(Output::Answer { answer: Ok(Response::Done), .. }) => {
                 self.undelivered += 1;
             }
-            Kind::Answered { answer: Ok(Response::Done), request, .. } => {
+            Kind::Down { .. } => drop(self.down.insert(event.member, event.now)),
+            Kind::Answered { answer: Ok(Response::Done), request, sent, .. }
+                if self.down.get(&event.member) < Some(&sent) =>
+            {
                 let Some(left) = self.undelivered.checked_sub(1) else {
                     return Check::fail(
                         format_args!("the member's response to {request}"),
@@ -49,8 +57,6 @@ impl Checker for RoleChange {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use lessor::{Instant, Request, Ticket};
 
     use super::*;
