@@ -1,6 +1,6 @@
 //! Why a session, lock or election failed.
 
-use crate::driver::CallError;
+use crate::driver::{CallError, may_succeed_later};
 
 /// Why a session, lock or election failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub enum Error {
         limit: usize,
     },
     /// The lease was revoked or not renewed in time, or the engine has ended.
-    #[error("the session is lost ({0}); open a new one")]
+    #[error("the session is lost ({}); open a new one", cause(.0))]
     SessionLost(CallError),
     /// [`Session::close`](super::Session::close) was called.
     #[error("the session is closed; open a new one")]
@@ -46,4 +46,12 @@ pub enum Error {
     /// The engine rejected a request or has ended.
     #[error(transparent)]
     Call(#[from] CallError),
+}
+
+fn cause(error: &CallError) -> String {
+    if may_succeed_later(error) {
+        "no renew succeeded within the TTL".to_owned()
+    } else {
+        error.to_string()
+    }
 }

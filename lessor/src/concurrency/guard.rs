@@ -34,7 +34,7 @@ impl MutexGuard {
         session.lease.check()?;
         ended.0.check()?;
         let token = token.map_err(|_| CallError::Unattended)?;
-        session.lease.handle.executor().report(Milestone::Acquired);
+        session.lease.handle.executor().report(Milestone::Acquired(&queue.name, token));
         Ok(Self { token, ended, released, session: session.clone() })
     }
 

@@ -12,6 +12,7 @@ use crate::{Item, LogIndex};
 
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
+    pub(super) name: Item,
     prefix: Item,
 }
 
@@ -22,6 +23,7 @@ impl Queue {
             length if length > MAX_NAME => Err(Error::NameTooLong { length, limit: MAX_NAME }),
             // The length keeps `a` and `a/ticket` apart.
             length => Ok(Self {
+                name: name.into(),
                 prefix: [QUEUES, format!("{kind}/{length}:").as_bytes(), name].concat().into(),
             }),
         }

@@ -123,8 +123,10 @@ impl fmt::Debug for Session {
 
 impl SessionLease {
     pub(super) fn check(&self) -> Result<(), Error> {
-        self.ended.check()?;
-        self.probe.loss().map_or(Ok(()), |error| Err(self.ended.set(Error::SessionLost(error))))
+        match self.probe.loss() {
+            Some(error) => Err(self.ended.set(Error::SessionLost(error))),
+            None => self.ended.check(),
+        }
     }
 
     /// Unique in the cluster.

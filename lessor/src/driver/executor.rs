@@ -52,7 +52,7 @@ impl Executor {
         self.0.random()
     }
 
-    pub(crate) fn report(&self, milestone: Milestone) {
+    pub(crate) fn report(&self, milestone: Milestone<'_>) {
         self.0.report(milestone);
     }
 }

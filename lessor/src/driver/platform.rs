@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use crate::Instant;
+use crate::{Instant, Item, LogIndex};
 
 /// What an executor runs on.
 pub trait Platform: Send + Sync {
@@ -15,7 +15,7 @@ pub trait Platform: Send + Sync {
     /// Draws a number.
     fn random(&self) -> u64;
     /// Lets the simulator aim its faults.
-    fn report(&self, _milestone: Milestone) {}
+    fn report(&self, _milestone: Milestone<'_>) {}
 }
 
 /// A boxed future.
@@ -23,11 +23,11 @@ pub type Task<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// A step of a client after which it relies on its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Milestone {
+pub enum Milestone<'a> {
     /// Its place in a queue is decided.
     Queued,
-    /// It got a lock or won an election.
-    Acquired,
+    /// It got the lock or won the election of this name, with this token.
+    Acquired(&'a Item, LogIndex),
     /// It found a lease or a lock valid.
     Checked,
 }

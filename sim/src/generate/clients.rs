@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use lessor::MemberId;
-use strum::VariantArray;
 
 use super::draw::Draw;
 use super::faults::Limits;
@@ -64,14 +63,16 @@ pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -
 }
 
 fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<Step> {
+    use ClientAction::{CutOff, Delay, Kill, Overtake, Pause};
     use ClientWindow::{Acquire, Call, Check, Renew, Request};
     let longest = u32::try_from(until.as_millis() / 2).unwrap_or(u32::MAX / 2).max(100);
     let count = draw.below(7);
     let fault = |_| {
         let windows = [(2, Acquire), (2, Check), (4, Call), (3, Renew), (2, Request)];
         let on = draw.chance(85).then(|| draw.weighted(&windows));
+        let overtakes = if on == Some(Call) { 3 } else { 0 };
         let action =
-            if draw.chance(35) { ClientAction::Pause } else { draw.pick(ClientAction::VARIANTS) };
+            draw.weighted(&[(3, Pause), (1, Kill), (1, CutOff), (1, Delay), (overtakes, Overtake)]);
         // The TTL is not known here, and most bugs need a fault that outlasts it.
         let shortest = draw.pick(&[100, longest / 2, longest / 2]);
         let lasts = Span(draw.span_ms(shortest, longest));

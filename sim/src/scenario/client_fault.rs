@@ -1,7 +1,6 @@
 //! The parameters of the `client` fault.
 
 use serde::{Deserialize, Serialize};
-use strum::VariantArray;
 
 use super::Span;
 
@@ -20,7 +19,7 @@ pub(crate) struct ClientFault {
     pub(crate) skip: Option<u32>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientAction {
     Pause,
@@ -30,10 +29,12 @@ pub(crate) enum ClientAction {
     CutOff,
     /// Its next request or resource call, on the way there.
     Delay,
+    /// Cuts it off, and holds its next resource call until just after the first one of its successor.
+    Overtake,
 }
 
 /// A moment after which a client acts on what may no longer hold.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientWindow {
     /// It got a lock, won an election or claimed an item.

@@ -35,9 +35,9 @@ impl Invocation {
         if let Ok(text) = env::var(SEEDS) {
             let (start, end) = text.split_once("..").unwrap_or(("0", &text));
             let parsed = start.parse().and_then(|start| Ok(start..end.parse()?));
-            seeds = parsed.map_err(|_| {
-                format!("{SEEDS} is {text:?}; use a count, or a range such as 100..200")
-            })?;
+            seeds = parsed.ok().filter(|seeds: &Range<u64>| seeds.start <= seeds.end).ok_or_else(
+                || format!("{SEEDS} is {text:?}; use a count, or a range such as 100..200"),
+            )?;
         }
         let files = match env::var_os(REPLAY) {
             Some(file) => {

@@ -156,6 +156,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             empty,
             invocation,
             is_exercised,
+            client_errors: std::sync::Mutex::default(),
         }
         .run()
     }

@@ -1,5 +1,6 @@
 //! Replays saved failures, searches seeds, and shrinks and saves what fails.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,6 +26,7 @@ pub(super) struct Runner {
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
+    pub(super) client_errors: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Runner {
@@ -59,6 +61,12 @@ impl Runner {
                 "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
             )));
         }
+        let Invocation { files, seeds, .. } = &self.invocation;
+        println!("clean: seeds {seeds:?}; saved scenarios: {}", files.len());
+        let errors = self.client_errors.lock().expect("no holder panics");
+        if let Some((error, count)) = errors.iter().max_by_key(|(_, count)| **count) {
+            println!("most frequent client error ({count} times): {error}");
+        }
         Ok(())
     }
 
@@ -68,7 +76,7 @@ impl Runner {
 
     fn load(&self, file: &Path) -> Result<Scenario, String> {
         let scenario = Scenario::load(file).map_err(|error| error.to_string())?;
-        self.testbed.validate(&scenario).map_err(|error| error.to_string())?;
+        self.testbed.validate(&scenario).map_err(|error| format!("{}: {error}", file.display()))?;
         for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
             let name = injection.parameters.get("client").and_then(toml::Value::as_str);
             if let Some(name) = name.filter(|name| self.clients.iter().all(|client| client != name))
@@ -104,6 +112,16 @@ impl Runner {
     /// The report, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
     fn replay(&self, scenario: &Scenario, verifies: bool) -> Result<Option<Report>, Failure> {
         let report = self.testbed.replay(scenario);
+        for (_, error) in
+            report.trace.lines().iter().filter_map(|line| line.words.split_once(": fails: "))
+        {
+            *self
+                .client_errors
+                .lock()
+                .expect("no holder panics")
+                .entry(error.to_owned())
+                .or_default() += 1;
+        }
         let fails = !fingerprint(&report).is_empty();
         if fails || verifies {
             let again = self.testbed.replay(scenario);
@@ -151,7 +169,7 @@ impl Runner {
         let mut failure = Failure::of(report);
         let _ = write!(
             failure.text,
-            "\nsteps:    {}\nscenario: {}\ntimeline: {}\nreplay:   {}",
+            "\nfaults:   {}\nscenario: {}\ntimeline: {}\nreplay:   {}",
             scenario.steps.len(),
             show(&file),
             show(&timeline),

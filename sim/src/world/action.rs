@@ -80,6 +80,8 @@ pub(crate) enum ClientTask {
     Kill(usize),
     /// Ends the client's watches, because it now uses another member.
     Reconnect(usize),
+    /// Lets the client's held calls reach the resource.
+    ReleaseCalls(usize),
     Respond(u64, Result<Response, RequestError>),
     /// Checks what must hold at the end.
     Finish,

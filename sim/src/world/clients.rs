@@ -1,10 +1,10 @@
-//! The processes of an application: their clocks, their faults, and their links to the members.
+//! The processes of an application: their clocks, and their links to the members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::driver::simulation::QUEUES;
-use lessor::{MemberId, Request, RequestError, Response};
+use lessor::{Item, MemberId, Request, RequestError, Response};
 
 use super::action::{ClientTask, HostAction};
 use super::agenda::{ClientDue, Due};
@@ -13,7 +13,9 @@ use super::{Phase, World};
 use crate::generate::draw::Draw;
 use crate::judge::{Broken, ClusterEvent, RecipeEvent};
 use crate::model::clock::Clock;
-use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::client_fault::{ClientFault, ClientWindow};
+
+mod faults;
 
 #[derive(Default)]
 pub(super) struct Clients {
@@ -22,11 +24,13 @@ pub(super) struct Clients {
     all: Vec<ClientState>,
     /// Faults that wait for their window.
     armed: Vec<ClientFault>,
-    /// Requests whose client awaits a response, and whether that opens [`ClientWindow::Acquire`].
-    pending: BTreeMap<u64, (usize, bool)>,
+    /// Requests whose client awaits a response, and the item of a claim.
+    pending: BTreeMap<u64, (usize, Option<Item>)>,
     last_request: u64,
     /// The client that acquired last.
     holder: usize,
+    /// The same by lock, election or item.
+    holders: BTreeMap<Item, usize>,
 }
 
 struct ClientState {
@@ -40,6 +44,10 @@ struct ClientState {
     cut_off_until: Duration,
     /// Of its next request or resource call.
     delay: Duration,
+    /// The same for a resource call that its successor can release.
+    hold: Duration,
+    /// Has taken a lock from it since that call.
+    successor: Option<usize>,
 }
 
 impl World {
@@ -62,6 +70,8 @@ impl World {
                 paused_until: Duration::ZERO,
                 cut_off_until: Duration::ZERO,
                 delay: Duration::ZERO,
+                hold: Duration::ZERO,
+                successor: None,
             });
         }
         let left = self.scenario.duration.saturating_sub(self.now + Duration::from_millis(2));
@@ -99,12 +109,6 @@ impl World {
         Some(self.clients.all[client].member).filter(|member| self.machines.is_up(*member))
     }
 
-    /// The time to the resource and back.
-    pub(crate) fn resource_latency(&mut self, client: usize) -> (Duration, Duration) {
-        let ClientState { random: (_, draw), delay, .. } = &mut self.clients.all[client];
-        (draw.span_ms(1, 20) + std::mem::take(delay), draw.span_ms(1, 20))
-    }
-
     /// Returns the number under which the response comes.
     pub(crate) fn client_sends(&mut self, client: usize, request: Request) -> u64 {
         let is_renew = matches!(request, Request::Renew { .. });
@@ -112,11 +116,12 @@ impl World {
             client,
             if is_renew { ClientWindow::Renew } else { ClientWindow::Request },
         );
-        let acquires = matches!(&request, Request::Claim { items, .. }
-            if items.iter().any(|item| !item.key().starts_with(QUEUES)));
+        let claimed =
+            if let Request::Claim { items, .. } = &request { items.first() } else { None };
+        let claimed = claimed.filter(|item| !item.key().starts_with(QUEUES)).cloned();
         self.clients.last_request += 1;
         let id = self.clients.last_request;
-        self.clients.pending.insert(id, (client, acquires));
+        self.clients.pending.insert(id, (client, claimed));
         let latency =
             self.client_latency(client) + std::mem::take(&mut self.clients.all[client].delay);
         self.plan_client(latency, ClientDue::Arrive { client, id, request });
@@ -129,25 +134,6 @@ impl World {
         let text = error.as_ref().map_or("exits".to_owned(), |error| format!("fails: {error}"));
         self.client_note(client, "process", &text);
         self.kill_client(client, error.map(|_| RESTART_DELAY));
-    }
-
-    pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
-        let Clients { names, armed, holder, .. } = &mut self.clients;
-        if window == ClientWindow::Acquire {
-            *holder = client;
-        }
-        let counts = |fault: &ClientFault| {
-            fault.on == Some(window)
-                && fault.client.as_ref().is_none_or(|name| *name == names[client])
-                && (fault.holder != Some(true) || *holder == client)
-        };
-        let Some(position) = armed.iter().position(counts) else { return };
-        if let Some(skip @ 1..) = &mut armed[position].skip {
-            *skip -= 1;
-        } else {
-            let fault = armed.remove(position);
-            self.strike_client(client, &fault);
-        }
     }
 
     /// Adds a line to the trace and to the client's lane.
@@ -172,22 +158,6 @@ impl World {
 
     pub(crate) fn application_ends(&mut self, state: String) {
         self.watch.recorder.record(self.now, None, "state", state);
-    }
-
-    /// Returns whether there is such a client.
-    pub(super) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
-        let Clients { names, all, holder, .. } = &self.clients;
-        let client = fault
-            .client
-            .as_ref()
-            .map_or(Some(*holder), |name| names.iter().position(|it| it == name));
-        let Some(client) = client.filter(|_| !all.is_empty()) else { return false };
-        if fault.on.is_some() {
-            self.clients.armed.push(fault);
-        } else {
-            self.strike_client(client, &fault);
-        }
-        true
     }
 
     /// A restore restarts every process, and so ends all sessions.
@@ -231,13 +201,15 @@ impl World {
                 member => self.ask(Caller::Client(client, id), member, request, false),
             },
             ClientDue::Respond(id, mut answer) => {
-                let Some((client, acquires)) = self.clients.pending.remove(&id) else { return };
+                let Some((client, claimed)) = self.clients.pending.remove(&id) else { return };
                 if answer == Err(RequestError::Stopped) {
                     // The member has stopped, not the client.
                     answer = Err(RequestError::NotPrimary { leader: None });
                 }
+                if let (Some(item), Ok(Response::Applied { index })) = (claimed, &answer) {
+                    self.client_acquires(client, &item, *index);
+                }
                 match answer {
-                    Ok(_) if acquires => self.client_reaches(client, ClientWindow::Acquire),
                     Ok(_) | Err(RequestError::Refused(_)) => {}
                     Err(RequestError::NotPrimary { leader }) => self.reconnect(client, leader),
                     Err(_) => self.reconnect(client, None),
@@ -246,34 +218,6 @@ impl World {
             }
             ClientDue::Finish => self.actions.push_back(HostAction::Client(ClientTask::Finish)),
         }
-    }
-
-    fn strike_client(&mut self, client: usize, fault: &ClientFault) {
-        let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
-        let lasts = fault.lasts.0.min(healed.saturating_sub(self.now));
-        let (state, until) = (&mut self.clients.all[client], self.now.saturating_add(lasts));
-        if lasts.is_zero() || !state.is_up {
-            return;
-        }
-        let what = match fault.action {
-            ClientAction::Pause => {
-                state.paused_until = state.paused_until.max(until);
-                "paused"
-            }
-            ClientAction::CutOff => {
-                state.cut_off_until = state.cut_off_until.max(until);
-                "cut off"
-            }
-            ClientAction::Delay => {
-                state.delay = lasts;
-                "next message delayed"
-            }
-            ClientAction::Kill => {
-                self.kill_client(client, Some(lasts));
-                "killed, down"
-            }
-        };
-        self.note_until(client, "fault", &format!("{what} for {lasts:.1?}"), Some(until));
     }
 
     fn kill_client(&mut self, client: usize, restart_after: Option<Duration>) {

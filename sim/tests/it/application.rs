@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lessor::concurrency::Session;
+use lessor::concurrency::{Mutex, Session};
 use lessor::{LogIndex, Ttl};
 use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Simulation};
@@ -69,6 +69,35 @@ fn a_failure_is_named_shrunk_saved_and_replayed_first() {
     ledger(directory.path(), true).run();
 }
 
+/// Only writes raise the fence, so a stale one must land between the successor's read and its first write.
+#[test]
+fn a_stale_write_hits_the_successors_first_window() {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation =
+        Simulation::new(Vec::<(LogIndex, usize)>::new).clients(["a", "b"], async |client| {
+            let guard =
+                Mutex::new(&Session::new(client.handle(), SECOND).await?, "log")?.lock().await?;
+            while guard.is_valid() {
+                let record = (guard.token(), client.call("read", |log| log.len()).await);
+                client
+                    .call("append", move |log| {
+                        (log.last() < Some(&record)).then(|| log.push(record))
+                    })
+                    .await;
+                client.sleep(SECOND).await;
+            }
+            Err("lost".into())
+        });
+    let simulation = simulation
+        .invariant("unique", |log| log.is_sorted_by(|a, b| a.1 < b.1))
+        .duration(21 * SECOND);
+    let failure = simulation.regressions(directory.path()).try_run().unwrap_err();
+    assert!(
+        failure.invariant() == Some("unique") && failure.to_string().contains("held back"),
+        "{failure}"
+    );
+}
+
 #[test]
 fn faults_of_a_client_leave_the_others_alone() {
     // Whether the client restarts, loses its session, and misses ticks.
@@ -122,6 +151,13 @@ fn mistakes_in_a_test_get_a_remedy() {
         Ok(())
     });
     assert!(text.contains("Handle::executor"), "{text}");
+    let text = failure_of(async |client| {
+        let session = Session::new(client.handle(), SECOND).await?;
+        session.close().await?;
+        while Mutex::new(&session, "a")?.lock().await.is_err() {}
+        Ok(())
+    });
+    assert!(text.contains("without waiting"), "{text}");
 
     let directory = tempfile::tempdir().unwrap();
     let valid = || ledger(directory.path(), true);

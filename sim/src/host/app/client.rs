@@ -11,7 +11,6 @@ use super::process::Process;
 use crate::compat::to_named_broken;
 use crate::host::{Shared, lock};
 use crate::record::trace::shortened;
-use crate::scenario::client_fault::ClientWindow;
 
 /// Why a client has ended. It is restarted a second later.
 pub type ClientError = Box<dyn std::error::Error + Send + Sync>;
@@ -63,19 +62,24 @@ impl<S: Debug + Send + 'static> Client<S> {
         operation: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> T {
         let (Process { shared, client, .. }, state) = (self.process.clone(), self.state.clone());
-        let (there, back) = shared.tell(|world| {
-            world.client_reaches(client, ClientWindow::Call);
-            world.resource_latency(client)
-        });
+        let (called, [there, hold, back]) =
+            (shared.now(), shared.tell(|world| world.client_calls(client)));
         let (label, process) = (label.into(), self.process.clone());
         // A task, because a process can pause between two instructions: no check at an `await` can hold the call back.
         let call = madsim::task::spawn(async move {
             process.run(async {}).await?;
             shared.time.sleep(there).await;
+            if !hold.is_zero() {
+                tokio::select! {
+                    biased;
+                    () = process.overtaken.notified() => {}
+                    () = shared.time.sleep(hold) => {}
+                }
+            }
             if shared.world().has_ended() {
                 return None;
             }
-            shared.world().client_note(client, "call", &format!("{label} reaches the resource"));
+            shared.tell(|world| world.call_arrives(client, &label, called));
             let result = state.access(&shared, operation);
             shared.time.sleep(back).await;
             Some(result)
@@ -140,7 +144,10 @@ impl<S: Debug> RunState<S> {
         let mut due =
             (1..).zip(&self.invariants).filter(|(_, invariant)| is_end || !invariant.is_final);
         if let Some((number, invariant)) = due.find(|(_, invariant)| !(invariant.holds)(value)) {
-            let message = format!("does not hold for {}", shortened(&format!("{value:?}"), 2_000));
+            let message = format!(
+                "the invariant does not hold for {}",
+                shortened(&format!("{value:?}"), 2_000)
+            );
             let broken = to_named_broken(
                 &format!("A{number}"),
                 &invariant.name,

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Poll, ready};
 
 use lessor::Instant;
@@ -19,13 +20,24 @@ pub(super) struct Process {
     pub(super) shared: Shared,
     pub(super) client: usize,
     pub(super) reconnected: Arc<Notify>,
+    /// Shared with the client's earlier processes, whose calls may still be held.
+    pub(super) overtaken: Arc<Notify>,
+    /// Since a task last yielded.
+    clock_reads: Arc<AtomicU32>,
     /// Has no permits; closing it wakes all tasks.
     alive: Arc<Semaphore>,
 }
 
 impl Process {
-    pub(super) fn new(shared: Shared, client: usize) -> Self {
-        Self { shared, client, reconnected: Arc::default(), alive: Arc::new(Semaphore::new(0)) }
+    pub(super) fn new(shared: Shared, client: usize, previous: Option<&Self>) -> Self {
+        Self {
+            shared,
+            client,
+            reconnected: Arc::default(),
+            overtaken: previous.map(|it| it.overtaken.clone()).unwrap_or_default(),
+            clock_reads: Arc::default(),
+            alive: Arc::new(Semaphore::new(0)),
+        }
     }
 
     pub(super) fn kill(&self) {
@@ -47,6 +59,7 @@ impl Process {
                     return Poll::Pending;
                 };
                 if pause.is_zero() {
+                    self.clock_reads.store(0, Ordering::Relaxed);
                     return logging::capture(&self.shared, self.client, || task.as_mut().poll(cx));
                 }
                 ready!(Pin::new(sleep.insert(self.shared.time.sleep(pause))).poll(cx));
@@ -71,6 +84,12 @@ impl Process {
 
 impl Platform for Process {
     fn now(&self) -> Instant {
+        // Virtual time stands still during a poll, so such a loop would hang the test.
+        assert!(
+            self.clock_reads.fetch_add(1, Ordering::Relaxed) < 100_000,
+            "a client checked its clock or session 100,000 times without waiting; sleep in the loop, and leave it once \
+             the session is lost"
+        );
         self.shared.world().client_clock(self.client).read(self.shared.now())
     }
 
@@ -86,13 +105,12 @@ impl Platform for Process {
         self.shared.world().client_random(self.client)
     }
 
-    fn report(&self, milestone: Milestone) {
+    fn report(&self, milestone: Milestone<'_>) {
         match milestone {
             Milestone::Queued => self.announce(&RecipeEvent::Queued),
-            Milestone::Acquired => self.shared.tell(|world| {
-                world.client_note(self.client, "acquire", "acquires a lock or leadership");
-                world.client_reaches(self.client, ClientWindow::Acquire);
-            }),
+            Milestone::Acquired(name, token) => {
+                self.shared.tell(|world| world.client_acquires(self.client, name, token));
+            }
             Milestone::Checked => {
                 self.shared.tell(|world| world.client_reaches(self.client, ClientWindow::Check));
             }

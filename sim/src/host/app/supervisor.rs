@@ -29,10 +29,14 @@ impl Supervisor {
     pub(in crate::host) fn act(&mut self, task: ClientTask, shared: &Shared, services: &Services) {
         match task {
             ClientTask::Start(client) => {
-                self.start(&Process::new(shared.clone(), client), services.clone());
+                self.start(
+                    &Process::new(shared.clone(), client, self.processes.get(&client)),
+                    services.clone(),
+                );
             }
             ClientTask::Kill(client) => self.processes[&client].kill(),
             ClientTask::Reconnect(client) => self.processes[&client].reconnected.notify_waiters(),
+            ClientTask::ReleaseCalls(client) => self.processes[&client].overtaken.notify_waiters(),
             ClientTask::Respond(id, answer) => {
                 // The caller may have cancelled or died.
                 let _ = lock(&self.replies).remove(&id).map(|reply| reply.send(answer));
