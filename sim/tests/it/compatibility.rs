@@ -84,6 +84,19 @@ fn an_events_file_is_drawn() {
 }
 
 #[test]
+fn an_events_file_with_clients_is_drawn() {
+    let events = text("../events-2.jsonl");
+    assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@2");
+    assert_eq!(events_in(&picture(&events)), events);
+    let fields = |events: &str| -> BTreeSet<String> {
+        let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
+        clients.flat_map(|event| event.as_object().unwrap().clone()).map(|(key, _)| key).collect()
+    };
+    let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/lock-holder-is-paused.toml");
+    assert_eq!(fields(&sim(&["replay", scenario, "--events", "-"])), fields(&events));
+}
+
+#[test]
 fn new_events_have_all_released_fields() {
     let fields = |events: &str| {
         let mut fields = BTreeSet::new();
