@@ -147,7 +147,7 @@ bench-cluster:
     GO111MODULE=off GOPATH=${source%/src/*} GOCACHE=$work/go-cache \
         go build -o "$work/load" hosts/raft/benches/cluster/load.go
     released=$(hosts/raft/released bench)
-    RELEASED_BENCH=$released ETCD_LOAD=$work/load cargo bench --package lessor-raft
+    RELEASED_BENCH=$released ETCD_LOAD=$work/load cargo bench --package lessor-raft --bench cluster
 
 # It is not part of `check`: to build the tool takes as long as a third of all tests. CI does it beside the gate.
 # checks the advisories, licences and sources of all dependencies (deny.toml)

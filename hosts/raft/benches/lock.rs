@@ -1,0 +1,82 @@
+//! The handover of a lock beside a commit, on three members in one process. Each waiter has its own session.
+#![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
+
+use std::collections::VecDeque;
+use std::error::Error;
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use lessor::concurrency::{Mutex, Session};
+use lessor::driver::Handle;
+use lessor::{MemberId, Ttl};
+use tokio::time::sleep;
+
+const ROUNDS: usize = 300;
+const TTL: Ttl = Ttl::from_secs(15);
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let (mut addresses, mut members) = (Vec::new(), Vec::new());
+    for (id, port) in [1, 2, 3].map(|id| (MemberId(id), TcpListener::bind("127.0.0.1:0"))) {
+        addresses.push((id, port?.local_addr()?.to_string()));
+    }
+    for (id, _) in &addresses {
+        let path = directory.path().join(id.to_string());
+        members
+            .push(lessor_raft::open(lessor_raft::Config::new(*id, path, addresses.clone())).await?);
+    }
+    for waiters in [10, 1_000] {
+        measure(&members, waiters).await?;
+    }
+    Ok(())
+}
+
+async fn measure(members: &[Handle], waiters: usize) -> Result<(), Box<dyn Error>> {
+    let probe = Session::new(&members[0], TTL).await?;
+    let commit = |round: usize| members[round % 3].attach(probe.lease(), [round.to_string()]);
+    let enqueue = async |number: usize| {
+        let (member, name) = (&members[number % 3], waiters.to_string());
+        let session = Session::new(member, TTL).await?;
+        let mutex = Mutex::new(&session, name)?;
+        let waiter = tokio::spawn(async move { (mutex.lock().await, Instant::now()) });
+        // Until only its ticket is left.
+        let is_ticket = |item: &lessor::Item| item.to_string().contains("/ticket/");
+        while !member.items(session.lease(), None, 1).await?.iter().flatten().any(is_ticket) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        Ok::<_, Box<dyn Error>>((session, waiter))
+    };
+    let (mut holder, first) = enqueue(0).await?;
+    let (mut guard, mut queue) = (first.await?.0?, VecDeque::new());
+    for number in 1..=waiters {
+        queue.push_back(enqueue(number).await?);
+    }
+    let (mut commits, mut handovers) = (Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
+        let (session, next) = queue.pop_front().expect("it is refilled");
+        sleep(Duration::from_millis(5)).await;
+        let start = Instant::now();
+        commit(round).await?;
+        commits.push(start.elapsed());
+
+        sleep(Duration::from_millis(5)).await;
+        let start = Instant::now();
+        guard.unlock().await?;
+        let (next, acquired) = next.await?;
+        handovers.push(acquired - start);
+        holder.close().await?;
+        (holder, guard) = (session, next?);
+        queue.push_back(enqueue(waiters + 1 + round).await?);
+    }
+    let before = commit(0).await?;
+    sleep(TTL.as_duration()).await;
+    let idle = commit(0).await?.0 - before.0 - 1;
+    let [commit, handover] =
+        [commits, handovers].map(|mut times| *times.select_nth_unstable(ROUNDS / 2).1);
+    let ratio = handover.div_duration_f64(commit);
+    println!(
+        "{waiters} waiters: commit {commit:.2?}, handover {handover:.2?} ({ratio:.2} commits), {idle} entries while idle"
+    );
+    Ok(())
+}
