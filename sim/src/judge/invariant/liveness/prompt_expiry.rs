@@ -84,12 +84,14 @@ impl Invariant for PromptExpiry {
             Fact::Resumed | Fact::Scheduled => leadership.overdue = None,
             Fact::Stands { .. } => {
                 leadership.between_commands = true;
-                if self.may_expire(scene)
+                // After a backward step, no timer fires until the clock has caught up.
+                if !scene.clocks_steady && scene.clock < scene.latest {
+                    leadership.overdue = None;
+                } else if self.may_expire(scene)
                     && let Some((id, due)) = self.first_due(scene)
                 {
                     let (since, clock) =
                         *self.leadership(scene).overdue.get_or_insert((scene.now, scene.latest));
-                    // After a backward step, no timer fires until the clock has caught up.
                     let clock_runs =
                         scene.clocks_steady || scene.latest > clock.saturating_add(TOLERANCE);
                     if scene.now > since + TOLERANCE && clock_runs {
@@ -220,7 +222,12 @@ mod tests {
         history.holds(between_commands());
         history.at(5_000);
         history.holds(between_commands());
+        // Requests that were sent before the step raise the latest reading.
         history.latest = millis(12_011);
+        history.holds(between_commands());
+        at(&mut history, 12_011);
+        history.holds(between_commands());
+        at(&mut history, 12_022);
         assert_eq!(
             history.see(between_commands()).map_err(|broken| broken.property),
             Err(Property::L4a)
