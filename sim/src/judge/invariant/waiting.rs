@@ -29,6 +29,10 @@ impl Renewing {
         }
     }
 
+    pub(super) fn count(&self, member: MemberId) -> usize {
+        self.0.range((member, Ticket(0))..=(member, Ticket(u64::MAX))).count()
+    }
+
     pub(super) fn has(&self, member: MemberId, lease: LeaseId) -> bool {
         self.0.iter().any(|((of, _), id)| (*of, *id) == (member, lease))
     }

@@ -3,7 +3,7 @@
 //! Covers leases granted under this primary and never renewed, whose deadline is known exactly. Not
 //! checked while the rate limit or subscriber backpressure could delay expiry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use lessor::{Command, Instant, LeaseId, MemberId, Request};
@@ -24,6 +24,9 @@ struct Leadership {
     due: BTreeMap<LeaseId, Instant>,
     /// When the rate limit could last have applied.
     busy: Instant,
+    /// How many renews were pending at recent timers. A due lease that stays for one counts against the rate limit,
+    /// but is in no batch.
+    kept: VecDeque<(Instant, usize)>,
     /// When a lease was first seen overdue since the last timer: in true time, because requests
     /// carry their send time, and on the member's clock.
     overdue: Option<(Duration, Instant)>,
@@ -60,6 +63,11 @@ impl Invariant for PromptExpiry {
         let Some(leadership) = self.leaderships.get_mut(&member) else { return Ok(()) };
         if let Some(id) = decided {
             leadership.due.remove(&id);
+        }
+        if let Fact::Timer { .. } = fact
+            && let renews @ 1.. = self.renewing.count(member)
+        {
+            leadership.kept.push_back((scene.latest, renews));
         }
         match fact {
             Fact::Applied { entry, applied } => {
@@ -122,9 +130,11 @@ impl PromptExpiry {
     /// Whether neither backpressure nor the rate limit can delay expiry.
     fn may_expire(&mut self, scene: &Scene<'_>) -> bool {
         let waits = self.held.may_wait(scene, scene.latest);
-        let in_a_batch = scene.config.revoke_rate.get().div_ceil(2) as usize;
+        let in_a_batch = (scene.config.revoke_rate.get() / 2).max(1) as usize;
         let leadership = self.leadership(scene);
-        if scene.state.leases.len() > in_a_batch {
+        leadership.kept.retain(|(at, _)| at.saturating_add(A_SECOND) >= scene.latest);
+        let kept: usize = leadership.kept.iter().map(|(_, renews)| renews).sum();
+        if scene.state.leases.len() + kept > in_a_batch {
             leadership.busy = scene.latest;
         }
         !waits && scene.latest > leadership.busy.saturating_add(A_SECOND)
@@ -244,6 +254,21 @@ mod tests {
         history.holds(promoted());
         history.log(1, granted(7, 9_000));
         assert_eq!(timer(&mut history, 10_010), Err(Property::L4a));
+    }
+
+    #[test]
+    fn a_lease_that_stays_for_a_renew_counts_against_the_rate() {
+        // Two leases and one pending renew.
+        for (rate, verdict) in [(5, Ok(Checked::NotConcerned)), (6, Err(Property::L4a))] {
+            let mut history = primary();
+            history.config.revoke_rate = rate.try_into().unwrap();
+            history.log(2, granted(8, 8_900));
+            history.holds(Fact::Came { ticket: Ticket(1), request: &renew(8) });
+            at(&mut history, 9_900);
+            history.holds(Fact::Timer { idle: false });
+            history.holds(Fact::Decided { ticket: Ticket(1), answer: &Ok(renewed_for(8_900)) });
+            assert_eq!(timer(&mut history, 10_010), verdict, "at a rate of {rate}");
+        }
     }
 
     #[test]
