@@ -269,7 +269,7 @@ pub struct End {
     pub unsettled: Vec<MemberId>,
     /// A member of that majority whose host has keys of ended leases, long after it could delete them.
     pub with_old_keys: Option<MemberId>,
-    /// The time of the last fault, repair or election, or stall of a clock that the log uses.
+    /// The time of the last fault, repair, election or slow disk operation, or stall of a clock that the log uses.
     pub stable_since: Duration,
     /// How many proposals were lost on purpose.
     pub losses: u32,

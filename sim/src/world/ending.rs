@@ -98,7 +98,7 @@ impl World {
     /// Whether the host of a member should have been asked again by now to delete keys of leases that have ended.
     pub(super) fn keys_are_overdue(&self, member: MemberId) -> bool {
         let machine = self.machines.of(member);
-        let calm = self.stable_since.max(machine.since);
+        let calm = self.stable_since.max(machine.since).max(machine.slow_until);
         let due = machine.keys.due(calm).is_some_and(|due| due < self.now);
         let is_slow = |kind: &FaultKind| self.injected.lasting.has(*kind, member);
         due && machine.is_up() && !machine.paused && !DELAY_DELETIONS.iter().any(is_slow)

@@ -146,6 +146,9 @@ impl World {
         let change = log.commit + log.apply + log.confirm + self.scenario.disks.latency;
         let losses = self.injected.effective(FaultKind::Lose);
         let limited = self.deployment.conditions.iter().map(|(.., until)| self.now.min(*until));
+        // A slow disk operation outlasts the fault under which it began.
+        let slow = self.core().into_iter().map(|member| self.machines.of(member).slow_until);
+        let limited = limited.chain(slow.map(|until| self.now.min(until)));
         let end = End {
             owed,
             unsettled: self.unsettled(),
