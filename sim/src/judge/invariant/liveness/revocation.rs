@@ -1,12 +1,14 @@
 //! L1, timely revoke: under a stable primary, an unrenewed lease is gone from every connected
 //! member by its deadline plus retries, rate limiting and one commit. Checked at the end, and for
-//! each revoke after the faults, with no allowance for retries.
+//! each revoke after the faults, with no allowance for retries, unless a grant of the same ID was
+//! in flight at the deadline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{Command, Config, Instant, LeaseId, MemberId};
+use lessor::{Command, Config, Instant, LeaseId, MemberId, Proposal, Term};
 
+use crate::env::raft::Note;
 use crate::judge::invariant::{
     Broken, End, Fact, Invariant, Judgements, Property, Scene, left, promised,
 };
@@ -25,6 +27,8 @@ pub(crate) struct Revocation {
     core: Vec<MemberId>,
     /// When the faults that outlast the healing end: slow disk operations in flight, and later steps.
     faulty_until: BTreeMap<MemberId, Duration>,
+    /// Each primary's lost grants, by sequence number. To it they are in flight until it applies a later proposal.
+    lost_grants: BTreeMap<MemberId, BTreeMap<(Term, u64), LeaseId>>,
     /// The longest delay of a revoke that was due since then.
     latest: Option<(Duration, LeaseId)>,
 }
@@ -35,6 +39,13 @@ impl Invariant for Revocation {
     fn observe_fault(&mut self, event: &Event<'_>) {
         let (members, span) = match event.kind {
             Kind::Healed { core, .. } => return self.core = core.to_vec(),
+            Kind::Log(Note::Lost { member, proposal }) => {
+                if let Command::Grant { id, .. } = proposal.command {
+                    let lost = self.lost_grants.entry(*member).or_default();
+                    lost.insert((proposal.term, proposal.sequence), id);
+                }
+                return;
+            }
             Kind::SlowDisk(by) => (Vec::from_iter(event.member), by),
             Kind::Struck { fault, .. } if !self.core.is_empty() => {
                 (fault.members(), fault.span().map_or(Duration::ZERO, |span| span.0))
@@ -102,24 +113,20 @@ impl Invariant for Revocation {
                 if let Some((id, _)) = &applied.revoked {
                     self.note(scene, *id);
                 }
+                if let Some(proposal) = &entry.proposal {
+                    self.settle_grants(scene, proposal, &applied.leases);
+                }
                 let held = self.held.entry(scene.member).or_default();
                 if let Some((id, _)) = &applied.revoked {
                     held.remove(id);
                 }
                 if let Some(proposal) = &entry.proposal
                     && let Command::Grant { id, ttl } = proposal.command
+                    && applied.leases.contains(&id)
                 {
-                    let deadlines = self.leaderships.get_mut(&scene.member);
-                    if applied.leases.contains(&id) {
-                        held.insert(id, ());
-                        if let Some(deadlines) = deadlines {
-                            deadlines.insert(id, scene.latest.saturating_add(ttl.as_duration()));
-                        }
-                    } else if let Some(deadline) = deadlines.and_then(|all| all.get_mut(&id))
-                        && *deadline <= scene.latest
-                    {
-                        // A revoke behind this grant could have ended a new lease, so it waits for its retry.
-                        *deadline = deadline.saturating_add(scene.config.retry_interval);
+                    held.insert(id, ());
+                    if let Some(deadlines) = self.leaderships.get_mut(&scene.member) {
+                        deadlines.insert(id, scene.latest.saturating_add(ttl.as_duration()));
                     }
                 }
                 self.peak_leases = self.peak_leases.max(held.len());
@@ -140,6 +147,30 @@ impl Invariant for Revocation {
 }
 
 impl Revocation {
+    /// Ends the grants that this proposal shows to have had no effect: lost ones, and itself if it is a duplicate. A
+    /// revoke behind one could have ended a new lease, so a lease that is due waits for its next retry.
+    fn settle_grants(
+        &mut self,
+        scene: &Scene<'_>,
+        proposal: &Proposal,
+        changed: &BTreeSet<LeaseId>,
+    ) {
+        let Some(deadlines) = self.leaderships.get_mut(&scene.member) else { return };
+        let duplicate = match proposal.command {
+            Command::Grant { id, .. } if !changed.contains(&id) => Some(id),
+            _ => None,
+        };
+        let earlier = (proposal.term, 0)..(proposal.term, proposal.sequence);
+        let lost = self.lost_grants.entry(scene.member).or_default();
+        for id in lost.extract_if(earlier, |_, _| true).map(|(_, id)| id).chain(duplicate) {
+            if let Some(deadline) = deadlines.get_mut(&id)
+                && *deadline <= scene.latest
+            {
+                *deadline = scene.latest.saturating_add(scene.config.retry_interval);
+            }
+        }
+    }
+
     /// Records the delay of a revoke that was due without faults.
     fn note(&mut self, scene: &Scene<'_>, id: LeaseId) {
         let deadline =
@@ -271,7 +302,7 @@ mod tests {
     fn a_duplicate_grant_excuses_one_retry_only_if_it_was_in_flight_at_the_deadline() {
         let late = Err(Property::L1);
         for (grant, revoke, verdict) in
-            [(10_001, 16_000, Ok(Checked::Holds)), (10_001, 16_001, late), (9_999, 16_000, late)]
+            [(10_001, 16_001, Ok(Checked::Holds)), (10_001, 16_002, late), (9_999, 16_000, late)]
         {
             let mut history = granted_on_both();
             history.healed = Some(Duration::ZERO);
@@ -289,6 +320,31 @@ mod tests {
                 verdict,
                 "{grant}, {revoke}"
             );
+        }
+    }
+
+    #[test]
+    fn a_lost_grant_excuses_one_retry_only_if_no_proposal_followed_it_by_the_deadline() {
+        let late = Err(Property::L1);
+        for (next, revoke, verdict) in
+            [(10_001, 16_001, Ok(Checked::Holds)), (10_001, 16_002, late), (9_999, 16_000, late)]
+        {
+            let mut history = granted_on_both();
+            history.healed = Some(Duration::ZERO);
+            let proposal = Proposal { term: Term(1), sequence: 1, command: granted(7, 1) };
+            history.fault(Kind::Log(&Note::Lost { member: MemberId(1), proposal }));
+            let nothing = Command::Checkpoint { checkpoints: Vec::new() };
+            for (at, index, command) in
+                [(1, 1, nothing.clone()), (next, 2, nothing), (revoke, 3, revoked(7))]
+            {
+                history.at(at);
+                for member in [1, 2] {
+                    history.on(member);
+                    history.log(index, command.clone());
+                }
+            }
+            let found = ended(&mut history, 60_000).map_err(|b| b.property);
+            assert_eq!(found, verdict, "{next}, {revoke}");
         }
     }
 
