@@ -25,6 +25,8 @@ pub(super) trait Rule: Default + Send + 'static {
 
     fn on_entry(&mut self, _now: Duration, _entry: &Entry) {}
 
+    fn on_fact(&mut self, _sessions: &Sessions, _scene: &Scene<'_>, _fact: &Fact<'_>) {}
+
     fn on_end(&mut self, _sessions: &Sessions, _end: &End) -> Check {
         Check::skip()
     }
@@ -98,6 +100,7 @@ impl<R: Rule> Checker for Recipe<R> {
     }
 
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
+        self.rule.on_fact(&self.sessions, scene, fact);
         // Not `Kind::Committed`: a crash can still take that entry from a local log.
         if let Fact::Agreed { entry, applied } = fact {
             self.on_agreed(scene.now, entry, applied.revoked.as_ref().map(|(id, _)| *id));
@@ -117,6 +120,10 @@ impl<R: Rule> Checker for Recipe<R> {
 impl Sessions {
     fn attempt(&self, client: &str) -> Option<Attempt> {
         self.live.get(client)?.attempt
+    }
+
+    fn is_live(&self, lease: LeaseId) -> bool {
+        self.live.values().any(|session| session.lease == lease)
     }
 
     /// The other clients' attempts at the same lock or election.

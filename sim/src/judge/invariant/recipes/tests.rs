@@ -1,11 +1,14 @@
 //! A canary for each rule, beside the nearest history that it must accept.
 
+use std::num::NonZeroU32;
+
 use lessor::driver::WatchEvent;
-use lessor::{Command, Instant, MemberId, Proposal, Term, Ttl};
+use lessor::{Command, Config, Instant, MemberId, Proposal, Request, Term, Ttl};
 
 use super::super::harness::fails;
 use super::*;
 use crate::judge::RecipeEvent::{Acquired, Opened, Queued, Released, Waits, Watched};
+use crate::model::State;
 
 /// Methods return whether the checker fails.
 struct Run<R>(Recipe<R>, u64);
@@ -36,6 +39,28 @@ impl<R: Rule> Run<R> {
         fails::<Recipe<R>>(&self.0.on_event(&event))
     }
 
+    /// A fact of a member with one permit.
+    fn fact(&mut self, secs: u64, fact: &Fact<'_>) {
+        let (now, mut config) = (Duration::from_secs(secs), Config::default());
+        config.queue = NonZeroU32::MIN;
+        let scene = Scene {
+            now,
+            lessees: now,
+            clocks_hold: true,
+            clocks_steady: true,
+            healed: None,
+            bound_ppm: 0,
+            member: MemberId(1),
+            clock: Instant::ZERO,
+            has_queue: true,
+            latest: Instant::ZERO,
+            renewed_and_gone: &BTreeSet::new(),
+            state: &State::default(),
+            config: &config,
+        };
+        assert!(!self.0.on_fact(&scene, fact).is_failure());
+    }
+
     fn commit(&mut self, command: Command) {
         self.1 += 1;
         let revoked = if let Command::Revoke { id } = command { Some(id) } else { None };
@@ -47,6 +72,10 @@ impl<R: Rule> Run<R> {
 
 fn lease(id: i64) -> LeaseId {
     LeaseId::new(id).unwrap()
+}
+
+fn healthy_end() -> End {
+    End { primary: Some(MemberId(1)), owed: true, ..End::default() }
 }
 
 #[test]
@@ -93,18 +122,7 @@ fn a_watch_must_not_skip_a_change() {
 
 #[test]
 fn neither_waiters_nor_their_items_may_remain() {
-    let end = End {
-        primary: Some(MemberId(1)),
-        connected: Vec::new(),
-        owed: true,
-        unsettled: Vec::new(),
-        with_old_keys: None,
-        stable_since: Duration::ZERO,
-        losses: 0,
-        unanswered: Vec::new(),
-        clock: Instant::ZERO,
-        latency: Duration::ZERO,
-    };
+    let end = healthy_end();
     let mut run = Run::<wake_up::WakeUp>::new();
     assert!(!run.event(10, Kind::Ended(&end)) && run.event(60, Kind::Ended(&end)));
     assert!(
@@ -112,4 +130,22 @@ fn neither_waiters_nor_their_items_may_remain() {
     );
     run.commit(Command::Attach { id: lease(1), items: vec!["lessor.queue/left".into()] });
     assert!(run.event(60, Kind::Ended(&end)));
+}
+
+#[test]
+fn only_a_sessions_timeout_behind_a_full_queue_excuses_a_waiter() {
+    let detach = |id| Request::Detach { id: lease(id), items: Vec::new() };
+    let renew = Request::Renew { id: lease(9) };
+    for (ahead, request, secs, is_wrong) in [
+        (detach(9), detach(1), 41, false),
+        (detach(9), detach(1), 40, true),
+        (detach(9), detach(8), 41, true),
+        (renew, detach(1), 41, true),
+    ] {
+        let mut run = Run::<wake_up::WakeUp>::new();
+        run.fact(30, &Fact::Sent { call: 1, request: &ahead });
+        run.fact(30, &Fact::Sent { call: 2, request: &request });
+        run.fact(secs, &Fact::GivenUp { call: 2, request: &request });
+        assert_eq!(run.event(60, Kind::Ended(&healthy_end())), is_wrong, "{request} at {secs} s");
+    }
 }
