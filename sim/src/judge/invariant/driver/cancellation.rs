@@ -1,17 +1,19 @@
 //! S9f, cancellation: a running member releases a cancelled request immediately. Otherwise it would
 //! leak memory and delay shutdown. Not checked while an identical request is pending, since the two
-//! cannot be told apart.
+//! cannot be told apart. A live keep-alive guard may always have a renew pending.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{MemberId, Request, Ticket};
+use lessor::{LeaseId, MemberId, Request, Ticket};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Broken, Fact, GuardNews, Invariant, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Cancellation {
     members: BTreeMap<MemberId, Requests>,
+    /// The leases with a live guard, which renews without a [`Fact::Sent`].
+    guarded: BTreeSet<LeaseId>,
 }
 
 /// The requests that were sent to a member.
@@ -27,7 +29,7 @@ struct Requests {
 }
 
 impl Invariant for Cancellation {
-    wants!(Came Forgot GivenUp Left Opened Replaced Resumed Scheduled Sent Stands Told);
+    wants!(Came Forgot GivenUp Guard Left Opened Replaced Resumed Scheduled Sent Stands Told);
 
     fn observe(
         &mut self,
@@ -45,10 +47,18 @@ impl Invariant for Cancellation {
             }
             Fact::GivenUp { call, request } => {
                 requests.wanted.remove(call);
-                if requests.wanted.values().all(|other| other != *request) {
+                let is_guarded =
+                    matches!(request, Request::Renew { id } if self.guarded.contains(id));
+                if !is_guarded && requests.wanted.values().all(|other| other != *request) {
                     let same = requests.admitted.iter().filter(|(_, admitted)| admitted == request);
                     requests.cancelled.extend(same.map(|(ticket, _)| (*ticket, scene.now)));
                 }
+            }
+            Fact::Guard { lease, news: GuardNews::Lives { .. } } => {
+                self.guarded.insert(*lease);
+            }
+            Fact::Guard { lease, news: GuardNews::Lost { .. } | GuardNews::Dropped } => {
+                self.guarded.remove(lease);
             }
             Fact::Came { ticket, request } => {
                 requests.admitted.insert(*ticket, (*request).clone());
@@ -92,7 +102,7 @@ const TOLERANCE: Duration = Duration::from_millis(100);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{History, renew};
+    use crate::judge::invariant::harness::{History, lease, renew};
 
     const TICKET: Ticket = Ticket(1);
 
@@ -129,6 +139,19 @@ mod tests {
     #[test]
     fn one_that_another_client_waits_for_may_stay() {
         assert_eq!(given_up_by_one_of(2).verdict_at(60_000), None);
+    }
+
+    #[test]
+    fn a_renew_may_stay_only_while_its_lease_has_a_guard() {
+        for (news, verdict) in [(GuardNews::Looks, None), (GuardNews::Dropped, Some(Property::S9f))]
+        {
+            let mut history = History::<Cancellation>::default();
+            history.holds(Fact::Guard { lease: lease(7), news: GuardNews::Lives { call: 1 } });
+            history.holds(Fact::Guard { lease: lease(7), news });
+            history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
+            history.holds(Fact::GivenUp { call: 2, request: &renew(7) });
+            assert_eq!(history.verdict_at(1_000), verdict);
+        }
     }
 
     #[test]
