@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use lessor::{MemberId, Request};
+use lessor::{MemberId, Request, Ticket};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
@@ -21,8 +21,8 @@ pub(crate) struct TimerStorm {
 struct Second {
     /// Each wake-up, with the lease count.
     timers: VecDeque<(Duration, usize)>,
-    /// When each response was decided, possibly by a timeout. A stalled disk can delay sending it.
-    responses: VecDeque<Duration>,
+    /// When each response was decided, possibly by a timeout, and when it timed out waiting for a stalled disk.
+    responses: VecDeque<(Duration, Ticket)>,
     /// When each listing index was invalidated, so that the next listing rebuilds it.
     invalidations: VecDeque<Duration>,
     /// Whether the member has ever received a listing. Until then it has no index.
@@ -30,7 +30,7 @@ struct Second {
 }
 
 impl Invariant for TimerStorm {
-    wants!(Came Decided Promoted Timer);
+    wants!(Came Decided Promoted Timer Told);
 
     fn observe(
         &mut self,
@@ -45,10 +45,21 @@ impl Invariant for TimerStorm {
                 return Err(Broken::new(Property::S12, what));
             }
             Fact::Timer { idle: false } => self.last.entry(scene.member).or_default(),
-            Fact::Decided { .. } => {
+            Fact::Decided { ticket, .. } => {
                 let second = self.last.entry(scene.member).or_default();
                 second.forget(scene.now);
-                second.responses.push_back(scene.now);
+                second.responses.push_back((scene.now, *ticket));
+                return Ok(());
+            }
+            Fact::Told { ticket, .. } => {
+                // A refusal that times out before it is durable is not decided again.
+                let second = self.last.entry(scene.member).or_default();
+                let by_timer = second.timers.back().is_some_and(|(at, _)| *at == scene.now);
+                let mut recent =
+                    second.responses.iter().rev().take_while(|(at, _)| *at == scene.now);
+                if by_timer && !recent.any(|(_, decided)| decided == ticket) {
+                    second.responses.push_back((scene.now, *ticket));
+                }
                 return Ok(());
             }
             Fact::Came { request: Request::Leases { .. }, .. } => {
@@ -87,7 +98,7 @@ impl Second {
     fn forget(&mut self, now: Duration) {
         let over = |at: &Duration| now.saturating_sub(*at) >= Duration::from_secs(1);
         while self.timers.pop_front_if(|(at, _)| over(at)).is_some() {}
-        while self.responses.pop_front_if(|at| over(at)).is_some() {}
+        while self.responses.pop_front_if(|(at, _)| over(at)).is_some() {}
         while self.invalidations.pop_front_if(|at| over(at)).is_some() {}
     }
 
@@ -157,5 +168,23 @@ mod tests {
         assert_eq!(allowed(true, 0, 0), base + 30);
         assert_eq!(allowed(true, 5, 0), base + 80);
         assert_eq!(allowed(true, 5, 1_000), base + 30, "old promotions do not count");
+    }
+
+    #[test]
+    fn a_response_that_a_timer_sends_excuses_one_wake_up() {
+        for (timers, verdict) in [(1, Ok(())), (2, Err(Property::L9))] {
+            let mut history = History::<TimerStorm>::default();
+            let found = (1..=100).try_for_each(|number| {
+                history.at(number);
+                for _ in 0..timers {
+                    history.see(Fact::Timer { idle: false })?;
+                }
+                let (ticket, index) = (Ticket(number), lessor::LogIndex(0));
+                history
+                    .see(Fact::Told { ticket, asked: true, speaks_of: index, durable: index })
+                    .map(drop)
+            });
+            assert_eq!(found.map_err(|broken| broken.property), verdict);
+        }
     }
 }
