@@ -285,6 +285,12 @@ impl Raft {
         LogIndex(self.committed.len() as u64)
     }
 
+    /// The term and index of a member's last entry. It rejects a candidate with less.
+    pub(crate) fn last_of(&self, member: MemberId) -> (Term, LogIndex) {
+        let peer = self.peer(member);
+        (peer.last_term(), peer.last())
+    }
+
     /// The committed entries after an index.
     pub fn committed_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
         let index = usize::try_from(index.0).expect("a log fits into memory");
