@@ -124,7 +124,7 @@ impl Cluster {
                     handle.abort();
                     let shared = self.shared.clone();
                     let at = shared.now();
-                    let at_once = AT_ONCE + shared.world().processor_wait(member);
+                    let at_once = AT_ONCE + shared.world().time_to_run(member);
                     madsim::task::spawn(async move {
                         if madsim::time::timeout(at_once, running).await.is_err() {
                             shared.tell(|world| world.ignores_abort(member, at));

@@ -65,6 +65,8 @@ pub(super) struct Machine {
     pub(super) reset_at: Duration,
     /// When the slow disk operations in flight end, and those of them that count as a hang.
     pub(super) slow_until: Duration,
+    /// When its engine's last wait for a processor ends.
+    pub(super) starved_until: Duration,
     pub(super) hung_until: Duration,
     /// The bytes whose writing was already timed.
     pub(super) bytes_timed: u64,
@@ -256,6 +258,7 @@ impl Machine {
             closed_at: None,
             reset_at: Duration::ZERO,
             slow_until: Duration::ZERO,
+            starved_until: Duration::ZERO,
             hung_until: Duration::ZERO,
             bytes_timed: 0,
             clock_stepped_back: false,
@@ -304,6 +307,7 @@ impl Machine {
     pub(super) fn loses_its_process(&mut self) {
         self.committing = 0;
         (self.slow_until, self.hung_until) = (Duration::ZERO, Duration::ZERO);
+        self.starved_until = Duration::ZERO;
         self.write_failed = false;
     }
 

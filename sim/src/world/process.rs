@@ -41,9 +41,16 @@ impl World {
     pub(crate) fn processor_wait(&mut self, member: MemberId) -> Duration {
         let wait = self.injected.lasting.starved(member);
         if !wait.is_zero() {
+            self.machines.of_mut(member).starved_until = self.now + wait;
             self.injected.meets_member(FaultKind::Starve, member);
         }
         wait
+    }
+
+    /// How long until a member's engine runs, if it is woken now. A wait in progress outlasts its fault.
+    pub(crate) fn time_to_run(&mut self, member: MemberId) -> Duration {
+        let in_progress = self.machines.of(member).starved_until.saturating_sub(self.now);
+        in_progress.max(self.processor_wait(member))
     }
 
     /// It has one.
