@@ -35,13 +35,11 @@ impl Raft {
             }
             Message::Voted(_) => {}
             Message::Append(append) => self.appends(now, from, to, old, append),
+            Message::Install(..) if old => self.reject_stale(to, from),
             Message::Install(index, at, round) => {
-                if !old {
-                    self.follow(to, from);
-                    self.take_state(to, index, at);
-                }
-                let matched = if old { LogIndex(0) } else { index };
-                self.answer(to, from, matched, !old, round);
+                self.follow(to, from);
+                self.take_state(to, index, at);
+                self.answer(to, from, index, true, round);
             }
             Message::Appended { matched, agrees, committed, round } if !old => {
                 self.appended(now, from, to, (matched, agrees, committed, round));
@@ -250,7 +248,7 @@ impl Raft {
 
     fn appends(&mut self, now: Duration, from: MemberId, to: MemberId, old: bool, append: Append) {
         if old {
-            return self.answer(to, from, LogIndex(0), false, append.round);
+            return self.reject_stale(to, from);
         }
         self.follow(to, from);
         let (previous, count) = (append.previous, append.entries.len() as u64);
@@ -293,6 +291,12 @@ impl Raft {
             self.notes.push(Note::Overwritten { member: to, count: dropped, revokes });
         }
         self.answer(to, from, matched, true, append.round);
+    }
+
+    /// Tells the sender of a message from an earlier term the current one. It may lead that term too, and would take
+    /// its old round for an acknowledgement of as many new ones.
+    fn reject_stale(&mut self, member: MemberId, sender: MemberId) {
+        self.answer(member, sender, LogIndex(0), false, 0);
     }
 
     fn appended(
