@@ -18,7 +18,9 @@ pub(super) struct MemberRecording {
     is_slow: bool,
     /// Whether the recorder withheld pending data.
     is_silent: bool,
-    /// The time of an input that must be recorded, because the backlog was empty.
+    /// The time of the first input after the backlog was last emptied.
+    emptied_at: Instant,
+    /// The time up to which inputs must be recorded, because the backlog was empty.
     resumed_at: Option<Instant>,
 }
 
@@ -54,15 +56,20 @@ impl MemberRecording {
             expected: Summary::default(),
             is_slow,
             is_silent: false,
+            emptied_at: clock,
             resumed_at: None,
         }
     }
 
     pub(super) fn input(&mut self, clock: Instant, input: &MemberInput) {
         self.expected.input(clock);
-        // The first input after a gap only triggers a snapshot.
-        if self.expected.inputs > SLOW_TURN && self.expected.inputs % SLOW_TURN == 2 {
-            self.resumed_at = Some(clock);
+        // One of two inputs is recorded: the first either ends a gap with a snapshot, or may fill the backlog again.
+        match self.expected.inputs % SLOW_TURN {
+            1 => self.emptied_at = clock,
+            2 if self.expected.inputs > SLOW_TURN => {
+                self.resumed_at = Some(self.emptied_at.min(clock))
+            }
+            _ => {}
         }
         self.recorder.before(clock, input);
     }
