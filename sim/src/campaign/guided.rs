@@ -31,17 +31,21 @@ enum Feature {
 impl Corpus {
     /// Notes what a scenario has reached, and keeps the scenario if some of it is new.
     pub fn learn(&mut self, scenario: &Scenario, report: &Report) {
+        if self.note(report) {
+            self.kept.push(scenario.clone());
+        }
+    }
+
+    /// Notes what a run has reached, and returns whether some of it is new.
+    pub(super) fn note(&mut self, report: &Report) -> bool {
         let before = self.seen.len();
         let marks = report.marks.iter().enumerate().filter(|(_, count)| **count > 0);
         self.seen.extend(marks.map(|(mark, count)| Feature::Mark(mark, count.ilog2() / 4)));
         self.seen.extend(report.reach.struck.keys().map(|cell| Feature::Cell(*cell)));
         self.seen.extend(report.reach.states.iter().map(|state| Feature::State(*state)));
-        if self.seen.len() == before {
-            self.idle += 1;
-        } else {
-            self.idle = 0;
-            self.kept.push(scenario.clone());
-        }
+        let is_new = self.seen.len() > before;
+        self.idle = if is_new { 0 } else { self.idle + 1 };
+        is_new
     }
 
     /// How many runs in a row brought nothing new.

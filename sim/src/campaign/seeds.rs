@@ -238,7 +238,12 @@ pub fn fuzz(
         begun(seed);
         let changed = if plan.guided { corpus().mutated(seed) } else { None };
         let (outcome, scenario, report, verified) = run(plan, seed, changed);
-        corpus().learn(&scenario, &report);
+        // Scenarios are large, and only a guided campaign needs them again.
+        if plan.guided {
+            corpus().learn(&scenario, &report);
+        } else {
+            corpus().note(&report);
+        }
         let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);
         if !outcome.fingerprint.is_empty() {
             *failures.entry(outcome.fingerprint.clone()).or_default() += 1;
