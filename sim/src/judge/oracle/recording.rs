@@ -67,7 +67,7 @@ impl MemberRecording {
         match self.expected.inputs % SLOW_TURN {
             1 => self.emptied_at = clock,
             2 if self.expected.inputs > SLOW_TURN => {
-                self.resumed_at = Some(self.emptied_at.min(clock))
+                self.resumed_at = Some(self.emptied_at.min(clock));
             }
             _ => {}
         }
