@@ -22,6 +22,8 @@ use crate::model::Store;
 const KEYS: TableDefinition<&[u8], u64> = TableDefinition::new("host.keys");
 /// Under no key: the index of a snapshot that is about to replace everything.
 const REPLACED_AT: TableDefinition<(), u64> = TableDefinition::new("host.replaced-at");
+/// Under no key: `KeyedStore::tidied`, since those keys are still gone after a restart.
+const TIDIED: TableDefinition<(), u64> = TableDefinition::new("host.tidied");
 
 /// The store of a member, and the keys of its host.
 pub(super) struct KeyedStore {
@@ -170,10 +172,23 @@ impl KeyedStore {
             }
             Ok(())
         })?;
-        if replaced {
+        if replaced && self.tidied != self.left() {
             self.tidied = self.left();
+            let mut write = self.database.begin_write()?;
+            write.set_durability(Durability::None)?;
+            write.open_table(TIDIED)?.insert((), self.tidied as u64)?;
+            write.commit()?;
         }
         Ok(())
+    }
+
+    fn read_tidied(&self) -> Result<usize, redb::Error> {
+        let count = match self.database.begin_read()?.open_table(TIDIED) {
+            Ok(table) => table.get(())?.map_or(0, |count| count.value()),
+            Err(redb::TableError::TableDoesNotExist(_)) => 0,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(usize::try_from(count).unwrap_or(usize::MAX))
     }
 
     /// How many items of ended leases are to be deleted.
@@ -238,6 +253,7 @@ impl Backend for KeyedStore {
         self.applied = stored.applied;
         self.held = Store::default();
         self.held.items = stored.snapshot.items.iter().cloned().collect();
+        self.tidied = self.read_tidied().map_err(failed)?;
         self.tidy().map_err(failed)?;
         self.compare(true).map_err(failed)?;
         Ok(stored)
