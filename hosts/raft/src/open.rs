@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lessor::backend::RedbBackend;
+use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::{Driver, Handle, Runtime, TokioRuntime};
 use tracing::{Instrument as _, info_span};
 
@@ -42,6 +42,26 @@ pub async fn open(config: Config) -> Result<Handle, OpenError> {
 ///
 /// As [`open`] does.
 pub async fn open_with_group(config: Config) -> Result<(Handle, Group), OpenError> {
+    open_with_backend(config, |store| store).await
+}
+
+/// Does the same as [`open_with_group`], on the backend that `wrap` puts around the member's store. It sees every
+/// transaction in log order, lease changes included, and can act before and after its commit.
+///
+/// The wrapper must pass each call on, in particular [`Backend::whole_state`]. The host's part of a snapshot bypasses
+/// it: after a commit that [resets](lessor::Transaction::reset) the store, read it with [`Backend::host_state`].
+///
+/// # Errors
+///
+/// See [`OpenError`].
+///
+/// # Panics
+///
+/// As [`open`] does.
+pub async fn open_with_backend<B: Backend>(
+    config: Config,
+    wrap: impl FnOnce(Box<dyn Backend>) -> B,
+) -> Result<(Handle, Group), OpenError> {
     // Not the salt of the leases, which a program may have fixed.
     let seed = lessor::Config::default().with_drawn_keys().id_salt.unwrap_or(config.member.0);
     let startup = Startup::new(config.clone(), Arc::new(TokioPlatform::current()), seed)?;
@@ -58,7 +78,7 @@ pub async fn open_with_group(config: Config) -> Result<(Handle, Group), OpenErro
     let (log, server) = runtime.run_blocking(open_log).await?;
     let (group, leases) = (log.group(), config.leases.with_drawn_keys());
 
-    let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
+    let (handle, driver) = Driver::open(&leases, runtime, wrap(Box::new(backend)), log).await?;
     // The handles report how it ends.
     drop(tokio::spawn(driver.run().instrument(span)));
     Ok((server.serve(handle), group))

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use lessor::backend::{Backend, RedbBackend, Stored};
 use lessor::driver::{LogError, LogEvent};
 use lessor::{Instant, LogIndex, Member, MemberInput, Output, StateAt, Transaction};
+use redb::Database;
 
 use crate::storage::backup::NewFile;
 use crate::storage::disk::{self, Saved};
@@ -30,8 +31,25 @@ pub fn leave_group(
     path: impl AsRef<Path>,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
 ) -> Result<(), OpenError> {
+    leave_group_with_backend(path, prepare, |store| store)
+}
+
+/// Does the same as [`leave_group`], for a member that is opened by [`open_with_backend`](crate::open_with_backend).
+///
+/// # Errors
+///
+/// Those of [`leave_group`].
+pub fn leave_group_with_backend<B: Backend>(
+    path: impl AsRef<Path>,
+    prepare: impl FnOnce(RedbBackend) -> RedbBackend,
+    wrap: impl FnOnce(Box<dyn Backend>) -> B,
+) -> Result<(), OpenError> {
     let path = path.as_ref();
-    detach(prepare(open_existing(path)?), LogIndex(0)).map(drop).map_err(failed(path))
+    let store = prepare(open_existing(path)?).synced_by_host();
+    let database = store.database();
+    detach_backend(&database, &mut wrap(Box::new(store)), LogIndex(0))
+        .map(drop)
+        .map_err(failed(path))
 }
 
 /// Creates `store` from a [backup](crate::Admin::backup), or from the store of a stopped member, which is not changed.
@@ -89,15 +107,21 @@ fn failed<E: Into<LogError>>(path: &Path) -> impl FnOnce(E) -> OpenError {
 
 /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
 pub fn detach(leases: RedbBackend, min_index: LogIndex) -> Result<LogIndex, LogError> {
-    let mut leases = leases.synced_by_host();
-    let database = leases.database();
-    if let Some(saved) = disk::load(&database)? {
-        apply(&mut leases, saved)?;
+    detach_backend(&leases.database(), &mut leases.synced_by_host(), min_index)
+}
+
+fn detach_backend(
+    database: &Database,
+    leases: &mut dyn Backend,
+    min_index: LogIndex,
+) -> Result<LogIndex, LogError> {
+    if let Some(saved) = disk::load(database)? {
+        apply(leases, saved)?;
     }
     let Stored { applied: after, digest, .. } = leases.load()?;
     let applied = after.max(min_index);
     leases.commit(Transaction { after, applied, digest, reset: false, changes: Vec::new() })?;
-    disk::delete(&database)?;
+    disk::delete(database)?;
     Ok(applied)
 }
 
@@ -109,7 +133,7 @@ pub fn strip_log(mut store: RedbBackend) -> Result<LogIndex, LogError> {
 }
 
 /// Brings leases to the end of their log.
-fn apply(leases: &mut RedbBackend, saved: Saved) -> Result<(), LogError> {
+fn apply(leases: &mut dyn Backend, saved: Saved) -> Result<(), LogError> {
     let state = StateAt::from(leases.load()?);
     let mut member = Member::new(&lessor::Config::default(), &state)?;
     let mut inputs: VecDeque<MemberInput> = peer::unapplied(saved, state.applied)?

@@ -104,6 +104,9 @@ impl Handle {
     /// it is safe to call it again after [`RequestError::Unknown`] or after a restart. A lease that is found keeps its
     /// TTL and its deadline. Renew it to know how long it lasts; it may have expired already and wait for its revoke.
     ///
+    /// The index in the response is at least that of every change that was acknowledged before the call. Finding a lease
+    /// writes nothing, so a host can use a permanent one to get a read index for its own tables.
+    ///
     /// If the lease has ended meanwhile, a new one with the same ID is granted. So do not reuse a request ID after you
     /// have revoked its lease, and let all calls with it end before you revoke the lease.
     ///
