@@ -37,7 +37,6 @@ pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -
         seed,
         may_miss: true,
         forwards: empty.members > 1,
-        store: PartName::JOURNAL,
         ending: Some(Ending { at: until, core: Vec::new() }),
         steps: client_faults(draw, clients, until),
         ..empty.clone()
@@ -57,7 +56,10 @@ pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -
     scenario.steps.sort_by_key(|step| step.at);
     match empty.members {
         1 => scenario.on_log(PartName::LOCAL),
-        _ if seed % 10 == 9 => scenario.on_log(PartName::RAFT),
+        // The modelled log cannot make a snapshot of an application's tables.
+        _ if seed % 10 == 9 || empty.store == PartName::APPLICATION => {
+            scenario.on_log(PartName::RAFT)
+        }
         _ => scenario,
     }
 }

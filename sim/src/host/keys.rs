@@ -43,7 +43,7 @@ pub(super) struct KeyedStore {
 #[derive(Clone)]
 pub(super) struct KeyHost {
     shared: Shared,
-    member: MemberId,
+    pub(super) member: MemberId,
     /// The keys that a lease gets in the transaction that is being committed. They stay, whatever held them.
     given: Arc<Mutex<BTreeSet<Item>>>,
     /// The leases whose keys it was asked to delete since the last check.
@@ -68,8 +68,12 @@ impl KeyHost {
     }
 
     /// Wraps the store as `lessor_raft::open` does, if the member runs that way.
-    pub(super) fn open_streaming(&self, mount: &Mount) -> Result<Box<dyn Backend>, BackendError> {
-        let store = self.open(mount)?;
+    pub(super) fn open_streaming(
+        &self,
+        mount: &Mount,
+        prepare: fn(RedbBackend) -> RedbBackend,
+    ) -> Result<Box<dyn Backend>, BackendError> {
+        let store = prepare(self.open(mount)?);
         if !self.shared.world().has_streams() {
             return Ok(Box::new(store));
         }

@@ -171,9 +171,14 @@ impl Testbed {
                     let shared = Shared::new(inside, give_up);
                     let changed = shared.changed.clone();
                     shared.world().set_faults(faults, move || changed.notify_one());
-                    Cluster::new(shared, parts, app::Supervisor::new(application.new_run()))
-                        .run()
-                        .await
+                    let run = application.new_run();
+                    Cluster::new(
+                        shared,
+                        parts.wrapped_by(run.wrap_store.clone()),
+                        app::Supervisor::new(run),
+                    )
+                    .run()
+                    .await
                 })
             };
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));

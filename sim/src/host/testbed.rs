@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Seat;
-use super::app::{AnyApplication, recipes};
+use super::app::{AnyApplication, WrapStore, recipes};
 use super::driver::DriverHost;
 use super::keys::{KeyHost, KeyedStore};
 use super::log::{AnyLog, LogSeat};
@@ -87,6 +87,15 @@ pub(super) struct Parts {
     pub(super) log: Option<Arc<LogOpener>>,
 }
 
+impl Parts {
+    /// Puts the application's wrapper around each store that is opened.
+    pub(super) fn wrapped_by(self, wrap: Arc<WrapStore>) -> Self {
+        let open = self.open.clone();
+        let open = move |disk, host: KeyHost| Ok(wrap(host.member, open(disk, host)?));
+        Self { open: Arc::new(open), ..self }
+    }
+}
+
 /// A [`Host`] of any type.
 pub(super) trait AnyHost: Send + Sync {
     fn run<'a>(
@@ -141,7 +150,9 @@ impl Testbed {
             starts_clients: false,
         };
         none.add_store(PartName::REDB_KEYS.as_str(), |disk, host| KeyedStore::open(&disk, host));
-        none.add_store(PartName::REDB.as_str(), |disk, host| host.open_streaming(&disk));
+        none.add_store(PartName::REDB.as_str(), |disk, host| {
+            host.open_streaming(&disk, |store| store)
+        });
         none.logs.insert(PartName::RAFT, Some(Arc::new(raft::open)));
         let parts = none
             .backend(PartName::JOURNAL.as_str(), JournalBackend::new)
@@ -250,7 +261,12 @@ impl Testbed {
         Self { checkers: self.checkers.with(new), ..self }
     }
 
-    pub(crate) fn with_application(self, application: Arc<dyn AnyApplication>) -> Self {
+    pub(crate) fn with_application(mut self, application: Arc<dyn AnyApplication>) -> Self {
+        if let Some(prepare) = application.prepare_store() {
+            self.add_store(PartName::APPLICATION.as_str(), move |disk, host| {
+                host.open_streaming(&disk, prepare)
+            });
+        }
         Self { application, starts_clients: true, ..self }
     }
 

@@ -332,6 +332,7 @@ impl Oracle {
     }
 
     pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Scenario) {
+        self.invariants.iter_mut().for_each(|invariant| invariant.configure(scenario));
         self.checkers = registry.build(scenario, &mut self.judged);
     }
 

@@ -320,7 +320,7 @@ impl Scenario {
     /// both durable.
     pub(crate) fn log_is_in_store(&self) -> bool {
         self.log_name == PartName::RAFT
-            && [PartName::REDB, PartName::REDB_KEYS].contains(&self.store)
+            && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
     }
 
     /// Whether members consist of the parts that `lessor_raft::open` uses.

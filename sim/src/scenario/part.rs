@@ -19,6 +19,8 @@ impl PartName {
     pub const REDB_KEYS: Self = Self(Cow::Borrowed("redb-keys"));
     /// The store that is a journal, which costs less and crashes alike.
     pub const JOURNAL: Self = Self(Cow::Borrowed("journal"));
+    /// The store that a [`Simulation`](crate::Simulation) defines, with the application's own host commands.
+    pub(crate) const APPLICATION: Self = Self(Cow::Borrowed("application"));
     /// The host that is the product's own driver.
     pub const DRIVER: Self = Self(Cow::Borrowed("driver"));
 

@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::Config;
+use lessor::backend::{Backend, RedbBackend};
+use lessor::{Config, MemberId};
 
 pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::runner::Runner;
 use crate::host::Testbed;
-use crate::host::app::{AnyApplication, Application, Client, ClientError, Invariant};
-use crate::scenario::Scenario;
+use crate::host::app::{AnyApplication, Application, Client, ClientError, Invariant, Store};
+use crate::scenario::{PartName, Scenario};
 
 mod failure;
 mod invocation;
@@ -85,6 +86,21 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// the package.
     pub fn regressions(self, directory: impl Into<PathBuf>) -> Self {
         Self { regressions: Some(directory.into()), ..self }
+    }
+
+    /// Gives the members a store with host commands of your own, whenever one starts. `prepare` is
+    /// `lessor_raft::Config::store`, and `wrap` the argument of `lessor_raft::open_with_backend`; it can leave in the
+    /// state what clients need to read the member's tables. All seeds of a cluster then run on `lessor-raft`.
+    pub fn store<B: Backend>(
+        mut self,
+        prepare: fn(RedbBackend) -> RedbBackend,
+        wrap: impl Fn(&mut S, MemberId, Box<dyn Backend>) -> B + Send + Sync + 'static,
+    ) -> Self {
+        let wrap = move |state: &mut S, member, inner| {
+            Box::new(wrap(state, member, inner)) as Box<dyn Backend>
+        };
+        self.application.store = Some(Store { prepare, wrap: Box::new(wrap) });
+        self
     }
 
     /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
@@ -191,6 +207,11 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             duration.as_secs()
         ))?;
         empty.config.all = self.config.clone().with_hash_key(empty.config.all.hash_key);
+        empty.store = if self.application.store.is_some() {
+            PartName::APPLICATION
+        } else {
+            PartName::JOURNAL
+        };
         // Through its text, so that a saved failure has the same settings as the run.
         parse(&empty.to_toml())
     }

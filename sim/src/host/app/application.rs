@@ -5,12 +5,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::LocalBoxFuture;
+use lessor::MemberId;
+use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::Handle;
 
 pub(crate) use super::client::Invariant;
 use super::client::{Client, ClientError, RunState};
 use super::process::Process;
-use crate::host::Shared;
+use crate::host::{Shared, lock};
 
 pub(crate) struct Application<S> {
     new_state: Box<dyn Fn() -> S + Send + Sync>,
@@ -18,7 +20,18 @@ pub(crate) struct Application<S> {
     pub(crate) invariants: Vec<Arc<Invariant<S>>>,
     /// Whether a client has used the state in any run.
     pub(crate) is_exercised: Arc<AtomicBool>,
+    pub(crate) store: Option<Store<S>>,
 }
+
+/// The members' store, if the application has its own.
+pub(crate) struct Store<S> {
+    pub(crate) prepare: fn(RedbBackend) -> RedbBackend,
+    pub(crate) wrap: Box<Wrap<S>>,
+}
+
+type Wrap<S> = dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
+/// [`Store::wrap`] with the state of a run.
+pub(crate) type WrapStore = dyn Fn(MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
 
 type Main<S> = dyn Fn(Client<S>) -> Running + Send + Sync;
 type Running = LocalBoxFuture<'static, Result<(), ClientError>>;
@@ -30,6 +43,7 @@ impl<S: Debug + Send + 'static> Application<S> {
             clients: Vec::new(),
             invariants: Vec::new(),
             is_exercised: Arc::default(),
+            store: None,
         }
     }
 
@@ -50,6 +64,7 @@ impl<S: Debug + Send + 'static> Application<S> {
 /// An [`Application`] with any state.
 pub(crate) trait AnyApplication: Send + Sync {
     fn names(&self) -> Vec<String>;
+    fn prepare_store(&self) -> Option<fn(RedbBackend) -> RedbBackend>;
     fn new_run(self: Arc<Self>) -> Run;
 }
 
@@ -57,11 +72,16 @@ pub(crate) trait AnyApplication: Send + Sync {
 pub(crate) struct Run {
     pub(super) start: Box<dyn Fn(Process, Handle) -> Running>,
     pub(super) finish: Box<dyn Fn(&Shared)>,
+    pub(in crate::host) wrap_store: Arc<WrapStore>,
 }
 
 impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
     fn names(&self) -> Vec<String> {
         self.clients.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    fn prepare_store(&self) -> Option<fn(RedbBackend) -> RedbBackend> {
+        self.store.as_ref().map(|store| store.prepare)
     }
 
     fn new_run(self: Arc<Self>) -> Run {
@@ -70,8 +90,13 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
             invariants: self.invariants.clone(),
             is_exercised: self.is_exercised.clone(),
         });
-        let at_end = state.clone();
+        let (at_end, at_open, application) = (state.clone(), state.clone(), self.clone());
+        let wrap_store = move |member, inner| match &application.store {
+            Some(store) => (store.wrap)(&mut lock(&at_open.value), member, inner),
+            None => inner,
+        };
         Run {
+            wrap_store: Arc::new(wrap_store),
             start: Box::new(move |process, handle| {
                 let (name, main) = &self.clients[process.client];
                 main(Client { name: name.clone(), process, handle, state: state.clone() })

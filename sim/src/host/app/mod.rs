@@ -7,7 +7,7 @@ mod process;
 mod recipes;
 mod supervisor;
 
-pub(crate) use self::application::{AnyApplication, Application, Invariant};
+pub(crate) use self::application::{AnyApplication, Application, Invariant, Store, WrapStore};
 pub use self::client::{Client, ClientError};
 pub(super) use self::recipes::recipes;
 pub(super) use self::supervisor::Supervisor;

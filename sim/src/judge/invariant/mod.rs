@@ -61,6 +61,9 @@ pub trait Invariant: Send {
     /// Notes a fault or the end of faults, for which there is no [`Fact`]. By default this does nothing.
     fn observe_fault(&mut self, _event: &super::Event<'_>) {}
 
+    /// Sees the scenario before it runs.
+    fn configure(&mut self, _scenario: &crate::scenario::Scenario) {}
+
     /// Whether it keeps its state when the cluster is restored from a backup.
     fn outlives_the_log(&self) -> bool {
         false

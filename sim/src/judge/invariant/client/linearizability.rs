@@ -16,6 +16,7 @@ use lessor::{
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 use crate::model::text;
 use crate::model::{Applied, Lease};
+use crate::scenario::{PartName, Scenario};
 
 /// The history of each lease and item, by log index.
 #[derive(Debug, Default)]
@@ -28,12 +29,18 @@ pub(crate) struct Linearizability {
     done: BTreeMap<LeaseId, Vec<(LogIndex, Command)>>,
     /// Executed host commands, with their replies.
     of_host: BTreeMap<LogIndex, (HostCommand, Vec<u8>)>,
+    /// Only the application knows what its own store replies.
+    has_opaque_replies: bool,
     /// Response times, each with the highest linearization point so far.
     answered: Vec<(Duration, LogIndex)>,
 }
 
 impl Invariant for Linearizability {
     wants!(Agreed Answered);
+
+    fn configure(&mut self, scenario: &Scenario) {
+        self.has_opaque_replies = scenario.store == PartName::APPLICATION;
+    }
 
     fn observe(
         &mut self,
@@ -151,10 +158,9 @@ impl Linearizability {
             }
             (Request::Host(command), Ok(Response::Host { index, reply })) => {
                 let (first, last) = only(*index, between);
-                let right = self
-                    .of_host
-                    .get(index)
-                    .is_some_and(|(of, emitted)| (of, emitted) == (command, reply));
+                let right = self.of_host.get(index).is_some_and(|(of, emitted)| {
+                    of == command && (self.has_opaque_replies || emitted == reply)
+                });
                 (right && first <= last).then_some(*index)
             }
             (Request::Claim { id, items }, Err(RequestError::Refused(Error::ItemHeld(holder)))) => {
