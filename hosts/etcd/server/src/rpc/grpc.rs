@@ -1,0 +1,98 @@
+//! gRPC framing. On the wire a unary call is a stream of one message, so one code path serves all methods.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use http::{Request, Response};
+use hyper::body::Incoming;
+use tonic::body::Body;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::server::{Grpc, StreamingService};
+use tonic::{Code, Status, Streaming};
+
+use super::methods::METHODS;
+use super::{Call, MAX_MESSAGE_BYTES, Responses, too_large, unimplemented};
+use crate::service::Service;
+
+pub(super) async fn serve(
+    service: Arc<Service>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Status> {
+    let path = request.uri().path();
+    let method =
+        METHODS.iter().find(|method| method.path == path).ok_or_else(|| unimplemented(path))?;
+    let (call, request) = Call::admit(service, method, request)?;
+    Ok(Grpc::new(Opaque)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .streaming(call, request)
+        .await)
+}
+
+impl StreamingService<Bytes> for Call {
+    type Response = Vec<u8>;
+    type ResponseStream = Responses;
+    type Future = BoxFuture<'static, Result<tonic::Response<Responses>, Status>>;
+
+    fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
+        // Clients take `OutOfRange` for a revision error.
+        let translate = |status: Status| {
+            if status.code() == Code::OutOfRange { too_large(MAX_MESSAGE_BYTES) } else { status }
+        };
+        let requests = request.into_inner().map_err(translate).boxed();
+        self.clone().run(requests).map(|responses| responses.map(tonic::Response::new)).boxed()
+    }
+}
+
+/// Passes messages through as bytes.
+struct Opaque;
+
+impl Opaque {
+    /// Most messages are small, and each call allocates its buffers.
+    fn buffers() -> BufferSettings {
+        BufferSettings::new(256, 32 << 10)
+    }
+}
+
+impl Codec for Opaque {
+    type Encode = Vec<u8>;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Opaque {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put_slice(&message);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        Self::buffers()
+    }
+}
+
+impl Decoder for Opaque {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(message.copy_to_bytes(message.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        Self::buffers()
+    }
+}

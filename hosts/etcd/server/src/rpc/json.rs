@@ -1,0 +1,267 @@
+//! The JSON gateway: translates to and from protobuf by the schema's descriptors.
+
+use std::convert::Infallible;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyDataStream, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use prost::Message as _;
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
+    SerializeOptions,
+};
+use serde_json::{Value, json};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::methods::{METHODS, Method};
+use super::{Call, MAX_MESSAGE_BYTES, blocking, response, too_large, unimplemented};
+use crate::service::Service;
+
+/// Base64 takes four bytes for three.
+const MAX_JSON_BYTES: usize = MAX_MESSAGE_BYTES / 2 * 3;
+/// Larger messages are translated off the async threads.
+const INLINE_BYTES: usize = 32 << 10;
+const JSON: &str = "application/json";
+
+static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).expect("the build has checked it")
+});
+
+pub(super) async fn serve(
+    service: Arc<Service>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Status> {
+    let method = find(request.uri().path())?;
+    if request.method() != http::Method::POST {
+        return Ok(respond(
+            StatusCode::METHOD_NOT_ALLOWED,
+            &describe(&Status::unimplemented("use POST")),
+        ));
+    }
+    let descriptor = descriptor(method);
+    let (input, output, is_stream) =
+        (descriptor.input(), descriptor.output(), descriptor.is_server_streaming());
+    let (call, request) = Call::admit(service, method, request)?;
+    let requests = objects(request.into_body()).and_then(move |text| {
+        let input = input.clone();
+        translate(text.len(), move || to_protobuf(input, &text))
+    });
+    let mut responses = call
+        .run(requests.boxed())
+        .await?
+        .and_then(move |message| {
+            let output = output.clone();
+            translate(message.len(), move || Ok(to_json(output, &message, is_stream)))
+        })
+        .boxed();
+    // Clients tell a failed call by the HTTP status, so that waits for the first message.
+    let first = responses.try_next().await?.unwrap_or_default();
+    if !is_stream {
+        return Ok(response(StatusCode::OK, JSON, Body::new(Full::new(first))));
+    }
+    // One chunk for each message, and none after an error.
+    let rest = stream::unfold(Some(responses), |responses| async move {
+        let mut responses = responses?;
+        Some(match responses.next().await? {
+            Ok(message) => (message, Some(responses)),
+            Err(status) => (stream_error(&status), None),
+        })
+    });
+    let frames =
+        stream::iter([first]).chain(rest).map(|message| Ok::<_, Infallible>(Frame::data(message)));
+    Ok(response(StatusCode::OK, JSON, Body::new(StreamBody::new(frames))))
+}
+
+pub(super) fn respond(status: StatusCode, value: &Value) -> Response<Body> {
+    response(status, JSON, Body::new(Full::<Bytes>::from(value.to_string())))
+}
+
+pub(super) fn failure(status: &Status) -> Response<Body> {
+    respond(http_status(status.code()), &describe(status))
+}
+
+fn find(path: &str) -> Result<&'static Method, Status> {
+    let Some(name) = ["/v3/", "/v3beta/"].iter().find_map(|prefix| path.strip_prefix(prefix))
+    else {
+        return Err(Status::not_found("no such path; the JSON gateway is below /v3/"));
+    };
+    METHODS
+        .iter()
+        .find(|method| method.json_paths.contains(&name))
+        .ok_or_else(|| unimplemented(path))
+}
+
+fn descriptor(method: &Method) -> MethodDescriptor {
+    let (service, name) = method.path[1..].split_once('/').expect("a path has both");
+    let service = SCHEMA.get_service_by_name(service).expect("the schema has every service");
+    service.methods().find(|method| method.name() == name).expect("the schema has every method")
+}
+
+/// Different versions of etcd put the text into different fields.
+fn describe(status: &Status) -> Value {
+    json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() })
+}
+
+fn stream_error(status: &Status) -> Bytes {
+    let (code, http) = (status.code() as i32, http_status(status.code()).as_u16());
+    let error =
+        json!({ "code": code, "grpc_code": code, "http_code": http, "message": status.message() });
+    format!("{}\n", json!({ "error": error })).into()
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the server sends no other code")]
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::DeadlineExceeded | Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+async fn translate(
+    bytes: usize,
+    work: impl FnOnce() -> Result<Bytes, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    static LARGE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
+    if bytes <= INLINE_BYTES {
+        return work();
+    }
+    // In a task, because the stream of a client that does not read is not polled, and would keep its turn.
+    let translated = tokio::spawn(async move {
+        let _turn = LARGE.acquire().await;
+        blocking(work).await
+    });
+    translated.await.map_err(|error| Status::internal(error.to_string()))?
+}
+
+fn to_protobuf(descriptor: MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
+    let (mut parser, options) = (
+        serde_json::Deserializer::from_slice(text),
+        DeserializeOptions::new().deny_unknown_fields(false),
+    );
+    let message = DynamicMessage::deserialize_with_options(descriptor, &mut parser, &options);
+    let message =
+        message.map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
+    Ok(message.encode_to_vec().into())
+}
+
+fn to_json(descriptor: MessageDescriptor, message: &[u8], is_stream: bool) -> Bytes {
+    let message = DynamicMessage::decode(descriptor, message).expect("the server has encoded it");
+    let (start, end) = if is_stream { (r#"{"result":"#, "}\n") } else { ("", "") };
+    let mut text = Vec::from(start);
+    let options = SerializeOptions::new().use_proto_field_name(true);
+    message
+        .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
+        .expect("a vector grows");
+    text.extend(end.as_bytes());
+    text.into()
+}
+
+/// The JSON objects of a body, as they arrive. An empty body stands for one empty object.
+fn objects(body: Body) -> impl Stream<Item = Result<Vec<u8>, Status>> + Send {
+    let state = (BodyDataStream::new(body).fuse(), Bytes::new(), true);
+    stream::try_unfold(state, |(mut chunks, mut chunk, is_first)| async move {
+        let mut splitter = Splitter::default();
+        while !splitter.feed(&mut chunk)? {
+            match chunks.try_next().await? {
+                Some(next) => chunk = next,
+                None if !splitter.text.is_empty() => {
+                    return Err(Status::invalid_argument("invalid request: the JSON is cut off"));
+                }
+                None if is_first => chunk = Bytes::from_static(b"{}"),
+                None => return Ok(None),
+            }
+        }
+        Ok(Some((splitter.text, (chunks, chunk, false))))
+    })
+}
+
+/// Finds the end of one object in a single pass. serde_json would have to start again with each chunk.
+#[derive(Default)]
+struct Splitter {
+    text: Vec<u8>,
+    depth: usize,
+    state: Lexical,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Lexical {
+    #[default]
+    Structure,
+    String,
+    Escape,
+}
+
+impl Splitter {
+    /// Takes bytes up to the end of the object, and returns whether it has reached it.
+    fn feed(&mut self, chunk: &mut Bytes) -> Result<bool, Status> {
+        if self.text.is_empty() {
+            *chunk = chunk.slice_ref(chunk.trim_ascii_start());
+            if chunk.first().is_some_and(|first| *first != b'{') {
+                return Err(Status::invalid_argument("invalid request: expected a JSON object"));
+            }
+        }
+        let end = chunk.iter().position(|byte| self.is_end(*byte));
+        self.text.extend_from_slice(&chunk.split_to(end.map_or(chunk.len(), |end| end + 1)));
+        if self.text.len() > MAX_JSON_BYTES {
+            Err(too_large(MAX_JSON_BYTES))
+        } else {
+            Ok(end.is_some())
+        }
+    }
+
+    fn is_end(&mut self, byte: u8) -> bool {
+        match (self.state, byte) {
+            (Lexical::Structure, b'{') => self.depth += 1,
+            (Lexical::Structure, b'}') => self.depth -= 1,
+            (Lexical::Structure, b'"') | (Lexical::Escape, _) => self.state = Lexical::String,
+            (Lexical::String, b'"') => self.state = Lexical::Structure,
+            (Lexical::String, b'\\') => self.state = Lexical::Escape,
+            (Lexical::Structure | Lexical::String, _) => {}
+        }
+        self.depth == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_and_the_schema_have_the_same_methods() {
+        for method in METHODS {
+            assert_eq!(
+                descriptor(method).is_client_streaming(),
+                method.has_request_stream,
+                "{}",
+                method.path
+            );
+        }
+        assert_eq!(
+            SCHEMA.services().map(|service| service.methods().len()).sum::<usize>(),
+            METHODS.len()
+        );
+    }
+
+    #[tokio::test]
+    async fn objects_are_found_across_any_chunk_boundary() {
+        let text = br#" {"a":"}\"{\\"} {"b":{}}
+"#;
+        for size in 1..=text.len() {
+            let chunks = stream::iter(text.chunks(size))
+                .map(|chunk| Ok::<_, Status>(Frame::data(Bytes::from_static(chunk))));
+            let found: Vec<_> =
+                objects(Body::new(StreamBody::new(chunks))).try_collect().await.unwrap();
+            assert_eq!(found, [&br#"{"a":"}\"{\\"}"#[..], br#"{"b":{}}"#], "chunks of {size}");
+        }
+    }
+}

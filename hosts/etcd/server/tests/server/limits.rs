@@ -1,0 +1,158 @@
+//! Bad input and load. A bystander's lease must survive all of it.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lessor_etcd::proto::etcdserverpb::request_op::Request;
+use lessor_etcd::proto::etcdserverpb::{
+    LeaseRevokeRequest, PutRequest, TxnRequest, WatchCreateRequest,
+};
+use tokio::net::TcpStream;
+use tonic::Code;
+
+use crate::client::Client;
+use crate::process::{Server, eventually, http};
+use crate::protocol::{next, prefix, watch};
+
+/// Runs `abuse` while another client keeps a short lease alive.
+async fn beside_a_lease(server: &Server, abuse: impl Future<Output = ()>) {
+    let bystander = Client::new(&format!("http://{}", server.address));
+    let lease = bystander.grant(5).await.unwrap();
+    let renews = async {
+        while bystander.renew(lease).await.unwrap() > 0 {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = renews => panic!("the bystander has lost its lease"),
+        () = abuse => assert_eq!(bystander.renew(lease).await.unwrap(), 5),
+    }
+}
+
+#[tokio::test]
+async fn malformed_and_oversized_requests_are_refused() {
+    let server = Server::start("").await;
+    beside_a_lease(&server, async {
+        let deep = format!(
+            "{}{{}}{}",
+            r#"{"success":[{"request_txn":"#.repeat(10_000),
+            "}]}".repeat(10_000)
+        );
+        for body in [
+            "[]",
+            "}",
+            r#"{"compare":"#,
+            r#"{"compare":7}"#,
+            r#"{"compare":[{"key":"*"}]}"#,
+            "{\0}",
+            &deep,
+        ] {
+            let (status, error) = server.post("kv/txn", body).await;
+            assert_eq!((status, &error["code"]), (400, &3.into()), "{error}");
+        }
+        // A wrapped string is field 1, which a transaction reads as a message.
+        for method in
+            ["etcdserverpb.KV/Txn", "etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"]
+        {
+            assert_eq!(
+                server.client.call::<_, ()>(method, vec![0xff_u8; 9]).await.unwrap_err().code(),
+                Code::InvalidArgument
+            );
+        }
+        let put = async |bytes| server.client.put("a", vec![0; bytes], 0).await.map(drop);
+        put((3 << 19) - 100).await.unwrap();
+        assert_eq!(put(3 << 19).await.unwrap_err().message(), "etcdserver: request is too large");
+        assert_eq!(put(3 << 20).await.unwrap_err().code(), Code::ResourceExhausted);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_watcher_that_never_reads_is_compacted_and_delays_no_write() {
+    let server = Server::start("--quota-backend-bytes 16777216").await;
+    let (_requests, mut events) =
+        watch(&Client::new(&format!("http://{}", server.address)), prefix("a")).await.unwrap();
+    beside_a_lease(&server, async {
+        for _ in 0..200 {
+            server.client.put("a", vec![0; 200_000], 0).await.unwrap();
+        }
+    })
+    .await;
+    assert!(server.client.status().await.db_size_in_use < 2 << 20);
+    while next(&mut events).await.compact_revision == 0 {}
+}
+
+#[tokio::test]
+async fn a_revoke_of_100_000_keys_is_one_revision() {
+    let server = Server::start("").await;
+    let (client, id) = (&server.client, server.client.grant(600).await.unwrap());
+    let put = |key: u32| {
+        Request::RequestPut(PutRequest {
+            key: format!("k{key}").into(),
+            lease: id,
+            ..Default::default()
+        })
+    };
+    let txn = |batch: u32| TxnRequest {
+        success: (0..100).map(|key| put(batch * 100 + key).into()).collect(),
+        ..Default::default()
+    };
+    join_all((0..1_000).map(|batch| client.call::<_, ()>("etcdserverpb.KV/Txn", txn(batch))))
+        .await
+        .into_iter()
+        .for_each(Result::unwrap);
+    let (_requests, mut events) =
+        watch(client, WatchCreateRequest { fragment: true, ..prefix("k") }).await.unwrap();
+    beside_a_lease(&server, async {
+        client
+            .call::<_, ()>("etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id })
+            .await
+            .unwrap();
+        let (first, last) = (next(&mut events).await, next(&mut events).await);
+        assert_eq!(
+            (first.fragment, last.fragment, first.events.len() + last.events.len()),
+            (true, false, 100_000)
+        );
+        assert_eq!((client.count("k").await, last.header.unwrap().revision), (0, 1_002));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn beyond_the_quota_renews_and_deletes_work() {
+    let server = Server::start("--quota-backend-bytes 1048576").await;
+    beside_a_lease(&server, async {
+        server.client.put("a", vec![0; 900_000], 0).await.unwrap();
+        let put = || server.client.put("b", vec![0; 100_000], 0);
+        assert_eq!(put().await.unwrap_err().message(), "etcdserver: mvcc: database space exceeded");
+        assert_eq!(server.post("maintenance/alarm", "{}").await.1["alarms"][0]["alarm"], "NOSPACE");
+        assert_eq!(server.post("kv/deleterange", r#"{"key":"YQ=="}"#).await.1["deleted"], "1");
+        put().await.unwrap();
+        assert!(server.post("maintenance/alarm", "{}").await.1["alarms"].is_null());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn streams_and_connections_beyond_their_limits_are_refused() {
+    let server = Server::start("--max-streams 4 --max-connections 3").await;
+    beside_a_lease(&server, async {
+        let watches =
+            join_all((0..4).map(|_| async { watch(&server.client, prefix("a")).await.unwrap() }))
+                .await;
+        assert_eq!(
+            watch(&server.client, prefix("a")).await.unwrap_err().code(),
+            Code::ResourceExhausted
+        );
+        drop(watches);
+        eventually(async || watch(&server.client, prefix("a")).await.is_ok()).await;
+
+        let connect = async || TcpStream::connect(&server.address).await.unwrap();
+        let third = connect().await;
+        assert_eq!(http(connect().await, "GET /version", "").await, None);
+        drop(third);
+        eventually(async || http(connect().await, "GET /version", "").await.is_some()).await;
+    })
+    .await;
+}

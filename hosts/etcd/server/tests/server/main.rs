@@ -1,0 +1,9 @@
+//! Runs the real program, on loopback ports of its own.
+
+mod client;
+mod cluster;
+mod flags;
+mod limits;
+mod process;
+mod protocol;
+mod tls;

@@ -1,0 +1,176 @@
+//! A server process, and the requests that most tests make.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use lessor_etcd::proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    RangeRequest, RangeResponse, StatusRequest, StatusResponse,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+};
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+use tokio::sync::oneshot;
+use tonic::Status;
+
+use crate::client::Client;
+
+pub(crate) struct Server {
+    pub(crate) address: String,
+    pub(crate) client: Client,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) directory: TempDir,
+    child: Option<Child>,
+    ready: Option<oneshot::Receiver<()>>,
+}
+
+/// Below the ephemeral range, so that no outgoing connection takes it before the server has.
+#[expect(clippy::disallowed_methods, reason = "parallel test processes need different ports")]
+pub(crate) fn free_address() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let base = 12_000 + u16::try_from(std::process::id() % 200).unwrap() * 100;
+    let addresses = std::iter::repeat_with(|| {
+        format!("127.0.0.1:{}", base + NEXT.fetch_add(1, Ordering::Relaxed))
+    });
+    addresses.into_iter().find(|address| TcpListener::bind(address).is_ok()).unwrap()
+}
+
+pub(crate) fn command(directory: &Path) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-server"));
+    command.current_dir(directory).env_clear().kill_on_drop(true);
+    command
+}
+
+impl Server {
+    pub(crate) async fn start(arguments: &str) -> Self {
+        let mut server =
+            Self::new("http", &format!("--listen-peer-urls http://{} {arguments}", free_address()));
+        server.spawn().ready().await;
+        server
+    }
+
+    pub(crate) fn new(scheme: &str, arguments: &str) -> Self {
+        let address = free_address();
+        let arguments = format!("--listen-client-urls {scheme}://{address} {arguments}");
+        let (client, directory) =
+            (Client::new(&format!("http://{address}")), tempfile::tempdir().unwrap());
+        let arguments = arguments.split_whitespace().map(Into::into).collect();
+        Self { address, client, arguments, directory, child: None, ready: None }
+    }
+
+    pub(crate) fn spawn(&mut self) -> &mut Self {
+        let mut child = command(self.directory.path())
+            .args(&self.arguments)
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (mut lines, (sender, ready)) =
+            (BufReader::new(child.stderr.take().unwrap()).lines(), oneshot::channel());
+        tokio::spawn(async move {
+            let mut sender = Some(sender);
+            while let Ok(Some(line)) = lines.next_line().await {
+                eprintln!("{line}");
+                sender.take_if(|_| line.contains("ready to serve")).map(|sender| sender.send(()));
+            }
+        });
+        (self.child, self.ready, self.client) =
+            (Some(child), Some(ready), Client::new(&format!("http://{}", self.address)));
+        self
+    }
+
+    pub(crate) async fn ready(&mut self) {
+        within(self.ready.take().unwrap()).await.expect("the server has exited");
+    }
+
+    pub(crate) async fn signal(&mut self, name: &str) -> ExitStatus {
+        let id = self.child.as_ref().unwrap().id().unwrap().to_string();
+        assert!(Command::new("kill").args(["-s", name, &id]).status().await.unwrap().success());
+        self.exit().await
+    }
+
+    pub(crate) async fn exit(&mut self) -> ExitStatus {
+        within(self.child.take().unwrap().wait()).await.unwrap()
+    }
+
+    pub(crate) async fn post(&self, path: &str, body: &str) -> (u16, Value) {
+        let (status, body) = self.http(&format!("POST /v3/{path}"), body).await;
+        (status, serde_json::from_str(&body).expect(&body))
+    }
+
+    pub(crate) async fn http(&self, request: &str, body: &str) -> (u16, String) {
+        http(TcpStream::connect(&self.address).await.unwrap(), request, body).await.unwrap()
+    }
+}
+
+/// HTTP/1.0, whose response simply ends with the connection.
+pub(crate) async fn http(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: &str,
+    body: &str,
+) -> Option<(u16, String)> {
+    // The server may respond and close before it has read everything.
+    let _ = stream
+        .write_all(
+            format!("{request} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+                .as_bytes(),
+        )
+        .await;
+    let mut response = Vec::new();
+    let _ = within(stream.read_to_end(&mut response)).await;
+    let (head, body) = str::from_utf8(&response).ok()?.split_once("\r\n\r\n")?;
+    Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+}
+
+/// Turns a hang into a failure.
+pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(90), work).await.expect("it hangs")
+}
+
+pub(crate) async fn eventually(holds: impl AsyncFn() -> bool) {
+    within(async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
+impl Client {
+    pub(crate) async fn grant(&self, ttl: i64) -> Result<i64, Status> {
+        let granted = self.call::<_, LeaseGrantResponse>(
+            "etcdserverpb.Lease/LeaseGrant",
+            LeaseGrantRequest { ttl, id: 0 },
+        );
+        Ok(granted.await?.id)
+    }
+
+    pub(crate) async fn renew(&self, id: i64) -> Result<i64, Status> {
+        let renewed = self.call::<_, LeaseKeepAliveResponse>(
+            "etcdserverpb.Lease/LeaseKeepAlive",
+            LeaseKeepAliveRequest { id },
+        );
+        Ok(renewed.await?.ttl)
+    }
+
+    /// The number of keys with a prefix.
+    pub(crate) async fn count(&self, prefix: &str) -> i64 {
+        let request = RangeRequest {
+            key: prefix.into(),
+            range_end: format!("{prefix}~").into(),
+            count_only: true,
+            ..Default::default()
+        };
+        self.call::<_, RangeResponse>("etcdserverpb.KV/Range", request).await.unwrap().count
+    }
+
+    pub(crate) async fn status(&self) -> StatusResponse {
+        self.call("etcdserverpb.Maintenance/Status", StatusRequest {}).await.unwrap()
+    }
+}

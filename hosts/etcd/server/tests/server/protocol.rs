@@ -1,0 +1,186 @@
+//! One member, over gRPC and JSON.
+
+use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
+use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use lessor_etcd::proto::v3electionpb::{
+    CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse, ProclaimRequest,
+    ProclaimResponse, ResignRequest, ResignResponse,
+};
+use lessor_etcd::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use serde_json::json;
+use tokio::sync::mpsc::UnboundedSender;
+use tonic::{Code, Status, Streaming};
+
+use crate::client::Client;
+use crate::process::{Server, eventually, free_address, within};
+
+pub(crate) async fn watch(
+    client: &Client,
+    create: WatchCreateRequest,
+) -> Result<(UnboundedSender<WatchRequest>, Streaming<WatchResponse>), Status> {
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let (requests, mut responses) =
+        client.stream::<_, WatchResponse>("etcdserverpb.Watch/Watch", request).await?;
+    assert!(next(&mut responses).await.created);
+    Ok((requests, responses))
+}
+
+pub(crate) fn prefix(prefix: &str) -> WatchCreateRequest {
+    WatchCreateRequest {
+        key: prefix.into(),
+        range_end: format!("{prefix}~").into(),
+        ..WatchCreateRequest::default()
+    }
+}
+
+pub(crate) async fn next<T>(responses: &mut Streaming<T>) -> T {
+    within(responses.message()).await.unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn a_key_survives_a_kill_and_ends_with_its_lease() {
+    let mut server = Server::start("").await;
+    let lease = server.client.grant(2).await.unwrap();
+    server.client.put("a", "1", lease).await.unwrap();
+    server.signal("KILL").await;
+    server.spawn().ready().await;
+    let (_requests, mut events) =
+        watch(&server.client, WatchCreateRequest { start_revision: 1, ..prefix("a") })
+            .await
+            .unwrap();
+    let mut versions = Vec::new();
+    while versions.len() < 2 {
+        versions.extend(
+            next(&mut events).await.events.into_iter().map(|event| event.kv.unwrap().version),
+        );
+    }
+    assert_eq!((versions, server.client.renew(lease).await.unwrap()), (vec![1, 0], 0));
+    assert!(server.signal("TERM").await.success());
+    assert_eq!(within(events.message()).await.unwrap_err().code(), Code::Unavailable);
+}
+
+/// The fixture put `a` twice and `b` under lease 7, deleted `a`, and compacted at 3. It was then killed.
+#[tokio::test]
+async fn a_store_of_format_1_opens() {
+    let mut server =
+        Server::new("http", &format!("--listen-peer-urls http://{} --data-dir .", free_address()));
+    let mut fixture =
+        flate2::read::GzDecoder::new(&include_bytes!("../fixtures/store-1.redb.gz")[..]);
+    std::io::copy(
+        &mut fixture,
+        &mut std::fs::File::create(server.directory.path().join("lessor.redb")).unwrap(),
+    )
+    .unwrap();
+    server.spawn().ready().await;
+    let all = |revision| format!(r#"{{"key":"AA==","range_end":"AA==","revision":{revision}}}"#);
+    let a = json!({ "key": "YQ==", "create_revision": "2", "mod_revision": "3", "version": "2", "value": "Mg==" });
+    let b = json!({ "key": "Yg==", "create_revision": "4", "mod_revision": "4", "version": "1", "value": "Mw==", "lease": "7" });
+    assert_eq!(server.post("kv/range", &all(2)).await.1["code"], 11);
+    assert_eq!(server.post("kv/range", &all(4)).await.1["kvs"], json!([a, b]));
+    assert_eq!(server.post("kv/range", &all(0)).await.1["kvs"], json!([b]));
+    assert_eq!(server.client.renew(7).await.unwrap(), 3_600);
+}
+
+#[tokio::test]
+async fn the_gateway_speaks_as_etcd_does() {
+    let monitor = free_address();
+    let server = Server::start(&format!("--listen-metrics-urls http://{monitor}")).await;
+    let (status, granted) = server.post("lease/grant", r#"{"TTL":"30","ID":-5,"unknown":1}"#).await;
+    assert_eq!((status, &granted["ID"], &granted["TTL"]), (200, &json!("-5"), &json!("30")));
+    assert_eq!(
+        server.post("kv/put", r#"{"key":"YQ==","lease":"-5"}"#).await.1["header"]["revision"],
+        "2"
+    );
+    assert_eq!(server.post("lease/keepalive", r#"{"ID":-5}"#).await.1["result"]["TTL"], "30");
+    assert_eq!(
+        server.post("kv/lease/timetolive", r#"{"ID":-5,"keys":true}"#).await.1["keys"],
+        json!(["YQ=="])
+    );
+    assert_eq!(server.post("lease/leases", "").await.1["leases"], json!([{ "ID": "-5" }]));
+    let members = server.post("cluster/member/list", "{}").await.1;
+    assert_eq!(members["members"][0]["clientURLs"], json!([format!("http://{}", server.address)]));
+    let text = "etcdserver: requested lease not found";
+    assert_eq!(
+        server.post("lease/revoke", r#"{"ID":9}"#).await,
+        (404, json!({ "code": 5, "error": text, "message": text }))
+    );
+    assert_eq!(server.post("auth/enable", "{}").await.0, 501);
+    assert_eq!(
+        server
+            .client
+            .call::<_, ()>("etcdserverpb.Maintenance/Snapshot", ())
+            .await
+            .unwrap_err()
+            .code(),
+        Code::Unimplemented
+    );
+    assert!(server.http("GET /version", "").await.1.contains(r#""etcdcluster":"3.5.0""#));
+    assert!(server.http("GET /metrics", "").await.1.contains("\nlessor_server_keys 1\n"));
+    let monitored = async |request| {
+        crate::process::http(tokio::net::TcpStream::connect(&monitor).await.unwrap(), request, "")
+            .await
+    };
+    assert_eq!(monitored("POST /v3/lease/leases").await.unwrap().0, 404);
+    eventually(async || monitored("GET /health").await.unwrap().0 == 200).await;
+}
+
+#[tokio::test]
+async fn a_lock_goes_to_the_next_waiter_that_has_not_left() {
+    let server = Server::start("").await;
+    let mut waiters = Vec::new();
+    for queued in 1..=3 {
+        let (client, request) = (server.client.clone(), LockRequest { name: "l".into(), lease: 0 });
+        waiters.push(tokio::spawn(async move {
+            client.call::<_, LockResponse>("v3lockpb.Lock/Lock", request).await
+        }));
+        eventually(async || server.client.count("l/").await == queued).await;
+    }
+    let [first, second, third] = <[_; 3]>::try_from(waiters).unwrap();
+    second.abort();
+    eventually(async || server.client.count("l/").await == 2).await;
+    assert!(!third.is_finished());
+    let key = within(first).await.unwrap().unwrap().key;
+    let unlocked: UnlockResponse =
+        server.client.call("v3lockpb.Lock/Unlock", UnlockRequest { key }).await.unwrap();
+    assert_eq!(within(third).await.unwrap().unwrap().header, unlocked.header);
+}
+
+#[tokio::test]
+async fn an_observer_sees_each_leader_and_value() {
+    let server = Server::start("").await;
+    let client = &server.client;
+    let (_requests, mut leaders) = client
+        .stream::<_, LeaderResponse>(
+            "v3electionpb.Election/Observe",
+            LeaderRequest { name: "e".into() },
+        )
+        .await
+        .unwrap();
+    let campaign = async |value: &str| {
+        let request = CampaignRequest { name: "e".into(), lease: 0, value: value.into() };
+        client
+            .call::<_, CampaignResponse>("v3electionpb.Election/Campaign", request)
+            .await
+            .unwrap()
+            .leader
+    };
+    let leader = campaign("a").await;
+    assert_eq!(next(&mut leaders).await.kv.unwrap().value, b"a");
+    let proclaim = || {
+        client.call::<_, ProclaimResponse>(
+            "v3electionpb.Election/Proclaim",
+            ProclaimRequest { leader: leader.clone(), value: "b".into() },
+        )
+    };
+    proclaim().await.unwrap();
+    let resign = client.call::<_, ResignResponse>(
+        "v3electionpb.Election/Resign",
+        ResignRequest { leader: leader.clone() },
+    );
+    within(async { tokio::join!(campaign("c"), resign) }).await.1.unwrap();
+    assert_eq!(
+        [next(&mut leaders).await, next(&mut leaders).await].map(|it| it.kv.unwrap().value),
+        [b"b", b"c"]
+    );
+    assert_eq!(proclaim().await.unwrap_err().message(), "election: not leader");
+}

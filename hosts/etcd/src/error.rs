@@ -1,0 +1,135 @@
+//! Errors, with the codes and texts that etcd's clients match.
+
+use lessor::RequestError;
+use lessor::driver::CallError;
+
+use crate::key_space::{MAX_DEPTH, MAX_NESTED_OPERATIONS, MAX_RESPONSE_BYTES};
+use crate::proto::store::reply::Refusal;
+
+/// Why a request failed. Only after [`Timeout`](Self::Timeout) and [`Stopped`](Self::Stopped) may a write have been
+/// applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the texts say it")]
+pub enum Error {
+    #[error("etcdserver: key is not provided")]
+    EmptyKey,
+    #[error("etcdserver: key not found")]
+    KeyNotFound,
+    #[error("etcdserver: value is provided")]
+    ValueProvided,
+    #[error("etcdserver: lease is provided")]
+    LeaseProvided,
+    #[error("etcdserver: too many operations in txn request")]
+    TooManyOperations,
+    #[error(
+        "etcdserver: txn request has over {MAX_DEPTH} levels or {MAX_NESTED_OPERATIONS} operations in all; split it"
+    )]
+    TooComplex,
+    #[error("etcdserver: duplicate key given in txn request")]
+    DuplicateKey,
+    #[error("etcdserver: invalid sort option")]
+    InvalidSort,
+    #[error("etcdserver: request is too large")]
+    RequestTooLarge,
+    #[error("etcdserver: mvcc: required revision has been compacted")]
+    Compacted,
+    #[error("etcdserver: mvcc: required revision is a future revision")]
+    FutureRevision,
+    #[error("etcdserver: mvcc: database space exceeded")]
+    NoSpace,
+    #[error(
+        "etcdserver: request returns over {} MiB or scans the key space too often; set a limit or split it",
+        MAX_RESPONSE_BYTES >> 20
+    )]
+    TooExpensive,
+    #[error("etcdserver: too many requests")]
+    TooManyRequests,
+    #[error("etcdserver: requested lease not found")]
+    LeaseNotFound,
+    #[error("etcdserver: lease already exists")]
+    LeaseExists,
+    #[error("etcdserver: too large lease TTL")]
+    TtlTooLarge,
+    #[error("etcdserver: no leader")]
+    NoLeader,
+    #[error("etcdserver: request timed out")]
+    Timeout,
+    #[error("etcdserver: request timed out, waiting for the applied index took too long")]
+    Lagging,
+    #[error("etcdserver: server stopped")]
+    Stopped,
+    #[error("mutex: session is expired")]
+    SessionExpired,
+    #[error("election: not leader")]
+    NotElected,
+    #[error("election: no leader")]
+    NoneElected,
+    #[error("\"leader\" field must be provided")]
+    MissingLeaderKey,
+}
+
+impl Error {
+    /// The gRPC status code.
+    #[must_use]
+    pub fn code(self) -> i32 {
+        match self {
+            Self::SessionExpired
+            | Self::NotElected
+            | Self::NoneElected
+            | Self::MissingLeaderKey => 2,
+            Self::EmptyKey
+            | Self::KeyNotFound
+            | Self::ValueProvided
+            | Self::LeaseProvided
+            | Self::TooManyOperations
+            | Self::TooComplex
+            | Self::DuplicateKey
+            | Self::InvalidSort
+            | Self::RequestTooLarge => 3,
+            Self::LeaseNotFound => 5,
+            Self::NoSpace | Self::TooExpensive | Self::TooManyRequests => 8,
+            Self::LeaseExists => 9,
+            Self::Compacted | Self::FutureRevision | Self::TtlTooLarge => 11,
+            Self::NoLeader | Self::Timeout | Self::Lagging | Self::Stopped => 14,
+        }
+    }
+
+    pub(crate) fn check(refusal: Refusal) -> Result<(), Self> {
+        Err(match refusal {
+            Refusal::None => return Ok(()),
+            Refusal::KeyNotFound => Self::KeyNotFound,
+            Refusal::LeaseNotFound => Self::LeaseNotFound,
+            Refusal::Compacted => Self::Compacted,
+            Refusal::FutureRevision => Self::FutureRevision,
+            Refusal::NoSpace => Self::NoSpace,
+            Refusal::TooExpensive => Self::TooExpensive,
+        })
+    }
+
+    pub(crate) fn of_refusal(refusal: Refusal) -> Self {
+        Self::check(refusal).expect_err("an error is a refusal")
+    }
+
+    pub(crate) fn of_call(error: &CallError) -> Self {
+        use lessor::Error::{
+            EmptyItem, ItemHeld, LeaseExists, LeaseNotFound, NotPrimary, TtlTooLarge,
+        };
+        match error {
+            CallError::Request(RequestError::Refused(LeaseNotFound)) => Self::LeaseNotFound,
+            CallError::Request(RequestError::Refused(LeaseExists)) => Self::LeaseExists,
+            CallError::Request(RequestError::Refused(TtlTooLarge)) => Self::TtlTooLarge,
+            // This host has no items, so only the handle's size limit refuses content.
+            CallError::Request(RequestError::Refused(EmptyItem | ItemHeld(_))) => {
+                Self::RequestTooLarge
+            }
+            CallError::Request(
+                RequestError::Refused(NotPrimary) | RequestError::NotPrimary { .. },
+            ) => Self::NoLeader,
+            CallError::Request(RequestError::Unknown) => Self::Timeout,
+            CallError::Request(RequestError::Stopped)
+            | CallError::Failed(_)
+            | CallError::Unattended => Self::Stopped,
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Every retained version of every key, indexed by key, by revision and by lease.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::KeyRange;
+use crate::proto::mvccpb::KeyValue;
+
+pub(crate) type Key = Arc<[u8]>;
+
+/// The place of a change: its revision, and its order within that.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Position {
+    pub(crate) revision: i64,
+    pub(crate) sequence: u32,
+}
+
+/// A key's state after a change. The default is a tombstone.
+#[derive(Default)]
+pub(crate) struct Version {
+    pub(crate) at: Position,
+    pub(crate) created: i64,
+    /// Counts the puts since it was created.
+    pub(crate) number: i64,
+    pub(crate) lease: i64,
+    pub(crate) value: Box<[u8]>,
+}
+
+impl Version {
+    pub(crate) fn is_live(&self) -> bool {
+        self.number > 0
+    }
+
+    pub(crate) fn to_proto(&self, key: &[u8]) -> KeyValue {
+        KeyValue { value: self.value.to_vec(), ..self.without_value(key) }
+    }
+
+    pub(crate) fn without_value(&self, key: &[u8]) -> KeyValue {
+        KeyValue {
+            key: key.to_vec(),
+            create_revision: self.created,
+            mod_revision: self.at.revision,
+            version: self.number,
+            value: Vec::new(),
+            lease: self.lease,
+        }
+    }
+
+    fn bytes(&self, key: &[u8]) -> u64 {
+        (key.len() + self.value.len()) as u64 + VERSION_OVERHEAD
+    }
+}
+
+/// What a version counts towards the quota besides its key and value: about its memory. Part of the format, since
+/// members must agree on it.
+const VERSION_OVERHEAD: u64 = 256;
+
+pub(crate) struct History {
+    /// Oldest first, never empty.
+    keys: BTreeMap<Key, Vec<Version>>,
+    /// All changes from `compacted` on.
+    changes: VecDeque<(Position, Key)>,
+    attached: BTreeSet<(i64, Key)>,
+    /// -1 before the first compaction, as in etcd.
+    compacted: i64,
+    live_keys: u64,
+    live_bytes: u64,
+    total_bytes: u64,
+}
+
+impl History {
+    pub(crate) fn new(compacted: i64) -> Self {
+        let (keys, changes, attached) = Default::default();
+        Self { keys, changes, attached, compacted, live_keys: 0, live_bytes: 0, total_bytes: 0 }
+    }
+
+    /// A compaction keeps the changes of its revision, so the last one always remains.
+    pub(crate) fn revision(&self) -> i64 {
+        self.changes.back().map_or(1, |(at, _)| at.revision)
+    }
+
+    pub(crate) fn compacted(&self) -> i64 {
+        self.compacted
+    }
+
+    pub(crate) fn live_keys(&self) -> u64 {
+        self.live_keys
+    }
+
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.live_bytes
+    }
+
+    /// The bytes of overwritten versions and tombstones.
+    pub(crate) fn dead_bytes(&self) -> u64 {
+        self.total_bytes - self.live_bytes
+    }
+
+    /// Including deleted keys that are not compacted yet.
+    pub(crate) fn indexed_keys(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// The key at a revision, if it exists then.
+    pub(crate) fn get(&self, key: &[u8], revision: i64) -> Option<&Version> {
+        live_at(self.keys.get(key)?, revision)
+    }
+
+    /// The keys of a range at a revision, in order. `None` stands for an indexed key that does not exist then.
+    pub(crate) fn scan<'a>(
+        &'a self,
+        range: KeyRange<'_>,
+        revision: i64,
+    ) -> impl Iterator<Item = Option<(&'a Key, &'a Version)>> + use<'a> {
+        let keys = self.keys.range::<[u8], _>(range.bounds());
+        keys.map(move |(key, versions)| Some((key, live_at(versions, revision)?)))
+    }
+
+    /// The changes from a revision on, each with its revision. `None` stands for one outside the range.
+    pub(crate) fn changes_from<'a>(
+        &'a self,
+        range: KeyRange<'a>,
+        revision: i64,
+    ) -> impl Iterator<Item = (i64, Option<(&'a Key, &'a Version)>)> {
+        // A single key needs no scan.
+        let single = range.is_single().then(|| self.keys.get_key_value(range.key)).flatten();
+        let of_key = single.into_iter().flat_map(move |(key, versions)| {
+            let first = versions.partition_point(|version| version.at.revision < revision);
+            versions[first..].iter().map(move |version| (version.at.revision, Some((key, version))))
+        });
+        let first =
+            if range.is_single() { self.changes.len() } else { self.first_change(revision) };
+        let of_range = self.changes.range(first..).map(move |(at, key)| {
+            (at.revision, range.contains(key).then(|| (key, self.version(key, *at))))
+        });
+        of_key.chain(of_range)
+    }
+
+    /// The keys of a lease, in order.
+    pub(crate) fn attached(&self, lease: i64) -> impl Iterator<Item = &Key> {
+        let from = self.attached.range((lease, Key::default())..);
+        from.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
+    }
+
+    /// Every lease that has a key, once for each.
+    pub(crate) fn leases(&self) -> impl Iterator<Item = i64> {
+        self.attached.iter().map(|(lease, _)| *lease)
+    }
+
+    /// The position of the next change of `revision`.
+    pub(crate) fn next_position(&self, revision: i64) -> Position {
+        let last = self.changes.back().filter(|(at, _)| at.revision == revision);
+        Position { revision, sequence: last.map_or(0, |(at, _)| at.sequence + 1) }
+    }
+
+    pub(crate) fn push(&mut self, key: &[u8], version: Version) {
+        assert!(
+            self.changes.back().is_none_or(|(last, _)| *last < version.at),
+            "changes are out of order"
+        );
+        let key = self.keys.get_key_value(key).map_or_else(|| key.into(), |(key, _)| key.clone());
+        if version.at.revision >= self.compacted {
+            self.changes.push_back((version.at, key.clone()));
+        }
+        self.total_bytes += version.bytes(&key);
+        self.uncount_latest(&key);
+        // Most keys never get a second version.
+        self.keys.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push(version);
+        self.count_latest(&key);
+    }
+
+    /// Undoes the changes after a revision.
+    pub(crate) fn truncate(&mut self, revision: i64) {
+        while let Some((_, key)) = self.changes.pop_back_if(|(at, _)| at.revision > revision) {
+            self.uncount_latest(&key);
+            let versions = self.keys.get_mut(&key).expect("a change has a version");
+            self.total_bytes -= versions.pop().expect("a key has a version").bytes(&key);
+            if versions.is_empty() {
+                self.keys.remove(&key);
+            }
+            self.count_latest(&key);
+        }
+    }
+
+    /// Drops what only reads before `revision` need, and reports each dropped version.
+    pub(crate) fn compact(&mut self, revision: i64, mut dropped: impl FnMut(Position)) {
+        assert!(
+            self.compacted < revision && revision <= self.revision(),
+            "cannot compact to {revision}"
+        );
+        self.compacted = revision;
+        for (_, key) in self.changes.iter().take_while(|(at, _)| at.revision <= revision) {
+            let Some(versions) = self.keys.get_mut(key) else { continue };
+            let older = versions.partition_point(|version| version.at.revision < revision);
+            let keeps_one = live_at(versions, revision).is_some_and(|it| it.at.revision < revision);
+            for version in versions.drain(..older - usize::from(keeps_one)) {
+                self.total_bytes -= version.bytes(key);
+                dropped(version.at);
+            }
+            if versions.is_empty() {
+                self.keys.remove(key);
+            } else if versions.len() < versions.capacity() / 4 {
+                versions.shrink_to_fit();
+            }
+        }
+        self.changes.drain(..self.first_change(revision));
+    }
+
+    /// The revision up to which a compaction passes about so many changes; `None` if nothing is left to compact.
+    pub(crate) fn compaction_step(&self, changes: usize) -> Option<i64> {
+        let reached = self.changes.get(changes).or(self.changes.back())?.0.revision;
+        (self.compacted < self.revision()).then(|| reached.max(self.compacted + 1))
+    }
+
+    fn first_change(&self, revision: i64) -> usize {
+        self.changes.partition_point(|(at, _)| at.revision < revision)
+    }
+
+    fn version(&self, key: &[u8], at: Position) -> &Version {
+        let versions = &self.keys[key];
+        &versions[versions.partition_point(|version| version.at < at)]
+    }
+
+    fn count_latest(&mut self, key: &Key) {
+        let Some((bytes, lease)) = self.latest(key) else { return };
+        self.live_keys += 1;
+        self.live_bytes += bytes;
+        if lease != 0 {
+            self.attached.insert((lease, key.clone()));
+        }
+    }
+
+    fn uncount_latest(&mut self, key: &Key) {
+        let Some((bytes, lease)) = self.latest(key) else { return };
+        self.live_keys -= 1;
+        self.live_bytes -= bytes;
+        self.attached.remove(&(lease, key.clone()));
+    }
+
+    fn latest(&self, key: &[u8]) -> Option<(u64, i64)> {
+        self.get(key, i64::MAX).map(|version| (version.bytes(key), version.lease))
+    }
+}
+
+fn live_at(versions: &[Version], revision: i64) -> Option<&Version> {
+    let until = versions.partition_point(|version| version.at.revision <= revision);
+    versions[..until].last().filter(|version| version.is_live())
+}

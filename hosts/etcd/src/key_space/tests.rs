@@ -1,0 +1,163 @@
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+
+const QUOTA: u64 = 32 << 10;
+
+fn put(key: &str, bytes: usize, lease: i64) -> Request {
+    Request::RequestPut(PutRequest {
+        key: key.into(),
+        value: vec![0; bytes],
+        lease,
+        ..PutRequest::default()
+    })
+}
+
+fn delete(key: &str, end: &str) -> Request {
+    Request::RequestDeleteRange(DeleteRangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        prev_kv: true,
+    })
+}
+
+fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
+    TxnRequest { success: requests.into_iter().map(Into::into).collect(), ..TxnRequest::default() }
+}
+
+fn run(space: &mut KeySpace, requests: impl IntoIterator<Item = Request>) -> Refusal {
+    space.handle_command(Kind::Txn(txn(requests)), QUOTA).refusal()
+}
+
+#[derive(Default)]
+struct Table(BTreeMap<(i64, u32), Row>);
+
+impl Table {
+    fn write(&mut self, mut rows: &[u8]) {
+        while !rows.is_empty() {
+            let row = Row::decode_length_delimited(&mut rows).unwrap();
+            self.0.insert((row.revision, row.sequence), row);
+        }
+    }
+
+    fn read(&self) -> Vec<u8> {
+        self.0
+            .values()
+            .filter(|row| row.value.is_some())
+            .flat_map(Row::encode_length_delimited_to_vec)
+            .collect()
+    }
+}
+
+/// A member that restarts or installs a snapshot must decide as the others do, also on the quota and on compaction.
+#[test]
+fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
+    let (mut space, mut table) = (KeySpace::load(&[], BTreeSet::new()).unwrap(), Table::default());
+    table.write(&space.take_rows());
+    let (mut random, mut refusals) = (1_u32, BTreeSet::new());
+    let mut below = |bound: u16| {
+        random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        u16::try_from(random >> 16).unwrap() % bound
+    };
+    for _ in 0..3_000 {
+        let mut loaded = KeySpace::load(&table.read(), space.leases.clone()).unwrap();
+        let (choice, key, lease) = (below(20), below(40).to_string(), i64::from(below(3)));
+        let command = match below(12) {
+            0 => Kind::Compact(CompactionRequest {
+                revision: space.history.revision() - lease,
+                physical: false,
+            }),
+            1 => Kind::Txn(txn([delete(&key, "")])),
+            2 if below(9) == 0 => {
+                Kind::Txn(txn([put("a", 1, 0), delete(&key, "\0"), put(&key, 1, lease)]))
+            }
+            _ => Kind::Txn(txn([put(&key, below(4_000).into(), lease), put("a", 1, 0)])),
+        };
+        let [original, copy] = [&mut space, &mut loaded].map(|space| {
+            match choice {
+                0 if lease > 0 => space.handle_revoked(lease),
+                1..5 => space.handle_granted(lease),
+                _ => {}
+            }
+            (
+                space.handle_command(command.clone(), QUOTA),
+                space.take_rows(),
+                space.live_bytes(),
+                space.history.dead_bytes(),
+            )
+        });
+        assert_eq!(original, copy);
+        let history = &space.history;
+        assert!(
+            history.dead_bytes() <= QUOTA / HISTORY_SHARE
+                || history.compacted() == history.revision()
+        );
+        refusals.insert(original.0.refusal());
+        table.write(&original.1);
+    }
+    assert!(refusals.is_superset(
+        &[Refusal::None, Refusal::NoSpace, Refusal::LeaseNotFound, Refusal::Compacted].into()
+    ));
+}
+
+#[test]
+fn a_full_key_space_refuses_only_growth() {
+    let mut space = KeySpace::new();
+    assert_eq!(run(&mut space, [put("a", 20_000, 0), put("b", 10_000, 0)]), Refusal::None);
+    assert_eq!(run(&mut space, [delete("b", ""), put("c", 11_000, 0)]), Refusal::NoSpace);
+    assert!(
+        space.has_refused()
+            && space.history.revision() == 2
+            && space.history.get(b"b", 9).is_some()
+    );
+    assert_eq!(run(&mut space, [put("a", 20_000, 0)]), Refusal::None);
+    assert_eq!(run(&mut space, [delete("b", "")]), Refusal::None);
+    assert!(!space.has_refused());
+}
+
+#[test]
+fn a_transaction_with_too_large_a_response_changes_nothing() {
+    let mut space = KeySpace::new();
+    let get = Request::RequestRange(RangeRequest { key: "a".into(), ..RangeRequest::default() });
+    let large = txn([put("a", 1 << 20, 0)].into_iter().chain(vec![get; 64]));
+    assert_eq!(space.handle_command(Kind::Txn(large), 1 << 30).refusal(), Refusal::TooExpensive);
+    assert_eq!(
+        (space.history.revision(), space.live_bytes(), space.take_rows()),
+        (1, 0, Vec::new())
+    );
+}
+
+#[test]
+fn keys_whose_lease_ended_without_this_host_are_deleted_on_load() {
+    let mut space = KeySpace::load(&[], [7].into()).unwrap();
+    run(&mut space, [put("a", 1, 7), put("b", 1, 0)]);
+    let loaded = KeySpace::load(&space.take_rows(), BTreeSet::new()).unwrap();
+    assert_eq!((loaded.history.revision(), loaded.history.live_keys()), (3, 1));
+}
+
+#[test]
+fn a_newer_format_is_refused() {
+    let mut rows = Vec::new();
+    push_row(
+        &mut rows,
+        Position::default(),
+        Some(Meta { format: 2, ..Meta::default() }.encode_to_vec()),
+    );
+    assert!(KeySpace::load(&rows, BTreeSet::new()).err().unwrap().contains("format 2"));
+}
+
+#[test]
+fn transactions_are_limited_in_length_depth_and_size() {
+    let puts = |count: usize, prefix: usize| {
+        txn((0..count).map(|key| put(&format!("{prefix}/{key}"), 0, 0)))
+    };
+    let nested = |depth| (1..depth).fold(puts(1, 0), |inner, _| Request::RequestTxn(inner).into());
+    let wide = |count| txn((0..count).map(|prefix| Request::RequestTxn(puts(63, prefix))));
+    assert_eq!([puts(128, 0), nested(16), wide(16)].map(|txn| validate(&txn)), [Ok(()); 3]);
+    assert_eq!(validate(&puts(129, 0)), Err(crate::Error::TooManyOperations));
+    assert_eq!(
+        [nested(17), wide(17)].map(|txn| validate(&txn)),
+        [Err(crate::Error::TooComplex); 2]
+    );
+}

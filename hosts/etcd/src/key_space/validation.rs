@@ -1,0 +1,101 @@
+//! The checks that need no state, and so run before a request enters the log.
+
+use std::collections::BTreeSet;
+
+use super::KeyRange;
+use crate::Error;
+use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::proto::etcdserverpb::request_op::Request;
+use crate::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+
+/// The longest list of a transaction. A nested one has what its parent's longest list leaves.
+const MAX_OPERATIONS: usize = 128;
+pub(crate) const MAX_DEPTH: usize = 16;
+/// Operations and comparisons over all levels and branches.
+pub(crate) const MAX_NESTED_OPERATIONS: usize = 1_024;
+
+pub(crate) fn validate(txn: &TxnRequest) -> Result<(), Error> {
+    validate_level(txn, MAX_OPERATIONS, MAX_DEPTH, &mut 0)?;
+    Writes::of(&txn.success).and(Writes::of(&txn.failure)).map(drop)
+}
+
+pub(crate) fn validate_put(put: &PutRequest) -> Result<(), Error> {
+    require(!put.key.is_empty(), Error::EmptyKey)?;
+    require(!put.ignore_value || put.value.is_empty(), Error::ValueProvided)?;
+    require(!put.ignore_lease || put.lease == 0, Error::LeaseProvided)
+}
+
+fn validate_level(
+    txn: &TxnRequest,
+    allowed: usize,
+    depth: usize,
+    total: &mut usize,
+) -> Result<(), Error> {
+    let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+    require(longest <= allowed, Error::TooManyOperations)?;
+    *total += txn.compare.len() + txn.success.len() + txn.failure.len();
+    require(depth > 0 && *total <= MAX_NESTED_OPERATIONS, Error::TooComplex)?;
+    require(txn.compare.iter().all(|compare| !compare.key.is_empty()), Error::EmptyKey)?;
+    txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.request {
+        Some(Request::RequestRange(range)) => {
+            require(!range.key.is_empty(), Error::EmptyKey)?;
+            let (order, target) =
+                (SortOrder::try_from(range.sort_order), SortTarget::try_from(range.sort_target));
+            require(order.is_ok() && target.is_ok(), Error::InvalidSort)
+        }
+        Some(Request::RequestPut(put)) => validate_put(put),
+        Some(Request::RequestDeleteRange(delete)) => {
+            require(!delete.key.is_empty(), Error::EmptyKey)
+        }
+        Some(Request::RequestTxn(nested)) => {
+            validate_level(nested, allowed - longest, depth - 1, total)
+        }
+        None => Err(Error::KeyNotFound),
+    })
+}
+
+fn require(holds: bool, error: Error) -> Result<(), Error> {
+    if holds { Ok(()) } else { Err(error) }
+}
+
+/// What a branch may write. A key must not be put twice, or be both put and deleted.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a [u8]>,
+    deletes: Vec<KeyRange<'a>>,
+}
+
+impl<'a> Writes<'a> {
+    /// Accepts what etcd 3.5 does. That misses a delete without an upper bound, and one in a later nested transaction.
+    fn of(operations: &'a [RequestOp]) -> Result<Self, Error> {
+        let requests = || operations.iter().filter_map(|operation| operation.request.as_ref());
+        let mut writes = Self::default();
+        for request in requests() {
+            if let Request::RequestDeleteRange(delete) = request
+                && delete.range_end != [0]
+            {
+                writes.deletes.push(KeyRange::new(&delete.key, &delete.range_end));
+            }
+        }
+        for request in requests() {
+            if let Request::RequestTxn(nested) = request {
+                let (success, failure) = (Self::of(&nested.success)?, Self::of(&nested.failure)?);
+                success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
+                writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
+            }
+        }
+        for request in requests() {
+            if let Request::RequestPut(put) = request {
+                writes.put(&put.key)?;
+            }
+        }
+        Ok(writes)
+    }
+
+    fn put(&mut self, key: &'a [u8]) -> Result<(), Error> {
+        require(
+            self.puts.insert(key) && !self.deletes.iter().any(|range| range.contains(key)),
+            Error::DuplicateKey,
+        )
+    }
+}

@@ -1,0 +1,41 @@
+//! etcd's key space, watches, locks and elections on [`lessor`], without a network. `lessor-server` serves them over
+//! gRPC and JSON. The crate uses only the public API of the engine, so it is also a complete example of a host.
+//!
+//! ```text
+//!   Node ──host commands──▶ Handle ─▶ log ─▶ KeyStore ─▶ KeySpace (sans-IO)
+//!     └───────reads, watches──────▶ Replica ◀───┘  └───▶ rows, in the transaction of the leases
+//! ```
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path().join("keys.redb");
+//! use lessor::backend::RedbBackend;
+//! use lessor::driver::{Driver, LocalLog, TokioRuntime};
+//! use lessor_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
+//! use lessor_etcd::{KeyStore, Node, Replica, Settings, with_tables};
+//!
+//! let replica = Replica::new();
+//! let store = KeyStore::new(with_tables(RedbBackend::open(path)?), replica.clone());
+//! let config = lessor::Config::default();
+//! let (handle, driver) = Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await?;
+//! tokio::spawn(driver.run());
+//!
+//! let node = Node::new(handle, replica, Settings::default());
+//! node.put(PutRequest { key: "a".into(), value: "1".into(), ..Default::default() }).await?;
+//! let found = node.range(RangeRequest { key: "a".into(), ..Default::default() }).await?;
+//! assert_eq!((&*found.kvs[0].value, found.kvs[0].mod_revision), (&b"1"[..], 2));
+//! # Ok(()) }
+//! ```
+
+mod error;
+mod key_space;
+mod node;
+pub mod proto;
+mod store;
+mod watches;
+
+pub use self::error::Error;
+pub use self::node::{Node, Settings, Usage};
+pub use self::store::{KeyStore, Replica, with_tables};

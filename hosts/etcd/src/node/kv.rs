@@ -1,0 +1,84 @@
+//! The KV service.
+
+use super::{APPLY_TIMEOUT, Node};
+use crate::Error;
+use crate::key_space::{self, Budget, validate, validate_put};
+use crate::proto::etcdserverpb::request_op::Request;
+use crate::proto::etcdserverpb::response_op::Response;
+use crate::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+};
+use crate::proto::store::command::Kind;
+use crate::proto::store::reply::Refusal;
+
+impl Node {
+    /// Reads keys. Unless it is `serializable`, it sees every write that was acknowledged before.
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
+        let request = RangeRequest { revision: request.revision.max(0), ..request };
+        let (header, response) = only(self.txn(Request::RequestRange(request).into()).await?);
+        let Response::ResponseRange(response) = response else { unreachable!("expected a range") };
+        Ok(RangeResponse { header, ..response })
+    }
+
+    /// Writes a key.
+    pub async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
+        validate_put(&request)?;
+        let (header, response) = only(self.propose(Kind::Put(request)).await?);
+        let Response::ResponsePut(response) = response else { unreachable!("expected a put") };
+        Ok(PutResponse { header, ..response })
+    }
+
+    /// Deletes keys.
+    pub async fn delete_range(
+        &self,
+        request: DeleteRangeRequest,
+    ) -> Result<DeleteRangeResponse, Error> {
+        let (header, response) = only(self.txn(Request::RequestDeleteRange(request).into()).await?);
+        let Response::ResponseDeleteRange(response) = response else {
+            unreachable!("expected a delete")
+        };
+        Ok(DeleteRangeResponse { header, ..response })
+    }
+
+    /// Runs a transaction. One that only reads does not enter the log.
+    pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
+        validate(&request)?;
+        let ranges = request.success.iter().chain(&request.failure).map(|operation| {
+            let Some(Request::RequestRange(range)) = &operation.request else { return None };
+            Some(range.serializable)
+        });
+        let Some(serializable) = ranges.collect::<Option<Vec<_>>>() else {
+            return self.propose(Kind::Txn(request)).await;
+        };
+        if serializable.into_iter().min() == Some(true) {
+            self.catch_up().await?;
+        } else if self.wait_for_index(self.read_index().await?, APPLY_TIMEOUT).await
+            == Err(Error::Lagging)
+        {
+            return self.propose(Kind::Txn(request)).await;
+        }
+        let mut budget = Budget::SMALL;
+        let mut result = self.read(|view, _| key_space::read(view, &request, &mut budget)).await?;
+        if result == Err(Refusal::TooExpensive) {
+            let full = self.read_large(move |view, _| {
+                key_space::read(view, &request, &mut Budget::full(view.history))
+            });
+            result = full.await?;
+        }
+        let response = result.map_err(Error::of_refusal)?;
+        Ok(TxnResponse { header: self.complete(response.header), ..response })
+    }
+
+    /// Drops the history before a revision.
+    pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, Error> {
+        Ok(CompactionResponse { header: self.propose(Kind::Compact(request)).await?.header })
+    }
+}
+
+fn only(mut txn: TxnResponse) -> (Option<ResponseHeader>, Response) {
+    (
+        txn.header,
+        txn.responses.pop().and_then(|only| only.response).expect("an operation has a response"),
+    )
+}

@@ -1,0 +1,112 @@
+//! The Lease service.
+
+use std::time::Duration;
+
+use lessor::{LeaseId, Request, Response, Ttl};
+
+use super::{APPLY_TIMEOUT, Node, READ_INDEX};
+use crate::Error;
+use crate::proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+
+impl Node {
+    /// Grants a lease. A TTL below the engine's minimum is raised to it.
+    pub async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Error> {
+        if request.id == READ_INDEX.lease().get() {
+            return Err(Error::LeaseExists);
+        }
+        if !self.read(|_, space| space.has_room_for_lease(self.0.settings.quota)).await? {
+            return Err(Error::NoSpace);
+        }
+        let (id, ttl) =
+            (LeaseId::new(request.id), Ttl::from_secs(request.ttl.try_into().unwrap_or(0)));
+        let granted = self.retry_write(|| self.0.handle.grant(id, ttl)).await?;
+        let (id, ttl) = (granted.id.get(), seconds(granted.ttl.into()));
+        Ok(LeaseGrantResponse { header: self.header(), id, ttl, error: String::new() })
+    }
+
+    /// Ends a lease, and deletes its keys in one revision.
+    pub async fn revoke(&self, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, Error> {
+        let id = visible(request.id).ok_or(Error::LeaseNotFound)?;
+        let index = self.retry_write(|| self.0.handle.revoke(id)).await?;
+        // Only the replica knows the revision. If it lags, the revoke has still succeeded.
+        if self.0.replica.applied() < index {
+            let _ = self.0.handle.executor().timeout(APPLY_TIMEOUT, self.sync()).await;
+        }
+        let ended =
+            self.0.replica.ended_at(request.id).filter(|_| self.0.replica.applied() >= index);
+        Ok(LeaseRevokeResponse {
+            header: ended.map_or_else(|| self.header(), |revision| self.header_at(revision)),
+        })
+    }
+
+    /// Renews a lease. The TTL is 0 only if the leader has confirmed that the lease is gone.
+    pub async fn keep_alive(
+        &self,
+        request: LeaseKeepAliveRequest,
+    ) -> Result<LeaseKeepAliveResponse, Error> {
+        // Taken first, so that a watch from this revision sees the deletions if the lease then ends.
+        let header = self.header();
+        let renewed = match visible(request.id) {
+            Some(id) => self.retry_read(|| self.0.handle.renew(id)).await,
+            None => Err(Error::LeaseNotFound),
+        };
+        let ttl = if renewed == Err(Error::LeaseNotFound) { 0 } else { seconds(renewed?.into()) };
+        Ok(LeaseKeepAliveResponse { header, id: request.id, ttl })
+    }
+
+    /// Reads a lease. Its TTL is -1 if it does not exist.
+    pub async fn time_to_live(
+        &self,
+        request: LeaseTimeToLiveRequest,
+    ) -> Result<LeaseTimeToLiveResponse, Error> {
+        let mut response =
+            LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
+        if let Some(id) = visible(request.id) {
+            // The keys come first: a lease that still exists afterwards has not lost them.
+            let mut keys = Vec::new();
+            if request.keys {
+                self.sync().await?;
+                keys = self
+                    .read_large(move |view, _| {
+                        view.history.attached(id.get()).map(|key| key.to_vec()).collect()
+                    })
+                    .await?;
+            }
+            let found =
+                self.retry_read(|| self.0.handle.request(Request::TimeToLive { id })).await?;
+            if let Response::TimeToLive(Some(found)) = found {
+                (response.ttl, response.granted_ttl) =
+                    (seconds(found.remaining), seconds(found.record.ttl.into()));
+                response.keys = keys;
+            }
+        }
+        Ok(LeaseTimeToLiveResponse { header: self.header(), ..response })
+    }
+
+    /// Lists all leases, in the order of their IDs.
+    pub async fn leases(&self, _: LeaseLeasesRequest) -> Result<LeaseLeasesResponse, Error> {
+        self.sync().await?;
+        let leases = self.read_large(|_, space| {
+            space
+                .leases()
+                .iter()
+                .filter_map(|id| visible(*id))
+                .map(|id| LeaseStatus { id: id.get() })
+                .collect()
+        });
+        Ok(LeaseLeasesResponse { leases: leases.await?, header: self.header() })
+    }
+}
+
+fn visible(id: i64) -> Option<LeaseId> {
+    LeaseId::new(id).filter(|id| *id != READ_INDEX.lease())
+}
+
+/// Rounded down, so that no client is told more than it has.
+fn seconds(time: Duration) -> i64 {
+    time.as_secs().try_into().unwrap_or(i64::MAX)
+}

@@ -1,0 +1,236 @@
+//! etcd's RPCs at one member. Time and tasks come from the handle's executor, so this runs under the simulator.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use lessor::driver::{CallError, Handle, Runtime as _, TokioRuntime};
+use lessor::{HostCommand, LogIndex, MemberId, RequestId, Term, Ttl};
+use prost::Message as _;
+use tokio::sync::Semaphore;
+
+pub use self::cluster::Usage;
+use crate::key_space::{KeySpace, View};
+use crate::proto::etcdserverpb::{ResponseHeader, TxnResponse};
+use crate::proto::store::command::Kind;
+use crate::proto::store::{Command, Reply};
+use crate::{Error, Replica};
+
+mod cluster;
+mod election;
+mod kv;
+mod lease;
+mod lock;
+mod watch;
+
+/// The settings of a [`Node`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// For response headers. Default 1.
+    pub member: MemberId,
+    /// Bounds keys, leases and history, in bytes of memory. Old versions get a sixteenth of it, beyond which they are
+    /// compacted. Default 1 GiB.
+    pub quota: u64,
+    /// How often an idle watch that asked for it gets a progress notification. Default 10 minutes.
+    pub progress_interval: Duration,
+    /// The size at which a watch response ends with the current revision, and that of a fragment. Default 1 MiB.
+    pub watch_batch_bytes: usize,
+    /// How many large reads run at a time on tokio's blocking threads. With 0 they run in the caller's task, as they
+    /// must under the simulator. Default 0.
+    pub blocking_reads: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            member: MemberId(1),
+            quota: 1 << 30,
+            progress_interval: Duration::from_secs(600),
+            watch_batch_bytes: 1 << 20,
+            blocking_reads: 0,
+        }
+    }
+}
+
+/// Serves etcd's RPCs from an engine and a replica. The methods are named after the RPCs, and fail with an [`Error`].
+///
+/// While there is no leader, a request waits for one for 7 s. A write is never repeated once it may have been proposed.
+#[derive(Clone)]
+pub struct Node(Arc<Shared>);
+
+struct Shared {
+    handle: Handle,
+    replica: Replica,
+    settings: Settings,
+    term: AtomicU64,
+    /// The highest index and revision that responses have revealed. The leader replies before this member has applied.
+    revealed_index: AtomicU64,
+    revealed_revision: AtomicI64,
+    blocking_reads: Arc<Semaphore>,
+}
+
+impl Node {
+    /// The largest write, in encoded bytes.
+    pub const MAX_REQUEST_BYTES: usize = 3 << 19;
+
+    /// `handle` must forward to the leader, and its engine must run on a [`KeyStore`](crate::KeyStore) with `replica`.
+    #[must_use]
+    pub fn new(handle: Handle, replica: Replica, settings: Settings) -> Self {
+        let blocking_reads = Arc::new(Semaphore::new(settings.blocking_reads));
+        let (term, revealed_index, revealed_revision) = Default::default();
+        Self(Arc::new(Shared {
+            handle,
+            replica,
+            settings,
+            term,
+            revealed_index,
+            revealed_revision,
+            blocking_reads,
+        }))
+    }
+
+    /// Sets the term in response headers.
+    pub fn set_term(&self, term: Term) {
+        self.0.term.store(term.0, Ordering::Relaxed);
+    }
+
+    /// A header with the highest revision that this member knows.
+    #[must_use]
+    pub fn header(&self) -> Option<ResponseHeader> {
+        self.header_at(
+            self.0.replica.revision().max(self.0.revealed_revision.load(Ordering::Relaxed)),
+        )
+    }
+
+    /// Returns once this member has applied every write that was acknowledged anywhere before the call.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Lagging`] if the leader responds, but this member does not catch up.
+    pub async fn sync(&self) -> Result<(), Error> {
+        self.wait_for_index(self.read_index().await?, REQUEST_TIMEOUT).await
+    }
+
+    fn header_at(&self, revision: i64) -> Option<ResponseHeader> {
+        Some(ResponseHeader {
+            cluster_id: self.0.replica.cluster_id(),
+            member_id: self.0.settings.member.0,
+            revision,
+            raft_term: self.0.term.load(Ordering::Relaxed),
+        })
+    }
+
+    /// Fills in a header that has only its revision.
+    fn complete(&self, header: Option<ResponseHeader>) -> Option<ResponseHeader> {
+        self.header_at(header.unwrap_or_default().revision)
+    }
+
+    /// Finding a lease is a ReadIndex round whose response has the index, and it is forwarded like any request.
+    async fn read_index(&self) -> Result<LogIndex, Error> {
+        let found = self.retry_read(|| self.0.handle.grant_once(READ_INDEX, Ttl::MAX)).await?;
+        self.0.revealed_index.fetch_max(found.index.0, Ordering::Relaxed);
+        Ok(found.index)
+    }
+
+    /// Returns once a local read cannot go back behind an earlier response of this member. After a restart it has to
+    /// ask, since a power loss can roll the store back.
+    async fn catch_up(&self) -> Result<(), Error> {
+        let revealed = self.0.revealed_index.load(Ordering::Relaxed);
+        if revealed > 0 && self.0.replica.applied().0 >= revealed {
+            Ok(())
+        } else {
+            self.sync().await
+        }
+    }
+
+    async fn wait_for_index(&self, index: LogIndex, timeout: Duration) -> Result<(), Error> {
+        let applied =
+            self.0.handle.executor().timeout(timeout, self.0.replica.wait_for_index(index));
+        applied.await.unwrap_or(Err(Error::Lagging))
+    }
+
+    /// A read that may have to wait for a commit.
+    async fn read<T>(&self, read: impl FnOnce(View<'_>, &KeySpace) -> T) -> Result<T, Error> {
+        let read = self.0.handle.executor().timeout(REQUEST_TIMEOUT, self.0.replica.read(read));
+        read.await.unwrap_or(Err(Error::Lagging))
+    }
+
+    /// A read that may take long, and so must not hold up renews on the async threads.
+    async fn read_large<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(View<'_>, &KeySpace) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        if self.0.settings.blocking_reads == 0 {
+            return self.read(read).await;
+        }
+        let turn = self
+            .0
+            .handle
+            .executor()
+            .timeout(REQUEST_TIMEOUT, self.0.blocking_reads.clone().acquire_owned());
+        let (turn, replica) = (turn.await.ok_or(Error::TooManyRequests)?, self.0.replica.clone());
+        TokioRuntime::new().run_blocking(move || (replica.read_blocking(read), turn).0).await
+    }
+
+    async fn propose(&self, kind: Kind) -> Result<TxnResponse, Error> {
+        if kind.encoded_len() > Self::MAX_REQUEST_BYTES {
+            return Err(Error::RequestTooLarge);
+        }
+        let command = Command { kind: Some(kind), quota: self.0.settings.quota };
+        let command = || HostCommand { payload: command.encode_to_vec(), ..HostCommand::default() };
+        let replied = self.retry_write(|| self.0.handle.host(command())).await?;
+        self.0.revealed_index.fetch_max(replied.index.0, Ordering::Relaxed);
+        // Only a newer leader could send what does not decode, and then the outcome is unknown.
+        let reply = Reply::decode(&*replied.reply).map_err(|_| Error::Timeout)?;
+        Error::check(reply.refusal())?;
+        let response = reply.response.ok_or(Error::Timeout)?;
+        let revision = response.header.unwrap_or_default().revision;
+        self.0.revealed_revision.fetch_max(revision, Ordering::Relaxed);
+        Ok(TxnResponse { header: self.header_at(revision), ..response })
+    }
+
+    async fn retry_write<T, F: Future<Output = Result<T, CallError>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        self.retry(call, &[Error::NoLeader]).await
+    }
+
+    async fn retry_read<T, F: Future<Output = Result<T, CallError>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        self.retry(call, &[Error::NoLeader, Error::Timeout]).await
+    }
+
+    async fn retry<T, F>(&self, call: impl Fn() -> F, retried: &[Error]) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
+        let executor = self.0.handle.executor();
+        let deadline = executor.now().saturating_add(REQUEST_TIMEOUT);
+        loop {
+            match call().await.map_err(|error| Error::of_call(&error)) {
+                Err(error) if retried.contains(&error) && executor.now() < deadline => {
+                    executor.sleep(BACKOFF).await
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").field("replica", &self.0.replica).finish_non_exhaustive()
+    }
+}
+
+/// Its lease never ends, and is hidden from clients.
+const READ_INDEX: RequestId = RequestId(u64::from_be_bytes(*b"readindx"));
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+const BACKOFF: Duration = Duration::from_millis(50);
+/// A member that has not applied a committed entry after this time leaves the request to the leader.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);

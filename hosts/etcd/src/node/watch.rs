@@ -1,0 +1,83 @@
+//! The Watch service: runs [`Watches`] between a stream of requests and the replica.
+
+use futures_util::stream::{self, BoxStream, Fuse, Stream, StreamExt as _};
+use lessor::Instant;
+
+use super::Node;
+use crate::Error;
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::proto::etcdserverpb::{WatchRequest, WatchResponse};
+use crate::watches::{Polled, Watches};
+
+impl Node {
+    /// Serves one watch stream. It goes on after `requests` has ended, and ends after an error.
+    ///
+    /// It reads the history only when it is polled, so a client that does not read costs no memory.
+    pub fn watch<S>(
+        &self,
+        requests: S,
+    ) -> impl Stream<Item = Result<WatchResponse, Error>> + Send + use<S>
+    where
+        S: Stream<Item = WatchRequest> + Send + 'static,
+    {
+        let stream = WatchStream {
+            node: self.clone(),
+            requests: requests.boxed().fuse(),
+            watches: Watches::new(self.0.settings.watch_batch_bytes),
+            progress_at: self.next_progress(),
+        };
+        stream::try_unfold(
+            stream,
+            |mut stream| async move { Ok(Some((stream.next().await?, stream))) },
+        )
+    }
+
+    fn next_progress(&self) -> Instant {
+        self.0.handle.executor().now().saturating_add(self.0.settings.progress_interval)
+    }
+}
+
+struct WatchStream {
+    node: Node,
+    requests: Fuse<BoxStream<'static, WatchRequest>>,
+    watches: Watches,
+    progress_at: Instant,
+}
+
+impl WatchStream {
+    async fn next(&mut self) -> Result<WatchResponse, Error> {
+        let Self { node, requests, watches, progress_at } = self;
+        let (replica, executor) = (&node.0.replica, node.0.handle.executor());
+        let mut wanted = 0;
+        loop {
+            if let Some(response) = watches.poll_response() {
+                return Ok(WatchResponse { header: node.complete(response.header), ..response });
+            }
+            if executor.now() >= *progress_at {
+                *progress_at = node.next_progress();
+                watches.handle_progress_timeout();
+                wanted = 0;
+            }
+            tokio::select! {
+                biased;
+                Some(request) = requests.next() => {
+                    let Some(request) = request.request_union else { continue };
+                    if !matches!(request, RequestUnion::CancelRequest(_)) {
+                        node.catch_up().await?;
+                    }
+                    watches.handle_request(replica.revision(), request);
+                    wanted = 0;
+                }
+                reached = replica.wait_for_revision(wanted) => {
+                    reached?;
+                    match replica.read(|view, _| watches.advance(view)).await? {
+                        Polled::Responded => {}
+                        Polled::Busy => tokio::task::yield_now().await,
+                        Polled::IdleUntil(revision) => wanted = revision,
+                    }
+                }
+                () = executor.sleep(progress_at.saturating_since(executor.now())) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The backend that runs the key space in the transactions of the leases.
+
+use std::collections::BTreeSet;
+
+use lessor::backend::{Backend, BackendError, Stored};
+use lessor::{Change, HostCommand, LogIndex, StateAt, Transaction, Write};
+use prost::Message as _;
+
+pub use self::replica::Replica;
+pub use self::tables::with_tables;
+use crate::key_space::KeySpace;
+use crate::proto::store::Command;
+
+mod replica;
+mod tables;
+
+/// Wraps a store that has the [tables](with_tables) of the key space.
+///
+/// [`HostTables`](lessor::backend::HostTables) alone would not do: it hears of no grant, and nothing runs after its
+/// commit. A wrapper sees commands and lease changes in log order, and knows when they are stored.
+pub struct KeyStore<B> {
+    inner: B,
+    replica: Replica,
+    is_loaded: bool,
+    replies: Vec<(LogIndex, Vec<u8>)>,
+}
+
+impl<B: Backend> KeyStore<B> {
+    /// Fills `replica` when the engine loads the store, and closes it when dropped.
+    pub fn new(inner: B, replica: Replica) -> Self {
+        Self { inner, replica, is_loaded: false, replies: Vec::new() }
+    }
+
+    /// Replaces the replica by what is stored. Readers keep the old one until the new one is complete.
+    fn reload(&mut self, applied: LogIndex, leases: BTreeSet<i64>) -> Result<(), BackendError> {
+        let loaded =
+            KeySpace::load(&self.inner.host_state()?, leases).map_err(BackendError::other)?;
+        let mut space = self.replica.lock();
+        let _old = std::mem::replace(&mut *space, loaded);
+        self.replica.forget_ended();
+        self.replica.publish(applied, space.history().revision());
+        self.replica.unlock(space);
+        Ok(())
+    }
+
+    fn install(&mut self, snapshot: Transaction) -> Result<(), BackendError> {
+        let leases = snapshot.changes.iter().filter_map(|change| {
+            let Change::Write(Write::PutLease(record)) = change else { return None };
+            Some(record.id.get())
+        });
+        let (applied, leases) = (snapshot.applied, leases.collect());
+        self.inner.commit(snapshot)?;
+        self.reload(applied, leases)
+    }
+
+    /// Runs the commands, and commits the rows that they change in their place.
+    fn apply(&mut self, mut transaction: Transaction) -> Result<(), BackendError> {
+        let mut space = self.replica.lock();
+        let compacted = space.history().compacted();
+        self.replies.clear();
+        for change in &transaction.changes {
+            match change {
+                Change::Write(Write::PutLease(record)) => space.handle_granted(record.id.get()),
+                Change::Write(Write::DeleteLease(id)) => {
+                    space.handle_revoked(id.get());
+                    self.replica.note_ended(id.get(), space.history().revision());
+                }
+                Change::Host(index, command) => {
+                    let Ok(Command { kind: Some(kind), quota }) =
+                        Command::decode(&*command.payload)
+                    else {
+                        self.replica.close();
+                        return Err(BackendError::other(format!(
+                            "log entry {index} is not a command of this version's key space; upgrade this member"
+                        )));
+                    };
+                    self.replies.push((*index, space.handle_command(kind, quota).encode_to_vec()));
+                }
+                Change::Write(Write::PutItem(..) | Write::DeleteItem(_))
+                | Change::RangeDelete(_)
+                | Change::HostState(_) => {}
+            }
+        }
+        transaction.changes.retain(|change| !matches!(change, Change::Host(..)));
+        let (applied, revision, payload) =
+            (transaction.applied, space.history().revision(), space.take_rows());
+        if !payload.is_empty() {
+            let rows = HostCommand { payload, ..HostCommand::default() };
+            transaction.changes.push(Change::Host(applied, Box::new(rows)));
+        }
+        // Readers go on at the old revision during the commit, unless a compaction may have taken it.
+        let held = if space.history().compacted() == compacted {
+            self.replica.unlock(space);
+            None
+        } else {
+            Some(space)
+        };
+        self.inner.commit(transaction).inspect_err(|_| self.replica.close())?;
+        self.replica.publish(applied, revision);
+        if let Some(space) = held {
+            self.replica.unlock(space);
+        }
+        Ok(())
+    }
+}
+
+impl<B: Backend> Backend for KeyStore<B> {
+    fn load(&mut self) -> Result<Stored, BackendError> {
+        let stored = self.inner.load()?;
+        if !self.is_loaded {
+            self.reload(
+                stored.applied,
+                stored.snapshot.leases.iter().map(|record| record.id.get()).collect(),
+            )?;
+            self.is_loaded = true;
+        }
+        Ok(stored)
+    }
+
+    fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        if !self.is_loaded {
+            self.load()?;
+        }
+        let (after, stored) = (transaction.after, self.replica.applied());
+        if after != stored {
+            return Err(BackendError::OutOfOrder { after, stored });
+        }
+        if transaction.reset { self.install(transaction) } else { self.apply(transaction) }
+    }
+
+    fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
+        std::mem::take(&mut self.replies)
+    }
+
+    fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        self.inner.host_state()
+    }
+
+    fn whole_state(&mut self) -> Result<StateAt, BackendError> {
+        self.inner.whole_state()
+    }
+}
+
+impl<B> Drop for KeyStore<B> {
+    fn drop(&mut self) {
+        self.replica.close();
+    }
+}

@@ -1,0 +1,281 @@
+//! The watches of one stream, without I/O. Each is a cursor into the history, so a slow client holds no buffer and
+//! delays no commit: it falls behind until a compaction cancels it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+
+use prost::Message as _;
+
+use crate::key_space::{KeyRange, Version, View};
+use crate::proto::etcdserverpb::watch_create_request::FilterType;
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use crate::proto::header_at;
+use crate::proto::mvccpb::Event;
+use crate::proto::mvccpb::event::EventType;
+
+/// The watch ID of a response that is for no single watch.
+const ALL: i64 = -1;
+/// For the watches of one stream: each counts its keys and `WATCH_BYTES`.
+const MAX_STREAM_BYTES: usize = 8 << 20;
+const WATCH_BYTES: usize = 256;
+/// A poll passes over about so many changes.
+const CHANGES_PER_POLL: usize = 10_000;
+
+pub(crate) struct Watches {
+    watches: BTreeMap<i64, Watch>,
+    bytes: usize,
+    next_id: i64,
+    /// Watches take turns, from the one after this.
+    served_last: Option<i64>,
+    wants_progress: bool,
+    batch_bytes: usize,
+    ready: VecDeque<WatchResponse>,
+}
+
+/// What a poll has found.
+#[derive(PartialEq, Debug)]
+pub(crate) enum Polled {
+    Responded,
+    /// It has used up its budget. The caller lets other tasks run, and polls again.
+    Busy,
+    /// Nothing happens before this revision.
+    IdleUntil(i64),
+}
+
+struct Watch {
+    request: WatchCreateRequest,
+    /// The first revision that it has not seen.
+    next: i64,
+    progress: Progress,
+}
+
+/// Where a watch stands in the interval of progress notifications.
+#[derive(Clone, Copy, PartialEq)]
+enum Progress {
+    Quiet,
+    HadEvents,
+    Due,
+}
+
+impl Watches {
+    /// A response ends with the revision at which it reaches `batch_bytes`.
+    pub(crate) fn new(batch_bytes: usize) -> Self {
+        let (watches, ready) = Default::default();
+        Self {
+            watches,
+            bytes: 0,
+            next_id: 0,
+            served_last: None,
+            wants_progress: false,
+            batch_bytes,
+            ready,
+        }
+    }
+
+    pub(crate) fn handle_request(&mut self, revision: i64, request: RequestUnion) {
+        let header = header_at(revision);
+        match request {
+            RequestUnion::CreateRequest(request) => {
+                let response = match self.create(revision, request) {
+                    Ok(watch_id) => WatchResponse { watch_id, ..WatchResponse::default() },
+                    Err(cancel_reason) => WatchResponse {
+                        watch_id: ALL,
+                        canceled: true,
+                        cancel_reason,
+                        ..WatchResponse::default()
+                    },
+                };
+                self.ready.push_back(WatchResponse { header, created: true, ..response });
+            }
+            RequestUnion::CancelRequest(request) => {
+                let watch_id = request.watch_id;
+                if self.remove(watch_id) {
+                    self.ready.push_back(WatchResponse {
+                        header,
+                        watch_id,
+                        canceled: true,
+                        ..WatchResponse::default()
+                    });
+                }
+            }
+            RequestUnion::ProgressRequest(_) => self.wants_progress = !self.watches.is_empty(),
+        }
+    }
+
+    /// The interval of progress notifications has passed.
+    pub(crate) fn handle_progress_timeout(&mut self) {
+        for watch in self.watches.values_mut().filter(|watch| watch.request.progress_notify) {
+            watch.progress =
+                if watch.progress == Progress::HadEvents { Progress::Quiet } else { Progress::Due };
+        }
+    }
+
+    /// The caller drains these before any other call, since fragments must not be separated.
+    pub(crate) fn poll_response(&mut self) -> Option<WatchResponse> {
+        self.ready.pop_front()
+    }
+
+    /// Moves watches towards the view's revision, until one has a response.
+    pub(crate) fn advance(&mut self, view: View<'_>) -> Polled {
+        let mut budget = CHANGES_PER_POLL;
+        let after = self.served_last.map_or(Bound::Unbounded, Bound::Excluded);
+        for turn in [(after, Bound::Unbounded), (Bound::Unbounded, Bound::Unbounded)] {
+            for (&watch_id, watch) in self.watches.range_mut(turn) {
+                let response = watch.poll(view, self.batch_bytes, &mut budget);
+                if response.is_none() && budget > 0 {
+                    continue;
+                }
+                self.served_last = Some(watch_id);
+                let may_split = watch.request.fragment;
+                let Some(response) = response else { return Polled::Busy };
+                self.respond(WatchResponse { watch_id, ..response }, may_split);
+                return Polled::Responded;
+            }
+        }
+        if self.wants_progress && self.watches.values().all(|watch| watch.is_at(view.revision)) {
+            self.wants_progress = false;
+            self.ready.push_back(WatchResponse { watch_id: ALL, ..progress(view.revision) });
+            return Polled::Responded;
+        }
+        Polled::IdleUntil(if self.watches.is_empty() { i64::MAX } else { view.revision + 1 })
+    }
+
+    fn create(&mut self, revision: i64, mut request: WatchCreateRequest) -> Result<i64, String> {
+        if request.key.is_empty() {
+            request.key = vec![0];
+        }
+        if KeyRange::new(&request.key, &request.range_end).is_empty() {
+            return Err("mvcc: watcher range is empty".to_owned());
+        }
+        if self.bytes + size_of(&request) > MAX_STREAM_BYTES {
+            let (count, limit) = (self.watches.len(), MAX_STREAM_BYTES >> 20);
+            return Err(format!(
+                "the {count} watches of this stream take {limit} MiB; cancel some, or open another"
+            ));
+        }
+        let mut id = request.watch_id;
+        if id == 0 {
+            id = (self.next_id..)
+                .find(|id| !self.watches.contains_key(id))
+                .expect("there are few watches");
+            self.next_id = id + 1;
+        } else if self.watches.contains_key(&id) {
+            return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
+        }
+        let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
+        self.bytes += size_of(&request);
+        self.watches.insert(id, Watch { request, next, progress: Progress::Quiet });
+        Ok(id)
+    }
+
+    fn remove(&mut self, id: i64) -> bool {
+        let removed = self.watches.remove(&id);
+        removed.inspect(|watch| self.bytes -= size_of(&watch.request)).is_some()
+    }
+
+    fn respond(&mut self, mut response: WatchResponse, may_split: bool) {
+        if response.canceled {
+            self.remove(response.watch_id);
+        }
+        if may_split {
+            let (mut bytes, events) = (0, std::mem::take(&mut response.events));
+            for event in events {
+                bytes += event.encoded_len();
+                if bytes > self.batch_bytes && !response.events.is_empty() {
+                    let events = std::mem::take(&mut response.events);
+                    self.ready.push_back(WatchResponse {
+                        events,
+                        fragment: true,
+                        ..response.clone()
+                    });
+                    bytes = event.encoded_len();
+                }
+                response.events.push(event);
+            }
+        }
+        self.ready.push_back(response);
+    }
+}
+
+impl Watch {
+    /// A watch from a future revision is not: progress would make its client resume too early.
+    fn is_at(&self, revision: i64) -> bool {
+        self.next == revision + 1
+    }
+
+    fn poll(
+        &mut self,
+        view: View<'_>,
+        batch_bytes: usize,
+        budget: &mut usize,
+    ) -> Option<WatchResponse> {
+        let compacted = view.history.compacted();
+        if self.next < compacted {
+            return Some(WatchResponse {
+                canceled: true,
+                compact_revision: compacted,
+                ..progress(view.revision)
+            });
+        }
+        let events = if self.next <= view.revision {
+            self.read(view, batch_bytes, budget)
+        } else {
+            Vec::new()
+        };
+        if !events.is_empty() {
+            self.progress = Progress::HadEvents;
+            return Some(WatchResponse { events, ..progress(self.next - 1) });
+        }
+        if self.progress == Progress::Due && self.is_at(view.revision) {
+            self.progress = Progress::Quiet;
+            return Some(progress(view.revision));
+        }
+        None
+    }
+
+    /// Reads whole revisions, and moves the cursor past them.
+    fn read(&mut self, view: View<'_>, batch_bytes: usize, budget: &mut usize) -> Vec<Event> {
+        let range = KeyRange::new(&self.request.key, &self.request.range_end);
+        let (mut events, mut bytes, mut last, mut end) = (Vec::new(), 0, None, view.revision + 1);
+        for (revision, change) in view.history.changes_from(range, self.next) {
+            let is_full = bytes >= batch_bytes || *budget == 0;
+            if revision >= end || is_full && last != Some(revision) {
+                end = end.min(revision);
+                break;
+            }
+            (last, *budget) = (Some(revision), budget.saturating_sub(1));
+            if let Some(event) = change.and_then(|(key, version)| self.event(view, key, version)) {
+                bytes += event.encoded_len();
+                events.push(event);
+            }
+        }
+        self.next = end;
+        events
+    }
+
+    fn event(&self, view: View<'_>, key: &[u8], version: &Version) -> Option<Event> {
+        let (kind, filter) = if version.is_live() {
+            (EventType::Put, FilterType::Noput)
+        } else {
+            (EventType::Delete, FilterType::Nodelete)
+        };
+        if self.request.filters.contains(&filter.into()) {
+            return None;
+        }
+        let before = version.at.revision - 1;
+        let has_previous =
+            self.request.prev_kv && version.number != 1 && before >= view.history.compacted();
+        let previous = has_previous.then(|| view.history.get(key, before)).flatten();
+        let prev_kv = previous.map(|previous| previous.to_proto(key));
+        Some(Event { r#type: kind.into(), kv: Some(version.to_proto(key)), prev_kv })
+    }
+}
+
+fn progress(revision: i64) -> WatchResponse {
+    WatchResponse { header: header_at(revision), ..WatchResponse::default() }
+}
+
+fn size_of(request: &WatchCreateRequest) -> usize {
+    request.key.len() + request.range_end.len() + request.filters.len() * 4 + WATCH_BYTES
+}

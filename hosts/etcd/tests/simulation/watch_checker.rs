@@ -1,0 +1,187 @@
+//! The nine watch properties, for one watch across reconnections.
+
+use std::collections::BTreeSet;
+
+use lessor_etcd::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use lessor_etcd::proto::mvccpb::{Event, KeyValue};
+
+use crate::model::{Model, contains, sample};
+use crate::property::Property::{
+    Atomic, Bookmarkable, Filter, IsCreate, Ordered, PrevKv, Reliable, Resumable, Unique,
+};
+use crate::property::{Violation, violated};
+
+pub(crate) struct WatchChecker {
+    /// Its start revision is where a client resumes: after the last event or progress notification.
+    request: WatchCreateRequest,
+    delivered: BTreeSet<(i64, Vec<u8>)>,
+    bookmark: i64,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Requested,
+    /// No event has come on this stream.
+    Created,
+    Running,
+    Cancelled,
+}
+
+impl WatchChecker {
+    pub(crate) fn new(request: WatchCreateRequest) -> Self {
+        Self { request, delivered: BTreeSet::new(), bookmark: 0, state: State::Requested }
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.state == State::Cancelled
+    }
+
+    pub(crate) fn resume(&mut self) -> WatchCreateRequest {
+        self.state = State::Requested;
+        self.request.clone()
+    }
+
+    pub(crate) fn check(
+        &mut self,
+        model: &Model,
+        response: &WatchResponse,
+    ) -> Result<(), Violation> {
+        let (revision, next) = (response.header.unwrap().revision, self.request.start_revision);
+        if response.created {
+            self.request.start_revision = if next == 0 { revision + 1 } else { next };
+            self.state = State::Created;
+        } else if response.canceled {
+            self.state = State::Cancelled;
+            let compacted = response.compact_revision;
+            let is_right = next < compacted && compacted <= model.compacted;
+            Resumable.require(is_right, || {
+                format!("a watch from {next} is cancelled by a compaction at {compacted}")
+            })?;
+        } else if !response.events.is_empty() {
+            self.check_events(model, &response.events)?;
+        } else if matches!(self.state, State::Created | State::Running) {
+            Ordered.require(revision + 1 >= next, || {
+                format!("a watch at {next} gets progress {revision}")
+            })?;
+            let missed = self.expected(model, revision).next();
+            Bookmarkable.require(missed.is_none(), || {
+                format!("progress {revision} overtakes {missed:?}")
+            })?;
+            (self.bookmark, self.request.start_revision) = (revision, revision + 1);
+        }
+        Ok(())
+    }
+
+    fn check_events(&mut self, model: &Model, events: &[Event]) -> Result<(), Violation> {
+        let (next, mut last) = (
+            self.request.start_revision,
+            self.delivered.last().map_or(0, |(revision, _)| *revision),
+        );
+        for event in events {
+            let KeyValue { mod_revision: revision, key, .. } = kv(event).clone();
+            let describe = || format!("a watch at {next} gets {event:?}");
+            Filter.require(self.wants(event), describe)?;
+            Unique.require(self.delivered.insert((revision, key)), describe)?;
+            Ordered.require(revision >= std::mem::replace(&mut last, revision), describe)?;
+            Bookmarkable.require(revision > self.bookmark, describe)?;
+            Resumable.require(revision >= next, describe)?;
+        }
+        let expected = Vec::from_iter(self.expected(model, last));
+        let place = |event: &Event| (kv(event).mod_revision, kv(event).key.clone(), event.r#type);
+        let describe = || format!("a watch at {next} expected {expected:?}, got {events:?}");
+        if let Some(missed) =
+            expected.iter().find(|it| events.iter().all(|event| place(event) != place(it)))
+        {
+            let revision = kv(missed).mod_revision;
+            let property = match () {
+                () if events.iter().any(|event| kv(event).mod_revision == revision) => Atomic,
+                () if self.state == State::Created && revision < kv(&events[0]).mod_revision => {
+                    Resumable
+                }
+                () => Reliable,
+            };
+            return Err(Violation(property, describe()));
+        }
+        Reliable.require(expected.len() == events.len(), describe)?;
+        for (expected, event) in expected.iter().zip(events) {
+            let is_create = |event| kv(event).create_revision == kv(event).mod_revision;
+            IsCreate.require(
+                place(expected) != place(event) || is_create(expected) == is_create(event),
+                describe,
+            )?;
+            Reliable.require(expected.kv == event.kv, describe)?;
+            let is_compacted = event.prev_kv.is_none() && model.compacted >= kv(event).mod_revision;
+            let previous =
+                expected.prev_kv.as_ref().filter(|_| self.request.prev_kv && !is_compacted);
+            PrevKv.require(event.prev_kv.as_ref() == previous, describe)?;
+        }
+        (self.request.start_revision, self.state) = (last + 1, State::Running);
+        Ok(())
+    }
+
+    /// The events that it has yet to get, up to a revision.
+    fn expected<'a>(&self, model: &'a Model, until: i64) -> impl Iterator<Item = &'a Event> {
+        let revisions = self.request.start_revision..=until;
+        model
+            .events
+            .iter()
+            .filter(move |event| revisions.contains(&kv(event).mod_revision) && self.wants(event))
+    }
+
+    /// A filter has the number of the event type that it drops.
+    fn wants(&self, event: &Event) -> bool {
+        let WatchCreateRequest { key, range_end, filters, .. } = &self.request;
+        contains(key, range_end, &kv(event).key) && !filters.contains(&event.r#type)
+    }
+}
+
+fn kv(event: &Event) -> &KeyValue {
+    event.kv.as_ref().unwrap()
+}
+
+#[test]
+fn canary_each_property() {
+    let model = sample();
+    let progress = |revision| WatchResponse {
+        header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
+        ..WatchResponse::default()
+    };
+    let events = |numbers: &[usize]| WatchResponse {
+        events: numbers.iter().map(|number| model.events[*number].clone()).collect(),
+        ..progress(5)
+    };
+    let changed = |change: fn(&mut Event)| {
+        let mut response = events(&[0, 1, 2]);
+        change(&mut response.events[2]);
+        response
+    };
+    let run = |start_revision, responses: &[WatchResponse]| {
+        let (key, range_end) = ("a".into(), "c".into());
+        let request = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv: true,
+            ..Default::default()
+        };
+        let mut watch = WatchChecker::new(request);
+        watch.check(&model, &WatchResponse { created: true, ..progress(5) }).unwrap();
+        violated(responses.iter().try_for_each(|response| watch.check(&model, response)))
+    };
+    assert_eq!(run(1, &[events(&[0, 1]), progress(2), events(&[2, 3]), progress(5)]), None);
+    assert_eq!(run(3, &[events(&[3, 2])]), Some(Ordered));
+    assert_eq!(run(9, &[progress(5)]), Some(Ordered));
+    assert_eq!(run(3, &[events(&[2]), events(&[2])]), Some(Unique));
+    assert_eq!(run(1, &[events(&[0, 1]), events(&[3])]), Some(Reliable));
+    assert_eq!(run(1, &[events(&[0])]), Some(Atomic));
+    assert_eq!(run(3, &[events(&[3])]), Some(Resumable));
+    assert_eq!(run(4, &[events(&[2, 3])]), Some(Resumable));
+    assert_eq!(run(1, &[events(&[0, 1]), progress(3)]), Some(Bookmarkable));
+    assert_eq!(run(1, &[changed(|event| event.prev_kv = None)]), Some(PrevKv));
+    assert_eq!(
+        run(1, &[changed(|event| event.kv.as_mut().unwrap().create_revision = 3)]),
+        Some(IsCreate)
+    );
+    assert_eq!(run(4, &[events(&[3, 4])]), Some(Filter));
+}
