@@ -149,6 +149,14 @@ bench-cluster:
     released=$(hosts/raft/released bench)
     RELEASED_BENCH=$released ETCD_LOAD=$work/load cargo bench --package lessor-raft --bench cluster
 
+# etcd's clients and their test suites against lessor-server, or `just consumers bench` beside etcd (docs/ETCD.md)
+consumers *STEPS:
+    hosts/etcd/consumers/run {{ STEPS }}
+
+# injects known bugs of etcd's watches, and fails unless the simulation finds each (docs/ETCD.md)
+etcd-bugs:
+    hosts/etcd/bugs/run
+
 # It is not part of `check`: to build the tool takes as long as a third of all tests. CI does it beside the gate.
 # checks the advisories, licences and sources of all dependencies (deny.toml)
 deny:
@@ -168,7 +176,7 @@ check-msrv:
         exit 1
     }
     cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec \
-        --package lessor-sim --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
+        --package lessor-sim --package lessor-server --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
 # Not in the gate: the tool and eight builds of rustdoc JSON take longer than the tests. The version is 0.x, so
 # `--release-type` keeps a version bump from excusing a break.
@@ -189,7 +197,7 @@ release-check since: deny check-msrv (semver since)
     }
     cargo public-api --package lessor --all-features diff {{ since }}..HEAD
     cargo publish --dry-run --locked --package lessor --package lessor-spec --package lessor-raft \
-        --package lessor-raft-cli --package lessor-sim
+        --package lessor-raft-cli --package lessor-sim --package lessor-etcd --package lessor-server
 
 # builds the documentation with everything in it, and says where it is
 doc:

@@ -119,3 +119,5 @@ jobs:
       - uses: ./.github/actions/rust
       - run: cargo sim bugs --gate --no-tests
       - run: cargo sim bugs --gate --no-tests --log raft --folder hosts/raft/bugs --seeds 1000
+      - run: hosts/etcd/bugs/run
+      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd --test simulation

@@ -1,4 +1,4 @@
-//! `lessor-server`: one member of a cluster that serves etcd's v3 protocol. docs/ETCD.md is the manual.
+//! `lessor-server`: one member of a cluster that serves etcd's v3 protocol. docs/SERVER.md is the manual.
 
 use std::process::ExitCode;
 use std::sync::Arc;
