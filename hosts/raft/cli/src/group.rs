@@ -1,5 +1,6 @@
 //! The members named on the command line, and calls that follow the leader among them.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use lessor::MemberId;
@@ -87,6 +88,17 @@ impl Group {
             }
             sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Returns whether it was a member.
+    pub(crate) async fn remove(&self, id: MemberId) -> Result<bool, Failure> {
+        let was_member = Cell::new(false);
+        let remove = async |admin: &Admin| {
+            let members = admin.status().await?.members;
+            was_member.set(was_member.get() || members.iter().any(|of| of.member == id));
+            admin.remove(id).await
+        };
+        self.at_leader(remove).await.map(|()| was_member.get())
     }
 
     /// Returns the new leader.

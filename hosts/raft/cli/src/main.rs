@@ -48,13 +48,13 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Member(MemberCommand::Remove { id, leader }) => {
             let group = Group::new(leader.group)?;
-            within(
-                leader.timeout,
-                SEE_STATUS,
-                group.at_leader(async |admin| admin.remove(id).await),
-            )
-            .await?;
-            println!("member {id} is not in the group; stop it and delete its store");
+            if within(leader.timeout, SEE_STATUS, group.remove(id)).await? {
+                println!("member {id} is removed; stop it and delete its store");
+            } else {
+                println!(
+                    "member {id} was not in the group; check the ID with `lessor-raft status`"
+                );
+            }
         }
         Command::Transfer { to, leader } => {
             let successor =

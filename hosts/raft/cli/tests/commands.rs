@@ -104,6 +104,7 @@ async fn an_operator_replaces_the_leader() {
         site.run(command, 0).await;
         assert_eq!(site.status(0).await["leader"], leader, "{command}");
     }
+    assert!(site.run("member remove 9 ALL", 0).await.contains("was not in the group"));
     assert!(site.run("member add 1 ALL", 1).await.contains("cannot be reused"));
     first.stop().await.unwrap();
     second.renew(lease).await.unwrap();
