@@ -39,8 +39,9 @@ pub enum Error {
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
     #[error(
-        "etcdserver: request returns over {} MiB or scans the key space too often; set a limit or split it",
-        MAX_RESPONSE_BYTES >> 20
+        "etcdserver: request reads over {} MiB ({} MiB if it writes), or visits too many keys; set a limit or split it",
+        MAX_RESPONSE_BYTES >> 20,
+        MAX_RESPONSE_BYTES >> 23
     )]
     TooExpensive,
     #[error("etcdserver: too many requests")]

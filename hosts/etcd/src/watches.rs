@@ -6,13 +6,12 @@ use std::ops::Bound;
 
 use prost::Message as _;
 
-use crate::key_space::{KeyRange, Version, View};
+use crate::key_space::{KeyRange, View};
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use crate::proto::header_at;
 use crate::proto::mvccpb::Event;
-use crate::proto::mvccpb::event::EventType;
 
 /// The watch ID of a response that is for no single watch.
 const ALL: i64 = -1;
@@ -47,6 +46,8 @@ struct Watch {
     request: WatchCreateRequest,
     /// The first revision that it has not seen.
     next: i64,
+    /// Whether it was polled while the history had its revision.
+    has_started: bool,
     progress: Progress,
 }
 
@@ -142,6 +143,10 @@ impl Watches {
     }
 
     fn create(&mut self, revision: i64, mut request: WatchCreateRequest) -> Result<i64, String> {
+        // Each event is compared with them, so there must be few.
+        let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
+        request.filters =
+            filters.into_iter().filter(|filter| request.filters.contains(filter)).collect();
         if request.key.is_empty() {
             request.key = vec![0];
         }
@@ -165,7 +170,8 @@ impl Watches {
         }
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
         self.bytes += size_of(&request);
-        self.watches.insert(id, Watch { request, next, progress: Progress::Quiet });
+        self.watches
+            .insert(id, Watch { request, next, has_started: false, progress: Progress::Quiet });
         Ok(id)
     }
 
@@ -211,18 +217,23 @@ impl Watch {
         budget: &mut usize,
     ) -> Option<WatchResponse> {
         let compacted = view.history.compacted();
+        let mut events = Vec::new();
         if self.next < compacted {
-            return Some(WatchResponse {
-                canceled: true,
-                compact_revision: compacted,
-                ..progress(view.revision)
-            });
+            let Some(missed) = view.history.just_compacted(self.next).filter(|_| self.has_started)
+            else {
+                return Some(WatchResponse {
+                    canceled: true,
+                    compact_revision: compacted,
+                    ..progress(view.revision)
+                });
+            };
+            events.extend(missed.filter_map(|event| self.select(event)));
+            self.next = compacted;
         }
-        let events = if self.next <= view.revision {
-            self.read(view, batch_bytes, budget)
-        } else {
-            Vec::new()
-        };
+        self.has_started = true;
+        if events.is_empty() && self.next <= view.revision {
+            events = self.read(view, batch_bytes, budget);
+        }
         if !events.is_empty() {
             self.progress = Progress::HadEvents;
             return Some(WatchResponse { events, ..progress(self.next - 1) });
@@ -245,7 +256,10 @@ impl Watch {
                 break;
             }
             (last, *budget) = (Some(revision), budget.saturating_sub(1));
-            if let Some(event) = change.and_then(|(key, version)| self.event(view, key, version)) {
+            if let Some((key, version)) =
+                change.filter(|(_, version)| self.wants(version.is_live()))
+            {
+                let event = view.history.event(key, version, self.request.prev_kv);
                 bytes += event.encoded_len();
                 events.push(event);
             }
@@ -254,21 +268,23 @@ impl Watch {
         events
     }
 
-    fn event(&self, view: View<'_>, key: &[u8], version: &Version) -> Option<Event> {
-        let (kind, filter) = if version.is_live() {
-            (EventType::Put, FilterType::Noput)
-        } else {
-            (EventType::Delete, FilterType::Nodelete)
-        };
-        if self.request.filters.contains(&filter.into()) {
-            return None;
-        }
-        let before = version.at.revision - 1;
-        let has_previous =
-            self.request.prev_kv && version.number != 1 && before >= view.history.compacted();
-        let previous = has_previous.then(|| view.history.get(key, before)).flatten();
-        let prev_kv = previous.map(|previous| previous.to_proto(key));
-        Some(Event { r#type: kind.into(), kv: Some(version.to_proto(key)), prev_kv })
+    fn wants(&self, is_put: bool) -> bool {
+        !self
+            .request
+            .filters
+            .contains(&if is_put { FilterType::Noput } else { FilterType::Nodelete }.into())
+    }
+
+    fn select(&self, event: &Event) -> Option<Event> {
+        let WatchCreateRequest { key, range_end, prev_kv, .. } = &self.request;
+        let kv = event.kv.as_ref().filter(|kv| {
+            KeyRange::new(key, range_end).contains(&kv.key) && self.wants(kv.version > 0)
+        })?;
+        Some(Event {
+            r#type: event.r#type,
+            kv: Some(kv.clone()),
+            prev_kv: event.prev_kv.as_ref().filter(|_| *prev_kv).cloned(),
+        })
     }
 }
 
@@ -277,5 +293,5 @@ fn progress(revision: i64) -> WatchResponse {
 }
 
 fn size_of(request: &WatchCreateRequest) -> usize {
-    request.key.len() + request.range_end.len() + request.filters.len() * 4 + WATCH_BYTES
+    request.key.len() + request.range_end.len() + WATCH_BYTES
 }

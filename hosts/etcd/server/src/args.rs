@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::builder::BoolishValueParser;
+use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
 use clap::{Parser, ValueEnum};
 use tracing::Level;
 
@@ -19,8 +19,8 @@ Without arguments it runs one durable member on 127.0.0.1:2379. `lessor-raft` ad
 Exit codes: 0 stopped by a signal · 1 the member failed or was removed · 2 bad flags"
 )]
 pub(crate) struct Args {
-    /// This member's name. A number is also its ID; any other name is hashed
-    #[arg(long, env = "ETCD_NAME", default_value = "default")]
+    /// This member's name. A positive number is also its ID; any other name is hashed
+    #[arg(long, env = "ETCD_NAME", default_value = "default", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
     /// The directory of its store [default: <name>.lessor]
     #[arg(long, env = "ETCD_DATA_DIR", value_name = "DIR")]
@@ -37,7 +37,7 @@ pub(crate) struct Args {
     /// The client URLs in the member list [default: --listen-client-urls]
     #[arg(long, env = "ETCD_ADVERTISE_CLIENT_URLS", value_name = "URLS", value_delimiter = ',')]
     pub(crate) advertise_client_urls: Vec<Url>,
-    /// Where to serve only /health, /metrics and /version, to any host
+    /// Where to serve only the health checks, /metrics and /version, to any host
     #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", value_delimiter = ',')]
     pub(crate) listen_metrics_urls: Vec<Url>,
     /// Where to listen for other members [default: the advertised URL, or http://127.0.0.1:2380]

@@ -12,6 +12,8 @@ use crate::args::{Args, ClusterState, Url};
 use crate::tls;
 
 const STORE: &str = "lessor.redb";
+/// Exists from a start with `--force-new-cluster` until one without.
+pub(crate) const FORCED: &str = "forced";
 const MIN_QUOTA: u64 = 1 << 20;
 
 pub(crate) struct Config {
@@ -52,6 +54,15 @@ impl Config {
             return Err(format!(
                 "{directory} has etcd's data files, which cannot be read; use another --data-dir"
             ));
+        }
+        if forces_new_cluster && !directory.join(STORE).exists() {
+            return Err(format!(
+                "--force-new-cluster finds no store in {}; set --data-dir",
+                directory.display()
+            ));
+        }
+        if forces_new_cluster && directory.join(FORCED).exists() {
+            return Err("the last start had --force-new-cluster too, and another would drop the members added since; remove the flag".to_owned());
         }
         let addresses = members.iter().map(|(name, url)| (member_id(name), url.address.clone()));
         let mut raft = lessor_raft::Config::new(id, directory.join(STORE), addresses);

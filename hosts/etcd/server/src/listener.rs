@@ -1,8 +1,10 @@
 //! Accepts connections, and serves HTTP/1.1 and HTTP/2 on each.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -25,6 +27,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Also closes an idle HTTP/1.1 connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(600);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
+/// h2 closes a connection that has more unread small frames than a 512th of this. A client sends one for each lease.
+const CONNECTION_WINDOW: u32 = 64 << 20;
 const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 /// File descriptors for the store, the peers and the metrics listeners.
 const RESERVED_FILES: u64 = 256;
@@ -110,6 +114,15 @@ impl Listener {
     }
 }
 
+/// Clients retry in a loop, so this logs ever more rarely.
+fn warn_of_handshake(peer: SocketAddr, error: &std::io::Error) {
+    static FAILURES: AtomicU64 = AtomicU64::new(0);
+    let failures = FAILURES.fetch_add(1, Ordering::Relaxed) + 1;
+    if failures <= 16 || failures.is_power_of_two() {
+        warn!(%peer, %error, failures, "a client's TLS handshake failed");
+    }
+}
+
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
@@ -122,14 +135,21 @@ async fn serve_connection(
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL))?;
+    // hyper's timeout starts only once it knows the protocol.
+    timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut [0])).await??;
     let stream: Box<dyn Stream> = match tls {
-        Some(tls) => Box::new(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??),
+        Some(tls) => {
+            let (peer, accepted) =
+                (stream.peer_addr()?, timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await?);
+            Box::new(accepted.inspect_err(|error| warn_of_handshake(peer, error))?)
+        }
         None => Box::new(stream),
     };
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     // A client may cancel many calls at once.
     http.http2()
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_concurrent_streams(MAX_STREAMS_PER_CONNECTION)
         .max_pending_accept_reset_streams(MAX_STREAMS_PER_CONNECTION as usize);
     let respond = service_fn(|request| {

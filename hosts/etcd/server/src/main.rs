@@ -4,13 +4,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Parser as _;
 use lessor_etcd::{KeyStore, Node, Replica, with_tables};
 use lessor_raft::{OpenError, Remedy};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
-use self::args::Args;
 use self::config::Config;
 use self::listener::Listeners;
 use self::service::Service;
@@ -30,7 +28,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let args = environment::parse_args();
     tracing_subscriber::fmt()
         .with_max_level(args.log_level)
         .with_writer(std::io::stderr)
@@ -84,8 +82,7 @@ async fn run(config: Config) -> Result<(), String> {
             result = monitor::run(&service, &group, &config.own) => ended = result,
             never = listeners.serve(&service) => match never {},
         }
-        service.shutdown.close();
-        let _ = timeout(DRAIN_TIMEOUT, service.admission.drained()).await;
+        let _ = timeout(DRAIN_TIMEOUT, service.drain()).await;
     }
     // A leader hands over first.
     let Ok(stopped) = timeout(STOP_TIMEOUT, handle.stop()).await else {
@@ -106,14 +103,19 @@ fn prepare_store(config: &Config) -> Result<(), String> {
     created.map_err(|error| {
         format!("cannot create {}: {error}; set --data-dir", directory.display())
     })?;
-    if config.forces_new_cluster {
-        warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
-        lessor_raft::leave_group_with_backend(path, with_tables, |store| {
-            KeyStore::new(store, Replica::new())
-        })
-        .map_err(|error| open_failure(&error))?;
+    let marker = directory.join(config::FORCED);
+    if !config.forces_new_cluster {
+        // It is usually absent.
+        let _ = std::fs::remove_file(marker);
+        return Ok(());
     }
-    Ok(())
+    warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
+    lessor_raft::leave_group_with_backend(path, with_tables, |store| {
+        KeyStore::new(store, Replica::new())
+    })
+    .map_err(|error| open_failure(&error))?;
+    std::fs::write(&marker, "")
+        .map_err(|error| format!("cannot write {}: {error}", marker.display()))
 }
 
 fn open_failure(error: &OpenError) -> String {
@@ -123,8 +125,10 @@ fn open_failure(error: &OpenError) -> String {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
 fn advice(remedy: Remedy) -> &'static str {
     match remedy {
-        Remedy::Replace => "replace this member with one of a new name",
-        Remedy::Reconfigure => "correct the flags",
+        Remedy::Replace => {
+            "replace this member: use a new --name, an empty --data-dir and --initial-cluster-state existing"
+        }
+        Remedy::Reconfigure => "check --name, --data-dir and --initial-cluster",
         Remedy::Upgrade => "run a newer release",
         _ => "restart this member once the cause is gone",
     }

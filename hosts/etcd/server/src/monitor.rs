@@ -15,6 +15,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Outlasts an election.
 const PROBE_TIMEOUT_TICKS: u32 = 40;
+/// Short enough for a client to renew at another member.
+const LEADERLESS_TICKS: u32 = 15;
 
 /// Returns when the engine has ended, and with an error if this member was removed.
 pub(crate) async fn run(service: &Service, group: &Group, own: &Member) -> Result<(), String> {
@@ -26,7 +28,13 @@ pub(crate) async fn run(service: &Service, group: &Group, own: &Member) -> Resul
 }
 
 async fn follow_status(service: &Service, group: &Group) -> Result<(), String> {
+    let mut leaderless = Duration::ZERO;
     while let Ok(status) = group.status().await {
+        leaderless =
+            if status.leader.is_some() { Duration::ZERO } else { leaderless + STATUS_INTERVAL };
+        if leaderless > service.tick * LEADERLESS_TICKS {
+            service.set_health(Err(Error::NoLeader));
+        }
         if status.state == Some(MemberState::Removed) {
             return Err(
                 "this member was removed from the cluster; delete its data directory".to_owned()

@@ -82,16 +82,29 @@ impl Service {
         }
     }
 
-    /// Returns when a waiting call should move to another member: this one lags behind a working cluster, or it has no
-    /// leader and the client requires one.
-    pub(crate) async fn unfit(&self, requires_leader: bool) -> Error {
+    /// Returns when a stream should move to another member: this one has no leader and the client requires one, or
+    /// the stream waits for a replica that lags behind a working cluster or is about to close.
+    pub(crate) async fn unfit(&self, requires_leader: bool, needs_replica: bool) -> Error {
         loop {
-            self.probe_failed.notified().await;
-            match self.health() {
-                Err(Error::NoLeader) if !requires_leader => {}
-                Err(error) => return error,
-                Ok(()) => {}
+            tokio::select! {
+                biased;
+                _ = self.shutdown.acquire(), if needs_replica => return Error::Stopped,
+                () = self.probe_failed.notified() => match self.health() {
+                    Err(Error::NoLeader) if requires_leader => return Error::NoLeader,
+                    Err(error) if needs_replica && error != Error::NoLeader => return error,
+                    _ => {}
+                },
             }
+        }
+    }
+
+    /// Closes the connections to new calls, and returns when those in flight have ended and left their queues.
+    pub(crate) async fn drain(&self) {
+        self.shutdown.close();
+        while self.admission.calls(Class::Request) + self.admission.calls(Class::Release) > 0
+            || self.node.has_waiters()
+        {
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 

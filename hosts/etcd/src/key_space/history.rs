@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use prost::Message as _;
+
 use super::KeyRange;
-use crate::proto::mvccpb::KeyValue;
+use crate::proto::mvccpb::event::EventType;
+use crate::proto::mvccpb::{Event, KeyValue};
 
 pub(crate) type Key = Arc<[u8]>;
 
@@ -55,14 +58,21 @@ impl Version {
 /// members must agree on it.
 const VERSION_OVERHEAD: u64 = 256;
 
+/// How far back from the last change, and for how many bytes, events outlast their compaction.
+const RECENT_CHANGES: usize = 4_096;
+const RECENT_BYTES: usize = 4 << 20;
+
 pub(crate) struct History {
     /// Oldest first, never empty.
-    keys: BTreeMap<Key, Vec<Version>>,
+    keys: BTreeMap<Key, VecDeque<Version>>,
     /// All changes from `compacted` on.
     changes: VecDeque<(Position, Key)>,
     attached: BTreeSet<(i64, Key)>,
     /// -1 before the first compaction, as in etcd.
     compacted: i64,
+    /// All events from a revision up to `compacted`. One commit can hold writes and their compaction, and watches that
+    /// were current must not miss those. Local to this member, and outside the quota.
+    just_compacted: (i64, Vec<Event>),
     live_keys: u64,
     live_bytes: u64,
     total_bytes: u64,
@@ -71,7 +81,17 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn new(compacted: i64) -> Self {
         let (keys, changes, attached) = Default::default();
-        Self { keys, changes, attached, compacted, live_keys: 0, live_bytes: 0, total_bytes: 0 }
+        let just_compacted = (compacted, Vec::new());
+        Self {
+            keys,
+            changes,
+            attached,
+            compacted,
+            just_compacted,
+            live_keys: 0,
+            live_bytes: 0,
+            total_bytes: 0,
+        }
     }
 
     /// A compaction keeps the changes of its revision, so the last one always remains.
@@ -126,7 +146,7 @@ impl History {
         let single = range.is_single().then(|| self.keys.get_key_value(range.key)).flatten();
         let of_key = single.into_iter().flat_map(move |(key, versions)| {
             let first = versions.partition_point(|version| version.at.revision < revision);
-            versions[first..].iter().map(move |version| (version.at.revision, Some((key, version))))
+            versions.range(first..).map(move |version| (version.at.revision, Some((key, version))))
         });
         let first =
             if range.is_single() { self.changes.len() } else { self.first_change(revision) };
@@ -134,6 +154,24 @@ impl History {
             (at.revision, range.contains(key).then(|| (key, self.version(key, *at))))
         });
         of_key.chain(of_range)
+    }
+
+    /// The events from `revision` up to the compaction, if they are still there.
+    pub(crate) fn just_compacted(&self, revision: i64) -> Option<impl Iterator<Item = &Event>> {
+        let (from, events) = &self.just_compacted;
+        let is_wanted =
+            move |event: &&Event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision >= revision);
+        (*from <= revision).then(|| events.iter().filter(is_wanted))
+    }
+
+    /// A change as an event. It has no previous value if a read of that would be refused.
+    pub(crate) fn event(&self, key: &[u8], version: &Version, wants_previous: bool) -> Event {
+        let before = version.at.revision - 1;
+        let has_previous = wants_previous && version.number != 1 && before >= self.compacted;
+        let prev_kv =
+            has_previous.then(|| self.get(key, before)).flatten().map(|it| it.to_proto(key));
+        let kind = if version.is_live() { EventType::Put } else { EventType::Delete };
+        Event { r#type: kind.into(), kv: Some(version.to_proto(key)), prev_kv }
     }
 
     /// The keys of a lease, in order.
@@ -165,7 +203,10 @@ impl History {
         self.total_bytes += version.bytes(&key);
         self.uncount_latest(&key);
         // Most keys never get a second version.
-        self.keys.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push(version);
+        self.keys
+            .entry(key.clone())
+            .or_insert_with(|| VecDeque::with_capacity(1))
+            .push_back(version);
         self.count_latest(&key);
     }
 
@@ -174,7 +215,7 @@ impl History {
         while let Some((_, key)) = self.changes.pop_back_if(|(at, _)| at.revision > revision) {
             self.uncount_latest(&key);
             let versions = self.keys.get_mut(&key).expect("a change has a version");
-            self.total_bytes -= versions.pop().expect("a key has a version").bytes(&key);
+            self.total_bytes -= versions.pop_back().expect("a key has a version").bytes(&key);
             if versions.is_empty() {
                 self.keys.remove(&key);
             }
@@ -188,6 +229,7 @@ impl History {
             self.compacted < revision && revision <= self.revision(),
             "cannot compact to {revision}"
         );
+        self.just_compacted = self.recent_events(revision);
         self.compacted = revision;
         for (_, key) in self.changes.iter().take_while(|(at, _)| at.revision <= revision) {
             let Some(versions) = self.keys.get_mut(key) else { continue };
@@ -210,6 +252,21 @@ impl History {
     pub(crate) fn compaction_step(&self, changes: usize) -> Option<i64> {
         let reached = self.changes.get(changes).or(self.changes.back())?.0.revision;
         (self.compacted < self.revision()).then(|| reached.max(self.compacted + 1))
+    }
+
+    fn recent_events(&self, until: i64) -> (i64, Vec<Event>) {
+        let (mut from, mut events, mut bytes) = (self.compacted, Vec::new(), 0);
+        for (index, (at, key)) in self.changes.range(..self.first_change(until)).enumerate().rev() {
+            if bytes > RECENT_BYTES || self.changes.len() - index > RECENT_CHANGES {
+                from = at.revision + 1;
+                break;
+            }
+            let event = self.event(key, self.version(key, *at), true);
+            bytes += event.encoded_len();
+            events.push(event);
+        }
+        events.reverse();
+        (from, events)
     }
 
     fn first_change(&self, revision: i64) -> usize {
@@ -242,7 +299,7 @@ impl History {
     }
 }
 
-fn live_at(versions: &[Version], revision: i64) -> Option<&Version> {
+fn live_at(versions: &VecDeque<Version>, revision: i64) -> Option<&Version> {
     let until = versions.partition_point(|version| version.at.revision <= revision);
-    versions[..until].last().filter(|version| version.is_live())
+    versions.range(..until).next_back().filter(|version| version.is_live())
 }

@@ -28,6 +28,9 @@ mod validation;
 mod view;
 
 const FORMAT: u32 = 1;
+/// The request of the lease by which nodes get a read index. It never ends, and is hidden from clients.
+pub(crate) const READ_INDEX: lessor::RequestId =
+    lessor::RequestId(u64::from_be_bytes(*b"readindx"));
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// What a lease counts towards the quota.
 const LEASE_BYTES: u64 = 128;

@@ -161,3 +161,40 @@ fn transactions_are_limited_in_length_depth_and_size() {
         [Err(crate::Error::TooComplex); 2]
     );
 }
+
+#[test]
+fn a_current_watch_gets_the_events_that_are_compacted_before_its_next_poll() {
+    use crate::proto::etcdserverpb::WatchCreateRequest;
+    use crate::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
+    use crate::watches::{Polled, Watches};
+
+    let (mut space, mut watches) = (KeySpace::new(), Watches::new(1 << 20));
+    let mut watch = |space: &KeySpace, start_revision: Option<i64>| {
+        let view = View { history: &space.history, revision: space.history.revision() };
+        if let Some(start_revision) = start_revision {
+            let request = WatchCreateRequest {
+                key: "a".into(),
+                start_revision,
+                ..WatchCreateRequest::default()
+            };
+            watches.handle_request(view.revision, CreateRequest(request));
+        }
+        while watches.advance(view) == Polled::Responded {}
+        let responses = std::iter::from_fn(|| watches.poll_response()).filter(|it| !it.created);
+        Vec::from_iter(responses.map(|it| (it.events.len(), it.compact_revision)))
+    };
+    assert_eq!(watch(&space, Some(0)), []);
+    for key in ["a", "b", "a", "b"] {
+        run(&mut space, [put(key, 1, 0)]);
+    }
+    space.compact(5).unwrap();
+    assert_eq!(watch(&space, None), [(2, 0)]);
+    assert_eq!(watch(&space, Some(4)), [(0, 5)], "a new watch is refused");
+}
+
+#[test]
+fn the_lease_for_read_indexes_takes_no_key() {
+    let (mut space, lease) = (KeySpace::new(), READ_INDEX.lease().get());
+    space.handle_granted(lease);
+    assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::history::{History, Key, Version};
-use super::{Budget, KeyRange, View};
+use super::{Budget, KeyRange, READ_INDEX, View};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
@@ -34,7 +34,7 @@ pub(super) fn write(
     leases: &BTreeSet<i64>,
     txn: &TxnRequest,
 ) -> Result<TxnResponse, Refusal> {
-    let (before, mut budget) = (latest(history), Budget::full(history));
+    let (before, mut budget) = (latest(history), Budget::for_write(history));
     let branch = Branch::choose(before, txn, &mut budget)?;
     branch.check(before, leases)?;
     let mut writer = Writer { revision: before.revision + 1, history, budget };
@@ -43,7 +43,11 @@ pub(super) fn write(
 }
 
 pub(super) fn check_lease(put: &PutRequest, leases: &BTreeSet<i64>) -> Result<(), Refusal> {
-    if put.lease == 0 || leases.contains(&put.lease) { Ok(()) } else { Err(Refusal::LeaseNotFound) }
+    if put.lease == 0 || leases.contains(&put.lease) && put.lease != READ_INDEX.lease().get() {
+        Ok(())
+    } else {
+        Err(Refusal::LeaseNotFound)
+    }
 }
 
 fn latest(history: &History) -> View<'_> {

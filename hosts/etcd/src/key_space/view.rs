@@ -37,10 +37,19 @@ impl Budget {
         Ok(())
     }
 
+    /// Every member builds the response of a write, and keeps it until its commit ends.
+    pub(crate) fn for_write(history: &History) -> Self {
+        Self { bytes: MAX_RESPONSE_BYTES / 8, ..Self::full(history) }
+    }
+
     pub(crate) fn send(&mut self, found: KeyValue) -> Result<KeyValue, Refusal> {
-        let bytes = found.key.len() + found.value.len() + 32;
+        self.touch(found.key.len() + found.value.len() + 32).map(|()| found)
+    }
+
+    /// Counts bytes that are copied or compared.
+    fn touch(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.bytes = self.bytes.checked_sub(bytes).ok_or(Refusal::TooExpensive)?;
-        Ok(found)
+        Ok(())
     }
 }
 
@@ -84,13 +93,20 @@ impl<'a> View<'a> {
             let Some((key, version)) = entry else { continue };
             count += 1;
             if !request.count_only && found.len() < wanted && passes_filter(request, version) {
+                if request.sort_target() == SortTarget::Value {
+                    budget.touch(version.value.len())?;
+                }
                 found.push((key, version));
             }
         }
-        found.sort_by(|one, other| {
-            let order = compare_by(request.sort_target(), *one, *other);
-            if request.sort_order() == SortOrder::Descend { order.reverse() } else { order }
-        });
+        match (request.sort_target(), request.sort_order()) {
+            (SortTarget::Key, SortOrder::Descend) => found.reverse(),
+            (SortTarget::Key, _) => {}
+            (target, SortOrder::Descend) => {
+                found.sort_by(|one, other| compare_by(target, other.1, one.1))
+            }
+            (target, _) => found.sort_by(|one, other| compare_by(target, one.1, other.1)),
+        }
         let more = found.len() > limit;
         let kvs = found.into_iter().take(limit).map(|(key, version)| {
             budget.send(if request.keys_only {
@@ -116,6 +132,9 @@ impl<'a> View<'a> {
             budget.visit()?;
             let Some((_, version)) = entry else { continue };
             is_missing = false;
+            if let Some(TargetUnion::Value(value)) = &compare.target_union {
+                budget.touch(value.len().min(version.value.len()))?;
+            }
             if !holds(compare, version) {
                 return Ok(false);
             }
@@ -142,13 +161,10 @@ fn passes_filter(request: &RangeRequest, version: &Version) -> bool {
         && within(version.created, request.min_create_revision, request.max_create_revision)
 }
 
-fn compare_by(
-    target: SortTarget,
-    (key, one): (&Key, &Version),
-    (other_key, other): (&Key, &Version),
-) -> Ordering {
+/// The keys are in order already.
+fn compare_by(target: SortTarget, one: &Version, other: &Version) -> Ordering {
     match target {
-        SortTarget::Key => key.cmp(other_key),
+        SortTarget::Key => Ordering::Equal,
         SortTarget::Version => one.number.cmp(&other.number),
         SortTarget::Create => one.created.cmp(&other.created),
         SortTarget::Mod => one.at.revision.cmp(&other.at.revision),

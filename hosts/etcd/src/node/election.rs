@@ -54,8 +54,10 @@ impl Node {
     pub async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, Error> {
         self.sync().await?;
         let queue = Queue::new(&request.name);
-        let (revision, leader) =
-            self.read_large(move |view, _| (view.revision, leader(&queue, view))).await?;
+        let copy = queue.clone();
+        let (revision, leader) = self
+            .read_range(queue.range(), move |view| (view.revision, leader(&copy, view)))
+            .await?;
         Ok(LeaderResponse {
             header: self.header_at(revision),
             kv: Some(leader.ok_or(Error::NoneElected)?),
@@ -110,7 +112,7 @@ impl Observer {
                 continue;
             }
             let queue = self.queue.clone();
-            let read = self.node.read_large(move |view, _| {
+            let read = self.node.read_range(self.queue.range(), move |view| {
                 let revision = revision.max(view.history.compacted());
                 (revision, leader(&queue, View { revision, ..view }))
             });

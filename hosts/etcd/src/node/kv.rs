@@ -56,7 +56,11 @@ impl Node {
         } else if self.wait_for_index(self.read_index().await?, APPLY_TIMEOUT).await
             == Err(Error::Lagging)
         {
-            return self.propose(Kind::Txn(request)).await;
+            // The log allows a smaller response, but another member may serve this one.
+            let response = self.propose(Kind::Txn(request)).await;
+            return response.map_err(|error| {
+                if error == Error::TooExpensive { Error::Lagging } else { error }
+            });
         }
         let mut budget = Budget::SMALL;
         let mut result = self.read(|view, _| key_space::read(view, &request, &mut budget)).await?;

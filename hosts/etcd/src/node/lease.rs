@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use lessor::{LeaseId, Request, Response, Ttl};
 
-use super::{APPLY_TIMEOUT, Node, READ_INDEX};
+use super::{APPLY_TIMEOUT, Node};
 use crate::Error;
+use crate::key_space::READ_INDEX;
 use crate::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,

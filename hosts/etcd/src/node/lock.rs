@@ -1,14 +1,19 @@
 //! The Lock service, and the queue that elections share. It has the key layout of etcd's Go client, so both can contend
 //! for one name: `<name>/<lease in hex>`, served in the order of creation.
 
+use std::sync::atomic::Ordering;
+
+use tokio::sync::oneshot;
+
 use super::Node;
 use crate::Error;
 use crate::key_space::{Key, KeyRange, Version, View};
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, TxnRequest,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest,
 };
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
@@ -39,38 +44,46 @@ impl Node {
         }
         let (queue, sign) = (Queue::new(name), if lease < 0 { "-" } else { "" });
         let key = [&queue.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
-        // A retry writes the key again, so that the clean-up of the cancelled call cannot remove it.
         let put =
             PutRequest { key: key.clone(), value, lease, prev_kv: true, ..PutRequest::default() };
-        let mut response = self.txn(Request::RequestPut(put).into()).await?;
-        let written = response.header.unwrap_or_default().revision;
-        let Some(Response::ResponsePut(put)) = response.responses.pop().and_then(|it| it.response)
-        else {
-            unreachable!("expected a put")
-        };
-        let created = put.prev_kv.map_or(written, |previous| previous.create_revision);
-        let mut waiter = Waiter { node: self, key: &key, written, leaves: created == written };
+        // In a task, so that a key is cleaned up even if this call is cancelled while it is being written.
+        let ((sender, enqueued), enqueue) =
+            (oneshot::channel(), Waiter::new(self, &key).enqueue(queue.clone(), put));
+        self.0.handle.executor().spawn(async move { drop(sender.send(enqueue.await)) });
+        let mut waiter = enqueued.await.map_err(|_| Error::Stopped)??;
+        let confirmed_at = self.wait_for_turn(&queue, &waiter).await?;
+        waiter.leaves = false;
+        Ok(Held { key, lease, created: waiter.created, confirmed_at })
+    }
+
+    /// Whether a lock or campaign is waiting, or is still leaving its queue.
+    #[must_use]
+    pub fn has_waiters(&self) -> bool {
+        self.0.waiters.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns a revision at which the waiter's key is the first.
+    async fn wait_for_turn(&self, queue: &Queue, waiter: &Waiter) -> Result<i64, Error> {
+        let own = (Key::from(&waiter.key[..]), waiter.created);
         loop {
             self.sync().await?;
-            let own = (Key::from(&key[..]), created);
-            let (queue, wanted) = (queue.clone(), own.clone());
-            let turn = self.read_large(move |view, _| {
-                (view.revision, exists(view, &wanted), queue.before(view, created))
+            let (copy, wanted) = (queue.clone(), own.clone());
+            let turn = self.read_range(queue.range(), move |view| {
+                (view.revision, written_at(view, &wanted), copy.before(view, wanted.1))
             });
-            let (mut revision, is_queued, previous) = turn.await?;
-            waiter.leaves = is_queued && previous.is_some();
-            if !is_queued {
-                return Err(Error::SessionExpired);
-            }
-            let Some(previous) = previous else {
-                return Ok(Held { key: key.clone(), lease, created, confirmed_at: revision });
+            let (mut revision, written, previous) = turn.await?;
+            let previous = match (written.ok_or(Error::SessionExpired)?, previous) {
+                (_, Some(previous)) => previous,
+                (written, None) if written == waiter.written => return Ok(revision),
+                (_, None) => return waiter.take_back().await,
             };
             let mut waits = true;
             while waits {
                 self.0.replica.wait_for_revision(revision + 1).await?;
-                (revision, waits) = self
-                    .read(|view, _| (view.revision, exists(view, &own) && exists(view, &previous)))
-                    .await?;
+                let both_exist = |view: View<'_>| {
+                    written_at(view, &own).and(written_at(view, &previous)).is_some()
+                };
+                (revision, waits) = self.read(|view, _| (view.revision, both_exist(view))).await?;
             }
         }
     }
@@ -113,27 +126,85 @@ impl Queue {
     }
 }
 
-fn exists(view: View<'_>, (key, created): &(Key, i64)) -> bool {
-    view.get(key).is_some_and(|version| version.created == *created)
+/// The last write of a key, if it is still the one that was created then.
+fn written_at(view: View<'_>, (key, created): &(Key, i64)) -> Option<i64> {
+    view.get(key).filter(|version| version.created == *created).map(|version| version.at.revision)
 }
 
-/// Deletes a waiting key when its call ends, unless a later call has written it.
-struct Waiter<'a> {
-    node: &'a Node,
-    key: &'a [u8],
+/// A call's place in a queue. Calls with the same lease share a key, and only the one that wrote it last may delete it.
+struct Waiter {
+    node: Node,
+    key: Vec<u8>,
+    created: i64,
     written: i64,
-    /// False while an earlier call with the same lease may hold the lock.
+    /// Whether to delete the key on drop. Not if an earlier call may hold the lock.
     leaves: bool,
 }
 
-impl Drop for Waiter<'_> {
+impl Waiter {
+    fn new(node: &Node, key: &[u8]) -> Self {
+        node.0.waiters.fetch_add(1, Ordering::Relaxed);
+        Self { node: node.clone(), key: key.to_vec(), created: 0, written: 0, leaves: false }
+    }
+
+    async fn enqueue(
+        mut self,
+        Queue { start, end }: Queue,
+        put: PutRequest,
+    ) -> Result<Self, Error> {
+        let mut first = RangeRequest {
+            key: start,
+            range_end: end,
+            limit: 1,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        first.set_sort_target(SortTarget::Create);
+        first.set_sort_order(SortOrder::Ascend);
+        let success = vec![Request::RequestPut(put).into(), Request::RequestRange(first).into()];
+        let response = self.node.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+        let responses = Vec::from_iter(response.responses.into_iter().filter_map(|it| it.response));
+        let [Response::ResponsePut(put), Response::ResponseRange(first)] = &responses[..] else {
+            unreachable!("each operation has its response")
+        };
+        self.written = response.header.unwrap_or_default().revision;
+        self.created =
+            put.prev_kv.as_ref().map_or(self.written, |previous| previous.create_revision);
+        self.leaves = put.prev_kv.is_none() || first.kvs[0].key != self.key;
+        Ok(self)
+    }
+
+    /// Writes the key again, so that a later call that is cancelled cannot delete the lock.
+    async fn take_back(&self) -> Result<i64, Error> {
+        let put = PutRequest {
+            key: self.key.clone(),
+            ignore_value: true,
+            ignore_lease: true,
+            ..PutRequest::default()
+        };
+        let exists =
+            equals(&self.key, CompareTarget::Create, TargetUnion::CreateRevision(self.created));
+        let response = self
+            .node
+            .txn(TxnRequest { compare: vec![exists], ..Request::RequestPut(put).into() })
+            .await?;
+        response
+            .header
+            .filter(|_| response.succeeded)
+            .map(|header| header.revision)
+            .ok_or(Error::SessionExpired)
+    }
+}
+
+impl Drop for Waiter {
     fn drop(&mut self) {
         if !self.leaves {
+            self.node.0.waiters.fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        let delete = DeleteRangeRequest { key: self.key.to_vec(), ..DeleteRangeRequest::default() };
+        let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
         let is_unchanged =
-            equals(self.key, CompareTarget::Mod, TargetUnion::ModRevision(self.written));
+            equals(&self.key, CompareTarget::Mod, TargetUnion::ModRevision(self.written));
         let txn = TxnRequest {
             compare: vec![is_unchanged],
             ..Request::RequestDeleteRange(delete).into()
@@ -142,6 +213,7 @@ impl Drop for Waiter<'_> {
         self.node.0.handle.executor().spawn(async move {
             // The comparison makes it idempotent.
             while matches!(node.txn(txn.clone()).await, Err(Error::NoLeader | Error::Timeout)) {}
+            node.0.waiters.fetch_sub(1, Ordering::Relaxed);
         });
     }
 }

@@ -2,16 +2,16 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lessor::driver::{CallError, Handle, Runtime as _, TokioRuntime};
-use lessor::{HostCommand, LogIndex, MemberId, RequestId, Term, Ttl};
+use lessor::{HostCommand, LogIndex, MemberId, Term, Ttl};
 use prost::Message as _;
 use tokio::sync::Semaphore;
 
 pub use self::cluster::Usage;
-use crate::key_space::{KeySpace, View};
+use crate::key_space::{Budget, KeyRange, KeySpace, READ_INDEX, View};
 use crate::proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use crate::proto::store::command::Kind;
 use crate::proto::store::{Command, Reply};
@@ -69,6 +69,8 @@ struct Shared {
     revealed_index: AtomicU64,
     revealed_revision: AtomicI64,
     blocking_reads: Arc<Semaphore>,
+    /// Lock and campaign calls whose key may still need a clean-up.
+    waiters: AtomicUsize,
 }
 
 impl Node {
@@ -79,7 +81,7 @@ impl Node {
     #[must_use]
     pub fn new(handle: Handle, replica: Replica, settings: Settings) -> Self {
         let blocking_reads = Arc::new(Semaphore::new(settings.blocking_reads));
-        let (term, revealed_index, revealed_revision) = Default::default();
+        let (term, revealed_index, revealed_revision, waiters) = Default::default();
         Self(Arc::new(Shared {
             handle,
             replica,
@@ -88,6 +90,7 @@ impl Node {
             revealed_index,
             revealed_revision,
             blocking_reads,
+            waiters,
         }))
     }
 
@@ -174,6 +177,22 @@ impl Node {
         TokioRuntime::new().run_blocking(move || (replica.read_blocking(read), turn).0).await
     }
 
+    /// A read that passes over a range, which is rarely large.
+    async fn read_range<T: Send + 'static>(
+        &self,
+        range: KeyRange<'_>,
+        read: impl Fn(View<'_>) -> T + Send + Sync + 'static,
+    ) -> Result<T, Error> {
+        let is_small = |view: View<'_>| {
+            let mut budget = Budget::SMALL;
+            view.history.scan(range, view.revision).all(|_| budget.visit().is_ok())
+        };
+        match self.read(|view, _| is_small(view).then(|| read(view))).await? {
+            Some(found) => Ok(found),
+            None => self.read_large(move |view, _| read(view)).await,
+        }
+    }
+
     async fn propose(&self, kind: Kind) -> Result<TxnResponse, Error> {
         if kind.encoded_len() > Self::MAX_REQUEST_BYTES {
             return Err(Error::RequestTooLarge);
@@ -228,8 +247,6 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Its lease never ends, and is hidden from clients.
-const READ_INDEX: RequestId = RequestId(u64::from_be_bytes(*b"readindx"));
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 const BACKOFF: Duration = Duration::from_millis(50);
 /// A member that has not applied a committed entry after this time leaves the request to the leader.

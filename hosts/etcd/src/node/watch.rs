@@ -63,7 +63,9 @@ impl WatchStream {
                 Some(request) = requests.next() => {
                     let Some(request) = request.request_union else { continue };
                     if !matches!(request, RequestUnion::CancelRequest(_)) {
-                        node.catch_up().await?;
+                        // etcd's Go client gives up its watches after `NoLeader`, and reconnects after others.
+                        let caught_up = node.catch_up().await;
+                        caught_up.map_err(|error| if error == Error::NoLeader { Error::Lagging } else { error })?;
                     }
                     watches.handle_request(replica.revision(), request);
                     wanted = 0;

@@ -218,7 +218,10 @@ impl Model {
     fn txn(&mut self, keys: &mut Keys, txn: &TxnRequest) -> Result<bool, Error> {
         let succeeded = txn.compare.iter().all(|compare| {
             let revision = keys.get(&compare.key).map_or(0, |kv| kv.mod_revision);
-            compare.target_union == Some(TargetUnion::ModRevision(revision))
+            let created = keys.get(&compare.key).map_or(0, |kv| kv.create_revision);
+            [TargetUnion::ModRevision(revision), TargetUnion::CreateRevision(created)]
+                .map(Some)
+                .contains(&compare.target_union)
         });
         let requests = if succeeded { &txn.success } else { &txn.failure }
             .iter()
@@ -235,7 +238,11 @@ impl Model {
                     let (create_revision, version) = prev_kv
                         .as_ref()
                         .map_or((mod_revision, 1), |kv| (kv.create_revision, kv.version + 1));
-                    let (key, value, lease) = (put.key.clone(), put.value.clone(), put.lease);
+                    let lease = prev_kv
+                        .as_ref()
+                        .filter(|_| put.ignore_lease)
+                        .map_or(put.lease, |kv| kv.lease);
+                    let (key, value) = (put.key.clone(), put.value.clone());
                     let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
                     keys.insert(kv.key.clone(), kv.clone());
                     self.events.push(Event {

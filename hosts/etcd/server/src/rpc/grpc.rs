@@ -13,7 +13,7 @@ use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
 use super::methods::METHODS;
-use super::{Call, MAX_MESSAGE_BYTES, Responses, too_large, unimplemented};
+use super::{Call, Responses, too_large, unimplemented};
 use crate::service::Service;
 
 pub(super) async fn serve(
@@ -25,7 +25,7 @@ pub(super) async fn serve(
         METHODS.iter().find(|method| method.path == path).ok_or_else(|| unimplemented(path))?;
     let (call, request) = Call::admit(service, method, request)?;
     Ok(Grpc::new(Opaque)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_decoding_message_size(method.max_message_bytes())
         .streaming(call, request)
         .await)
 }
@@ -36,9 +36,10 @@ impl StreamingService<Bytes> for Call {
     type Future = BoxFuture<'static, Result<tonic::Response<Responses>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
+        let limit = self.method.max_message_bytes();
         // Clients take `OutOfRange` for a revision error.
-        let translate = |status: Status| {
-            if status.code() == Code::OutOfRange { too_large(MAX_MESSAGE_BYTES) } else { status }
+        let translate = move |status: Status| {
+            if status.code() == Code::OutOfRange { too_large(limit) } else { status }
         };
         let requests = request.into_inner().map_err(translate).boxed();
         self.clone().run(requests).map(|responses| responses.map(tonic::Response::new)).boxed()

@@ -18,11 +18,9 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::methods::{METHODS, Method};
-use super::{Call, MAX_MESSAGE_BYTES, blocking, response, too_large, unimplemented};
+use super::{Call, blocking, response, too_large, unimplemented};
 use crate::service::Service;
 
-/// Base64 takes four bytes for three.
-const MAX_JSON_BYTES: usize = MAX_MESSAGE_BYTES / 2 * 3;
 /// Larger messages are translated off the async threads.
 const INLINE_BYTES: usize = 32 << 10;
 const JSON: &str = "application/json";
@@ -46,10 +44,12 @@ pub(super) async fn serve(
     let (input, output, is_stream) =
         (descriptor.input(), descriptor.output(), descriptor.is_server_streaming());
     let (call, request) = Call::admit(service, method, request)?;
-    let requests = objects(request.into_body()).and_then(move |text| {
-        let input = input.clone();
-        translate(text.len(), move || to_protobuf(input, &text))
-    });
+    // Base64 takes four bytes for three.
+    let requests =
+        objects(request.into_body(), method.max_message_bytes() / 2 * 3).and_then(move |text| {
+            let input = input.clone();
+            translate(text.len(), move || to_protobuf(input, &text))
+        });
     let mut responses = call
         .run(requests.boxed())
         .await?
@@ -136,11 +136,15 @@ async fn translate(
         return work();
     }
     // In a task, because the stream of a client that does not read is not polled, and would keep its turn.
-    let translated = tokio::spawn(async move {
-        let _turn = LARGE.acquire().await;
-        blocking(work).await
+    let (mut sender, translated) = tokio::sync::oneshot::channel();
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            _turn = LARGE.acquire() => drop(sender.send(blocking(work).await)),
+        }
     });
-    translated.await.map_err(|error| Status::internal(error.to_string()))?
+    translated.await.map_err(|_| Status::internal("cannot translate the message"))?
 }
 
 fn to_protobuf(descriptor: MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
@@ -167,11 +171,11 @@ fn to_json(descriptor: MessageDescriptor, message: &[u8], is_stream: bool) -> By
 }
 
 /// The JSON objects of a body, as they arrive. An empty body stands for one empty object.
-fn objects(body: Body) -> impl Stream<Item = Result<Vec<u8>, Status>> + Send {
+fn objects(body: Body, limit: usize) -> impl Stream<Item = Result<Vec<u8>, Status>> + Send {
     let state = (BodyDataStream::new(body).fuse(), Bytes::new(), true);
-    stream::try_unfold(state, |(mut chunks, mut chunk, is_first)| async move {
+    stream::try_unfold(state, move |(mut chunks, mut chunk, is_first)| async move {
         let mut splitter = Splitter::default();
-        while !splitter.feed(&mut chunk)? {
+        while !splitter.feed(&mut chunk, limit)? {
             match chunks.try_next().await? {
                 Some(next) => chunk = next,
                 None if !splitter.text.is_empty() => {
@@ -203,7 +207,7 @@ enum Lexical {
 
 impl Splitter {
     /// Takes bytes up to the end of the object, and returns whether it has reached it.
-    fn feed(&mut self, chunk: &mut Bytes) -> Result<bool, Status> {
+    fn feed(&mut self, chunk: &mut Bytes, limit: usize) -> Result<bool, Status> {
         if self.text.is_empty() {
             *chunk = chunk.slice_ref(chunk.trim_ascii_start());
             if chunk.first().is_some_and(|first| *first != b'{') {
@@ -212,11 +216,7 @@ impl Splitter {
         }
         let end = chunk.iter().position(|byte| self.is_end(*byte));
         self.text.extend_from_slice(&chunk.split_to(end.map_or(chunk.len(), |end| end + 1)));
-        if self.text.len() > MAX_JSON_BYTES {
-            Err(too_large(MAX_JSON_BYTES))
-        } else {
-            Ok(end.is_some())
-        }
+        if self.text.len() > limit { Err(too_large(limit)) } else { Ok(end.is_some()) }
     }
 
     fn is_end(&mut self, byte: u8) -> bool {
@@ -260,7 +260,7 @@ mod tests {
             let chunks = stream::iter(text.chunks(size))
                 .map(|chunk| Ok::<_, Status>(Frame::data(Bytes::from_static(chunk))));
             let found: Vec<_> =
-                objects(Body::new(StreamBody::new(chunks))).try_collect().await.unwrap();
+                objects(Body::new(StreamBody::new(chunks)), 99).try_collect().await.unwrap();
             assert_eq!(found, [&br#"{"a":"}\"{\\"}"#[..], br#"{"b":{}}"#], "chunks of {size}");
         }
     }

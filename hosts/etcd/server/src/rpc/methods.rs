@@ -12,7 +12,9 @@ use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::{READ_TIMEOUT, Requests, Responses, status, unimplemented};
+use super::{
+    MAX_MESSAGE_BYTES, MAX_STREAMED_BYTES, READ_TIMEOUT, Requests, Responses, status, unimplemented,
+};
 use crate::admission::Class::{self, KeepAlive, Release, Request, Waiting};
 use crate::service::Service;
 
@@ -89,6 +91,12 @@ pub(super) static METHODS: &[Method] = &[
     method("/v3electionpb.Election/Observe", &["election/observe"], Waiting, observe),
     method("/v3electionpb.Election/Resign", &["election/resign"], Release, node!(resign)),
 ];
+
+impl Method {
+    pub(super) fn max_message_bytes(&self) -> usize {
+        if self.has_request_stream { MAX_STREAMED_BYTES } else { MAX_MESSAGE_BYTES }
+    }
+}
 
 const fn method(
     path: &'static str,

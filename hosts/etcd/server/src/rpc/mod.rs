@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyStream, Full, StreamBody};
+use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use hyper::body::Incoming;
 use lessor::driver::{Runtime as _, TokioRuntime};
 use lessor_etcd::{Error, Node};
@@ -30,6 +30,8 @@ type Responses = BoxStream<'static, Result<Vec<u8>, Status>>;
 
 /// Above the limit for writes, as in etcd, so that a slightly larger one gets the error that clients know.
 const MAX_MESSAGE_BYTES: usize = Node::MAX_REQUEST_BYTES + (512 << 10);
+/// For each message of a request stream, which the limit on bytes in flight does not count.
+const MAX_STREAMED_BYTES: usize = 64 << 10;
 /// For the message of a call that has only one.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -43,7 +45,8 @@ pub(crate) async fn route(
             let versions = json!({ "etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0", "lessor": env!("CARGO_PKG_VERSION") });
             json::respond(StatusCode::OK, &versions)
         }
-        "/health" => match service.health() {
+        "/livez" => response(StatusCode::OK, "text/plain", Body::new(Full::<Bytes>::from("ok\n"))),
+        "/health" | "/readyz" => match service.health() {
             Ok(()) => json::respond(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
             Err(error) => json::respond(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -57,14 +60,24 @@ pub(crate) async fn route(
         _ if !serves_rpcs => {
             json::failure(&Status::not_found("this listener has /health, /metrics and /version"))
         }
-        _ if request
-            .headers()
-            .get(CONTENT_TYPE)
-            .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) =>
-        {
-            grpc::serve(service, request).await.unwrap_or_else(Status::into_http)
+        _ => {
+            let content_type = request.headers().get(CONTENT_TYPE);
+            let response =
+                if content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
+                    grpc::serve(service.clone(), request).await.unwrap_or_else(Status::into_http)
+                } else {
+                    json::serve(service.clone(), request)
+                        .await
+                        .unwrap_or_else(|status| json::failure(&status))
+                };
+            response.map(|body| {
+                Body::new(
+                    body.map_frame(move |frame| {
+                        frame.map_data(|data| service.admission.track(data))
+                    }),
+                )
+            })
         }
-        _ => json::serve(service, request).await.unwrap_or_else(|status| json::failure(&status)),
     }
 }
 
@@ -103,12 +116,14 @@ impl Call {
         Ok((Self { service, method, requires_leader, permit }, request))
     }
 
-    /// The responses hold the permit until the client has taken them.
+    /// The responses hold the permit until the connection has taken the last.
     async fn run(self, requests: Requests) -> Result<Responses, Status> {
         let Self { service, method, requires_leader, permit } = self;
-        let call = (method.call)(service.clone(), requests);
-        let responses = if method.class == Class::Waiting {
-            let mut unfit = async move { status(service.unfit(requires_leader).await) }.boxed();
+        let (call, member) = ((method.call)(service.clone(), requests), service.clone());
+        let responses = if matches!(method.class, Class::Waiting | Class::KeepAlive) {
+            let needs_replica = method.class == Class::Waiting;
+            let mut unfit =
+                async move { status(member.unfit(requires_leader, needs_replica).await) }.boxed();
             tokio::select! {
                 biased;
                 responses = call => until(responses?, unfit),
@@ -117,7 +132,14 @@ impl Call {
         } else {
             call.await?
         };
-        Ok(responses.inspect(move |_| _ = &permit).boxed())
+        let responses = responses.map(move |response| {
+            let (_permit, response) = (&permit, response?);
+            // `Unavailable`, because a write has been applied by now.
+            let refusal =
+                || Status::unavailable("too many large responses wait for their clients; retry");
+            service.admission.has_room_for(&response).then_some(response).ok_or_else(refusal)
+        });
+        Ok(responses.boxed())
     }
 }
 
@@ -133,10 +155,8 @@ fn status(error: Error) -> Status {
     Status::new(Code::from_i32(error.code()), error.to_string())
 }
 
-fn unimplemented(path: &str) -> Status {
-    Status::unimplemented(format!(
-        "lessor-server does not implement {path}; `lessor-raft` changes members and takes backups"
-    ))
+fn unimplemented(what: &str) -> Status {
+    Status::unimplemented(format!("lessor-server does not implement {what}; see docs/ETCD.md"))
 }
 
 fn too_large(limit: usize) -> Status {

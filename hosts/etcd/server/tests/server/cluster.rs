@@ -112,4 +112,6 @@ async fn members_are_replaced_and_restored() {
     joiner.arguments.splice(2.., flags.split(' ').map(Into::into));
     joiner.spawn().ready().await;
     assert_eq!((joiner.client.count("a").await, listed(&joiner).await), (2, vec![4]));
+    joiner.signal("TERM").await;
+    assert_eq!(joiner.spawn().exit().await.code(), Some(2), "the flag was left in place");
 }

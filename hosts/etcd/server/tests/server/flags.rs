@@ -8,6 +8,8 @@ async fn bad_settings_are_refused_by_name_and_create_nothing() {
     std::fs::create_dir_all(directory.path().join("old/member/snap")).unwrap();
     for (arguments, named) in [
         ("--auth-token jwt", "--auth-token"),
+        ("ETCD_DATA_DIR=data\r", "ETCD_DATA_DIR"),
+        ("ETCD_CERT_FILE= ETCD_CLIENT_PORT=tcp://a:1 --force-new-cluster", "finds no store"),
         ("ETCD_AUTO_COMPACTION_RETENTION=1", "ETCD_AUTO_COMPACTION_RETENTION"),
         (
             "--listen-client-urls http://0.0.0.0:1 --advertise-client-urls http://a:1",

@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{
-    LeaseRevokeRequest, PutRequest, TxnRequest, WatchCreateRequest,
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, PutRequest, TxnRequest,
+    WatchCreateRequest,
 };
 use tokio::net::TcpStream;
 use tonic::Code;
@@ -155,4 +156,24 @@ async fn streams_and_connections_beyond_their_limits_are_refused() {
         eventually(async || http(connect().await, "GET /version", "").await.is_some()).await;
     })
     .await;
+}
+
+/// etcd's Go client sends the renews that are due back to back, each in a frame of its own.
+#[tokio::test]
+async fn a_burst_of_renews_keeps_its_connection() {
+    let server = Server::start("").await;
+    let renew = LeaseKeepAliveRequest { id: server.client.grant(600).await.unwrap() };
+    let stream = server
+        .client
+        .stream::<_, LeaseKeepAliveResponse>("etcdserverpb.Lease/LeaseKeepAlive", renew);
+    let (renews, mut renewed) = stream.await.unwrap();
+    server.send("STOP").await;
+    for _ in 0..20_000 {
+        renews.send(renew).unwrap();
+        tokio::task::yield_now().await;
+    }
+    server.send("CONT").await;
+    for _ in 0..=20_000 {
+        assert_eq!(next(&mut renewed).await.ttl, 600);
+    }
 }

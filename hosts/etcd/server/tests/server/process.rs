@@ -90,9 +90,13 @@ impl Server {
     }
 
     pub(crate) async fn signal(&mut self, name: &str) -> ExitStatus {
+        self.send(name).await;
+        self.exit().await
+    }
+
+    pub(crate) async fn send(&self, name: &str) {
         let id = self.child.as_ref().unwrap().id().unwrap().to_string();
         assert!(Command::new("kill").args(["-s", name, &id]).status().await.unwrap().success());
-        self.exit().await
     }
 
     pub(crate) async fn exit(&mut self) -> ExitStatus {

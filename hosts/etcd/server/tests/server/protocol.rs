@@ -184,3 +184,23 @@ async fn an_observer_sees_each_leader_and_value() {
     );
     assert_eq!(proclaim().await.unwrap_err().message(), "election: not leader");
 }
+
+#[tokio::test]
+async fn a_stopping_member_takes_its_waiters_out_of_their_queue() {
+    let mut server = Server::start("").await;
+    let lock = |client: Client| async move {
+        client
+            .call::<_, LockResponse>(
+                "v3lockpb.Lock/Lock",
+                LockRequest { name: "l".into(), lease: 0 },
+            )
+            .await
+    };
+    lock(server.client.clone()).await.unwrap();
+    let waiter = tokio::spawn(lock(server.client.clone()));
+    eventually(async || server.client.count("l/").await == 2).await;
+    server.signal("TERM").await;
+    assert_eq!(waiter.await.unwrap().unwrap_err().code(), Code::Unavailable);
+    server.spawn().ready().await;
+    assert_eq!(server.client.count("l/").await, 1);
+}
