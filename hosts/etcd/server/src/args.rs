@@ -158,7 +158,7 @@ impl FromStr for Url {
             uri.scheme_str(),
             uri.host(),
             uri.port_u16(),
-            uri.path_and_query().map(|it| it.as_str()),
+            uri.path_and_query().map(http::uri::PathAndQuery::as_str),
         ) {
             (Some(scheme @ ("http" | "https")), Some(host), Some(port), Some("/"))
                 if !host.is_empty() =>

@@ -127,15 +127,22 @@ impl KeySpace {
     }
 
     pub(crate) fn handle_command(&mut self, command: Kind, quota: u64) -> Reply {
-        let done = |()| TxnResponse::default();
         let result = match command {
             Kind::Txn(txn) => self.txn(&txn, quota),
             // Outside a transaction, etcd reports a missing lease before a missing key.
             Kind::Put(put) => txn::check_lease(&put, &self.leases)
                 .and_then(|()| self.txn(&Request::RequestPut(put).into(), quota)),
-            Kind::Compact(request) => self.compact(request.revision).map(done),
-            Kind::Publish(publish) => Ok(self.publish(publish)).map(done),
-            Kind::Membership(membership) => Ok(self.set_membership(membership)).map(done),
+            Kind::Compact(request) => {
+                self.compact(request.revision).map(|()| TxnResponse::default())
+            }
+            Kind::Publish(publish) => {
+                self.publish(publish);
+                Ok(TxnResponse::default())
+            }
+            Kind::Membership(membership) => {
+                self.set_membership(membership);
+                Ok(TxnResponse::default())
+            }
         };
         match result {
             Ok(response) => {

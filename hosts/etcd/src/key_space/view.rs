@@ -103,7 +103,7 @@ impl<'a> View<'a> {
             (SortTarget::Key, SortOrder::Descend) => found.reverse(),
             (SortTarget::Key, _) => {}
             (target, SortOrder::Descend) => {
-                found.sort_by(|one, other| compare_by(target, other.1, one.1))
+                found.sort_by(|one, other| compare_by(target, other.1, one.1));
             }
             (target, _) => found.sort_by(|one, other| compare_by(target, one.1, other.1)),
         }

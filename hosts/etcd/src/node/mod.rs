@@ -233,7 +233,7 @@ impl Node {
         loop {
             match call().await.map_err(|error| Error::of_call(&error)) {
                 Err(error) if retried.contains(&error) && executor.now() < deadline => {
-                    executor.sleep(BACKOFF).await
+                    executor.sleep(BACKOFF).await;
                 }
                 result => return result,
             }

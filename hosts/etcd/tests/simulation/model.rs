@@ -252,7 +252,7 @@ impl Model {
                     });
                 }
                 Request::RequestDeleteRange(it) => {
-                    self.delete(keys, |kv| contains(&it.key, &it.range_end, &kv.key))
+                    self.delete(keys, |kv| contains(&it.key, &it.range_end, &kv.key));
                 }
                 Request::RequestRange(_) | Request::RequestTxn(_) => {}
             }

@@ -49,7 +49,7 @@ pub(crate) async fn compare(urls: [&str; 2], count: u64, seed: u64) -> Result<()
             }
             91..94 => call!("Lease/LeaseRevoke", LeaseRevokeRequest { id }, LeaseRevokeResponse),
             94..96 => {
-                call!("Lease/LeaseKeepAlive", LeaseKeepAliveRequest { id }, LeaseKeepAliveResponse)
+                call!("Lease/LeaseKeepAlive", LeaseKeepAliveRequest { id }, LeaseKeepAliveResponse);
             }
             96..99 => call!(
                 "Lease/LeaseTimeToLive",
