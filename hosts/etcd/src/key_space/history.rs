@@ -67,31 +67,21 @@ pub(crate) struct History {
     keys: BTreeMap<Key, VecDeque<Version>>,
     /// All changes from `compacted` on.
     changes: VecDeque<(Position, Key)>,
-    attached: BTreeSet<(i64, Key)>,
+    live: Live,
     /// -1 before the first compaction, as in etcd.
     compacted: i64,
     /// All events from a revision up to `compacted`. One commit can hold writes and their compaction, and watches that
     /// were current must not miss those. Local to this member, and outside the quota.
     just_compacted: (i64, Vec<Event>),
-    live_keys: u64,
-    live_bytes: u64,
+
     total_bytes: u64,
 }
 
 impl History {
     pub(crate) fn new(compacted: i64) -> Self {
-        let (keys, changes, attached) = Default::default();
+        let (keys, changes, live) = Default::default();
         let just_compacted = (compacted, Vec::new());
-        Self {
-            keys,
-            changes,
-            attached,
-            compacted,
-            just_compacted,
-            live_keys: 0,
-            live_bytes: 0,
-            total_bytes: 0,
-        }
+        Self { keys, changes, live, compacted, just_compacted, total_bytes: 0 }
     }
 
     /// A compaction keeps the changes of its revision, so the last one always remains.
@@ -104,16 +94,16 @@ impl History {
     }
 
     pub(crate) fn live_keys(&self) -> u64 {
-        self.live_keys
+        self.live.keys
     }
 
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.live_bytes
+        self.live.bytes
     }
 
     /// The bytes of overwritten versions and tombstones.
     pub(crate) fn dead_bytes(&self) -> u64 {
-        self.total_bytes - self.live_bytes
+        self.total_bytes - self.live.bytes
     }
 
     /// Including deleted keys that are not compacted yet.
@@ -176,13 +166,13 @@ impl History {
 
     /// The keys of a lease, in order.
     pub(crate) fn attached(&self, lease: i64) -> impl Iterator<Item = &Key> {
-        let from = self.attached.range((lease, Key::default())..);
+        let from = self.live.attached.range((lease, Key::default())..);
         from.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
     }
 
     /// Every lease that has a key, once for each.
     pub(crate) fn leases(&self) -> impl Iterator<Item = i64> {
-        self.attached.iter().map(|(lease, _)| *lease)
+        self.live.attached.iter().map(|(lease, _)| *lease)
     }
 
     /// The position of the next change of `revision`.
@@ -196,30 +186,28 @@ impl History {
             self.changes.back().is_none_or(|(last, _)| *last < version.at),
             "changes are out of order"
         );
-        let key = self.keys.get_key_value(key).map_or_else(|| key.into(), |(key, _)| key.clone());
-        if version.at.revision >= self.compacted {
-            self.changes.push_back((version.at, key.clone()));
-        }
-        self.total_bytes += version.bytes(&key);
-        self.uncount_latest(&key);
+        let entry = self.keys.entry(key.into());
+        let key = entry.key().clone();
         // Most keys never get a second version.
-        self.keys
-            .entry(key.clone())
-            .or_insert_with(|| VecDeque::with_capacity(1))
-            .push_back(version);
-        self.count_latest(&key);
+        let versions = entry.or_insert_with(|| VecDeque::with_capacity(1));
+        self.live.replace(&key, versions.back(), Some(&version));
+        self.total_bytes += version.bytes(&key);
+        if version.at.revision >= self.compacted {
+            self.changes.push_back((version.at, key));
+        }
+        versions.push_back(version);
     }
 
     /// Undoes the changes after a revision.
     pub(crate) fn truncate(&mut self, revision: i64) {
         while let Some((_, key)) = self.changes.pop_back_if(|(at, _)| at.revision > revision) {
-            self.uncount_latest(&key);
             let versions = self.keys.get_mut(&key).expect("a change has a version");
-            self.total_bytes -= versions.pop_back().expect("a key has a version").bytes(&key);
+            let version = versions.pop_back().expect("a key has a version");
+            self.live.replace(&key, Some(&version), versions.back());
+            self.total_bytes -= version.bytes(&key);
             if versions.is_empty() {
                 self.keys.remove(&key);
             }
-            self.count_latest(&key);
         }
     }
 
@@ -277,25 +265,28 @@ impl History {
         let versions = &self.keys[key];
         &versions[versions.partition_point(|version| version.at < at)]
     }
+}
 
-    fn count_latest(&mut self, key: &Key) {
-        let Some((bytes, lease)) = self.latest(key) else { return };
-        self.live_keys += 1;
-        self.live_bytes += bytes;
-        if lease != 0 {
-            self.attached.insert((lease, key.clone()));
+/// The keys that exist at the last revision.
+#[derive(Default)]
+struct Live {
+    attached: BTreeSet<(i64, Key)>,
+    keys: u64,
+    bytes: u64,
+}
+
+impl Live {
+    fn replace(&mut self, key: &Key, old: Option<&Version>, new: Option<&Version>) {
+        if let Some(old) = old.filter(|old| old.is_live()) {
+            self.keys -= 1;
+            self.bytes -= old.bytes(key);
+            self.attached.remove(&(old.lease, key.clone()));
         }
-    }
-
-    fn uncount_latest(&mut self, key: &Key) {
-        let Some((bytes, lease)) = self.latest(key) else { return };
-        self.live_keys -= 1;
-        self.live_bytes -= bytes;
-        self.attached.remove(&(lease, key.clone()));
-    }
-
-    fn latest(&self, key: &[u8]) -> Option<(u64, i64)> {
-        self.get(key, i64::MAX).map(|version| (version.bytes(key), version.lease))
+        if let Some(new) = new.filter(|new| new.is_live()) {
+            self.keys += 1;
+            self.bytes += new.bytes(key);
+            self.attached.extend((new.lease != 0).then(|| (new.lease, key.clone())));
+        }
     }
 }
 
