@@ -64,6 +64,12 @@ impl Leader {
         }
     }
 
+    /// Followers are to learn without delay when the last proposal is committed.
+    pub(super) fn announce_promptly(&mut self, node: &Node) {
+        self.replication
+            .announce_promptly(node.raft.raft_log.last_index() + self.proposals.len() as u64);
+    }
+
     /// Appends a no-op. A heartbeat response says nothing about a disk; acknowledging this does.
     pub(super) fn probe_disks(&mut self, now: Tick, node: &mut Node) {
         // Before the barrier, a sole voter may not have saved its term, and could reuse this index in it after a crash.

@@ -2,7 +2,7 @@
 //! out. Drain [`Peer::poll_output`] before the next message or tick.
 
 use lessor::driver::LogEvent;
-use lessor::{Confirmation, LogIndex, MemberId, Proposal, StateAt};
+use lessor::{Command, Confirmation, LogIndex, MemberId, Proposal, StateAt};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{INVALID_ID, RawNode, Ready, StateRole};
 use rand_chacha::ChaCha8Rng;
@@ -314,6 +314,9 @@ impl Peer {
     pub(crate) fn propose(&mut self, proposal: &Proposal) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
             leader.propose(codec::to_postcard(proposal));
+            if changes_items(&proposal.command) {
+                leader.announce_promptly(&self.node);
+            }
         }
     }
 
@@ -622,5 +625,16 @@ impl Peer {
 
     fn election_timeout(&self) -> Tick {
         self.settings.election_ticks.into()
+    }
+}
+
+fn changes_items(command: &Command) -> bool {
+    match command {
+        Command::Attach { .. }
+        | Command::Detach { .. }
+        | Command::Claim { .. }
+        | Command::Revoke { .. } => true,
+        Command::Host(command) => !command.items.is_empty(),
+        Command::Grant { .. } | Command::Checkpoint { .. } => false,
     }
 }

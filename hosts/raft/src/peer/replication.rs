@@ -24,6 +24,8 @@ const COMMIT_BATCH_BYTES: u64 = 8 << 10;
 pub(super) struct Replication {
     followers: BTreeMap<u64, Follower>,
     election_timeout: Tick,
+    /// Commits up to this index are announced without delay.
+    watched_until: u64,
 }
 
 #[derive(Default)]
@@ -54,9 +56,15 @@ pub(super) fn visible_commit(node: &Node) -> u64 {
 impl Replication {
     pub(super) fn new(node: &Node) -> Self {
         let election_timeout = node.raft.election_timeout() as Tick;
-        let mut replication = Self { followers: BTreeMap::new(), election_timeout };
+        let mut replication =
+            Self { followers: BTreeMap::new(), election_timeout, watched_until: 0 };
         replication.handle_configuration(node);
         replication
+    }
+
+    /// A watch or a lock's waiter at a follower may be waiting for this entry.
+    pub(super) fn announce_promptly(&mut self, index: u64) {
+        self.watched_until = index;
     }
 
     pub(super) fn handle_configuration(&mut self, node: &Node) {
@@ -135,7 +143,7 @@ impl Replication {
         follower.in_flight.push_back((last.index, bytes));
         follower.in_flight_bytes += bytes;
         // A follower must know that one configuration change is committed when it appends the next.
-        if !follower.announce(node, message.commit.min(last.index))
+        if !follower.announce(node, message.commit.min(last.index), self.watched_until)
             && message.entries.iter().all(|entry| entry.entry_type == EntryType::EntryNormal)
         {
             message.commit = follower.told_commit;
@@ -148,7 +156,7 @@ impl Replication {
         let mut messages = Vec::new();
         for (&id, follower) in &mut self.followers {
             let commit = visible_commit(node).min(matched(node, id));
-            if follower.announce(node, commit) {
+            if follower.announce(node, commit, self.watched_until) {
                 messages.push(Message { commit, ..message(node, MessageType::MsgHeartbeat, id) });
             }
         }
@@ -216,11 +224,13 @@ impl Replication {
 
 impl Follower {
     /// Whether to tell it of this commit index now.
-    fn announce(&mut self, node: &Node, commit: u64) -> bool {
+    fn announce(&mut self, node: &Node, commit: u64, watched_until: u64) -> bool {
         let bytes =
             || node.store().bytes_after(self.told_commit) - node.store().bytes_after(commit);
         let is_due = commit > self.told_commit
-            && (self.announcements < PROMPT_COMMITS_PER_TICK || bytes() >= COMMIT_BATCH_BYTES);
+            && (self.told_commit < watched_until
+                || self.announcements < PROMPT_COMMITS_PER_TICK
+                || bytes() >= COMMIT_BATCH_BYTES);
         if is_due {
             (self.told_commit, self.announcements) = (commit, self.announcements + 1);
         }

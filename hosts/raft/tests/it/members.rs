@@ -303,3 +303,37 @@ async fn the_request_limit_is_settable_and_reports_the_size() {
     let error = handle.check_size(&attach(100)).unwrap_err();
     assert_eq!((error.size, error.limit), (101, 100));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_at_a_follower_does_not_wait_for_a_heartbeat() {
+    let mut group = Group::found(3).await;
+    group.ask(grant(20)).await;
+    for member in 1..=3 {
+        group.kill(member).await;
+    }
+    for member in 1..=3 {
+        let mut config = group.config(member);
+        config.tick = Duration::from_secs(3_600);
+        group.open_as(member, config).await.unwrap();
+    }
+    let mut handles = Vec::from_iter(group.handles.iter().flatten());
+    // A member whose log is behind cannot win.
+    let elected = async {
+        while !matches!(timeout(Duration::from_secs(2), handles[0].promote()).await, Ok(Ok(()))) {
+            handles.rotate_left(1);
+        }
+    };
+    timeout(Duration::from_secs(60), elected).await.expect("no member leads");
+    let mut watch = handles[1].watch("item").await.unwrap();
+    // More commits than are announced in one tick.
+    for id in 1..20 {
+        handles[0].request(grant(id)).await.unwrap();
+    }
+    handles[0].attach(lease(1), ["item"]).await.unwrap();
+    let attached = async {
+        while !matches!(watch.recv().await.unwrap(), lessor::driver::WatchEvent::Attached(..)) {}
+    };
+    timeout(Duration::from_secs(60), attached)
+        .await
+        .expect("the follower was not told of the commit");
+}
