@@ -16,11 +16,13 @@ pub(crate) struct Requests {
     random: ChaCha8Rng,
     /// The current revision, around which requests pick theirs.
     pub(crate) revision: i64,
+    /// Whether the current transaction may delete.
+    deletes: bool,
 }
 
 impl Requests {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { random: ChaCha8Rng::seed_from_u64(seed), revision: 1 }
+        Self { random: ChaCha8Rng::seed_from_u64(seed), revision: 1, deletes: false }
     }
 
     pub(crate) fn below(&mut self, bound: u16) -> u16 {
@@ -82,7 +84,14 @@ impl Requests {
         DeleteRangeRequest { key: self.key(), range_end, prev_kv: self.one_in(2) }
     }
 
-    pub(crate) fn txn(&mut self, depth: u8) -> TxnRequest {
+    /// etcd panics if a put keeps the value or lease of a key that its transaction has deleted. So a transaction has
+    /// either such puts or deletes.
+    pub(crate) fn txn(&mut self) -> TxnRequest {
+        self.deletes = self.one_in(2);
+        self.nested(2)
+    }
+
+    fn nested(&mut self, depth: u8) -> TxnRequest {
         TxnRequest {
             compare: (0..self.below(3)).map(|_| self.compare()).collect(),
             success: (0..self.below(4)).map(|_| self.operation(depth)).collect(),
@@ -104,9 +113,14 @@ impl Requests {
 
     fn operation(&mut self, depth: u8) -> RequestOp {
         match self.below(8) {
-            0 if depth > 0 => Request::RequestTxn(self.txn(depth - 1)),
-            1 => Request::RequestDeleteRange(self.delete()),
+            0 if depth > 0 => Request::RequestTxn(self.nested(depth - 1)),
+            1 | 2 if self.deletes => Request::RequestDeleteRange(self.delete()),
             2..5 => Request::RequestRange(self.range()),
+            _ if self.deletes => Request::RequestPut(PutRequest {
+                ignore_value: false,
+                ignore_lease: false,
+                ..self.put()
+            }),
             _ => Request::RequestPut(self.put()),
         }
         .into()

@@ -42,7 +42,7 @@ pub(crate) async fn compare(urls: [&str; 2], count: u64, seed: u64) -> Result<()
             0..30 => call!("KV/Put", requests.put(), PutResponse),
             30..52 => call!("KV/Range", requests.range(), RangeResponse),
             52..58 => call!("KV/DeleteRange", requests.delete(), DeleteRangeResponse),
-            58..84 => call!("KV/Txn", requests.txn(2), TxnResponse),
+            58..84 => call!("KV/Txn", requests.txn(), TxnResponse),
             84..91 => {
                 let ttl = requests.pick(&[90_000, 100_000, 100_000, 9_000_000_001]);
                 call!("Lease/LeaseGrant", LeaseGrantRequest { ttl, id }, LeaseGrantResponse);
