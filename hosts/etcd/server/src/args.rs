@@ -22,7 +22,7 @@ pub(crate) struct Args {
     /// This member's name. A positive number is also its ID; any other name is hashed
     #[arg(long, env = "ETCD_NAME", default_value = "default", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
-    /// The directory of its store [default: <name>.lessor]
+    /// The directory of its store [default: its name, followed by .lessor]
     #[arg(long, env = "ETCD_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Where to serve clients
