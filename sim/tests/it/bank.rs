@@ -26,4 +26,7 @@ fn every_bug_of_the_raft_host_was_measured() {
     let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
     let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();
     assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{folder:?}");
+    for bug in bugs.iter().filter(|bug| bug.head.origin.contains("reverse of a fix")) {
+        assert!(baseline.bugs[&bug.name].hits > 0, "no campaign finds {}", bug.name);
+    }
 }
