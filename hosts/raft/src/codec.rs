@@ -79,6 +79,10 @@ impl Checksummed {
         Self { crc32: crc32fast::hash(&bytes), bytes }
     }
 
+    pub(crate) fn len(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
     pub(crate) fn verify(self) -> Option<Bytes> {
         (crc32fast::hash(&self.bytes) == self.crc32).then_some(self.bytes)
     }
@@ -142,6 +146,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
     }
     let message = if rest.is_empty() { None } else { Some(decode_message(rest)?) };
     Some(Envelope { stores, protocol, control, message })
+}
+
+/// What a member of protocol 4 sends or reads in place of this message.
+#[must_use]
+pub fn to_oldest_protocol(bytes: &[u8]) -> Option<Vec<u8>> {
+    let Envelope { stores, message, .. } = decode(bytes)?;
+    Some([to_postcard(&stores), message.as_ref().map(to_protobuf).unwrap_or_default()].concat())
 }
 
 fn decode_message(bytes: &[u8]) -> Option<Message> {

@@ -18,7 +18,7 @@ pub struct Group {
 #[derive(Debug)]
 pub(crate) enum Ask {
     Change(Change),
-    Stats(oneshot::Sender<Result<Stats, GroupError>>),
+    Inspect(oneshot::Sender<Result<(Stats, Status), GroupError>>),
     Members(oneshot::Sender<Result<Vec<GroupMember>, GroupError>>),
     Status(oneshot::Sender<Result<Status, GroupError>>),
 }
@@ -157,9 +157,10 @@ impl Group {
         self.ask(Ask::Status).await
     }
 
+    /// For the simulator. The member panics if one of its invariants is broken.
     #[doc(hidden)]
-    pub async fn stats(&self) -> Result<Stats, GroupError> {
-        self.ask(Ask::Stats).await
+    pub async fn inspect(&self) -> Result<(Stats, Status), GroupError> {
+        self.ask(Ask::Inspect).await
     }
 
     async fn change(&self, member: MemberId, belongs: bool) -> Result<(), GroupError> {

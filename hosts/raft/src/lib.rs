@@ -63,6 +63,7 @@ pub use redb;
 /// What `lessor-sim` needs to run this crate on a simulated machine. Not a stable API.
 #[doc(hidden)]
 pub mod simulation {
+    pub use crate::codec::to_oldest_protocol;
     pub use crate::peer::Stats;
     pub use crate::recovery::{detach, strip_log};
     pub use crate::startup::{Server, Startup};

@@ -200,7 +200,10 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                     self.changes.extend(poll_change(peer, since, change));
                 }
                 Ask::Members(reply) => drop(reply.send(peer.members())),
-                Ask::Stats(reply) => drop(reply.send(Ok(peer.stats()))),
+                Ask::Inspect(reply) => {
+                    peer.check();
+                    drop(reply.send(Ok((peer.stats(), peer.status()))));
+                }
                 Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
             },
             (from, message) = self.transport.recv() => if let Err(error) = peer.handle_message(from, &message) {

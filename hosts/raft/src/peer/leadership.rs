@@ -12,6 +12,7 @@ use super::election::StallDetector;
 use super::outbox::Outbox;
 use super::replication::Replication;
 use super::{Node, Tick};
+use crate::config::Limits;
 use crate::storage::cache::entry_bytes;
 
 /// Of proposals that are not appended yet.
@@ -64,10 +65,8 @@ impl Leader {
         }
     }
 
-    /// Followers are to learn without delay when the last proposal is committed.
-    pub(super) fn announce_promptly(&mut self, node: &Node) {
-        self.replication
-            .announce_promptly(node.raft.raft_log.last_index() + self.proposals.len() as u64);
+    pub(super) fn waiting_proposals(&self) -> u64 {
+        self.proposals.len() as u64
     }
 
     /// Appends a no-op. A heartbeat response says nothing about a disk; acknowledging this does.
@@ -126,6 +125,12 @@ impl Leader {
             );
             node.transfer_leader(successor);
         }
+    }
+
+    pub(super) fn check(&self, now: Tick, node: &Node, limits: Limits) {
+        assert_eq!(self.proposal_bytes, self.proposals.iter().map(entry_bytes).sum::<u64>());
+        assert!(self.barrier.is_none_or(|barrier| barrier.0 < node.raft.raft_log.committed));
+        self.replication.check(now, node, limits.window());
     }
 }
 

@@ -13,6 +13,7 @@ pub(crate) use self::bootstrap::unapplied;
 use self::bootstrap::{INITIAL_BASE, bootstrap, reconcile};
 use self::contacts::Contacts;
 use self::election::ElectionTimer;
+pub use self::inspection::Stats;
 use self::leadership::{Leader, RoleTracker};
 use self::outbox::Outbox;
 pub(crate) use self::outbox::Output;
@@ -31,6 +32,7 @@ use crate::{RaftError, Settings};
 mod bootstrap;
 mod contacts;
 mod election;
+mod inspection;
 mod leadership;
 mod membership;
 mod outbox;
@@ -68,23 +70,7 @@ pub(crate) struct Peer {
     inline_snapshot: Option<u64>,
     disk_stalls: u64,
     largest_message: u64,
-}
-
-/// Counters and resource use, for the metrics and the simulator.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Stats {
-    /// Saves that took longer than an election timeout.
-    pub disk_stalls: u64,
-    /// Snapshot transfers started.
-    pub snapshots_sent: u64,
-    /// The size of the uncompacted log.
-    pub log_bytes: u64,
-    /// The part of it that is not applied.
-    pub unapplied_bytes: u64,
-    /// The part of it that waits for the disk.
-    pub unsaved_bytes: u64,
-    /// The size of the largest message received.
-    pub largest_message: u64,
+    entries_received: u64,
 }
 
 impl Peer {
@@ -146,6 +132,7 @@ impl Peer {
             inline_snapshot: saved.inline_snapshot.map(|snapshot| snapshot.get_metadata().index),
             disk_stalls: 0,
             largest_message: 0,
+            entries_received: 0,
         };
         match first_event {
             // The leases must not know of a log that a power loss could take away.
@@ -257,6 +244,7 @@ impl Peer {
         if let Some(message) = message
             .filter(|message| (message.from, message.to) == (from.0, own.0) && message.term > 0)
         {
+            self.entries_received += message.entries.len() as u64;
             self.step(message)?;
         }
         self.track_leadership();
@@ -315,7 +303,8 @@ impl Peer {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
             leader.propose(codec::to_postcard(proposal));
             if changes_items(&proposal.command) {
-                leader.announce_promptly(&self.node);
+                let index = self.node.raft.raft_log.last_index() + leader.waiting_proposals();
+                leader.replication.announce_promptly(index);
             }
         }
     }
@@ -388,17 +377,6 @@ impl Peer {
 
     fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
-    }
-
-    pub(crate) fn stats(&self) -> Stats {
-        Stats {
-            disk_stalls: self.disk_stalls,
-            snapshots_sent: self.sender.started(),
-            log_bytes: self.node.store().bytes_after(0),
-            unapplied_bytes: self.node.store().bytes_after(self.applied.0),
-            unsaved_bytes: self.node.store().bytes_after(self.node.raft.raft_log.persisted),
-            largest_message: self.largest_message,
-        }
     }
 
     fn handle_chunk(&mut self, from: u64, chunk: Chunk) {

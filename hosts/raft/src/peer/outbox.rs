@@ -30,14 +30,20 @@ pub(crate) enum Output {
 pub(super) struct Outbox {
     pub(super) stores: Stores,
     queue: VecDeque<Output>,
+    messages_sent: u64,
 }
 
 impl Outbox {
     pub(super) fn new(stores: Stores) -> Self {
-        Self { stores, queue: VecDeque::new() }
+        Self { stores, queue: VecDeque::new(), messages_sent: 0 }
+    }
+
+    pub(super) fn messages_sent(&self) -> u64 {
+        self.messages_sent
     }
 
     pub(super) fn push(&mut self, output: Output) {
+        self.messages_sent += u64::from(matches!(output, Output::Send(..) | Output::SendBulk(..)));
         self.queue.push_back(output);
     }
 

@@ -126,6 +126,19 @@ impl Persistence {
     pub(super) fn last_duration(&self) -> Tick {
         self.last_duration
     }
+
+    pub(super) fn saves(&self) -> u64 {
+        self.durable
+    }
+
+    pub(super) fn check(&self, now: Tick) {
+        let in_flight = u64::from(self.in_flight_since.is_some());
+        assert_eq!(self.open_number, self.durable + in_flight + 1);
+        assert!(self.vote_batch <= self.required && self.required <= self.open_number);
+        assert!(self.last_duration + self.save_age(now) <= now);
+        let batches = self.deferred.iter().map(|(batch, _)| *batch);
+        assert!(batches.is_sorted_by(|one, next| one < next), "a batch has two continuations");
+    }
 }
 
 impl Deferred {

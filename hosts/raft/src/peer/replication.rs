@@ -220,6 +220,20 @@ impl Replication {
         let voters = self.responsive(now).filter(|id| node.store().voters.votes(*id));
         voters.max_by_key(|id| (matched(node, *id), self.responded(*id)))
     }
+
+    pub(super) fn check(&self, now: Tick, node: &Node, window: u64) {
+        let (voters, log) = (&node.store().voters, &node.raft.raft_log);
+        assert_eq!(self.followers.len() + 1, voters.all().count());
+        for (&id, follower) in &self.followers {
+            let Follower { in_flight, in_flight_bytes, told_commit, goal, .. } = follower;
+            assert!(voters.has(id) && *told_commit <= visible_commit(node));
+            assert!(goal.is_none_or(|(index, set)| index <= log.committed && set <= now));
+            assert_eq!(*in_flight_bytes, in_flight.iter().map(|(_, bytes)| bytes).sum::<u64>());
+            // Only the last append may exceed the window.
+            assert!(in_flight.back().is_none_or(|(_, bytes)| in_flight_bytes - bytes < window));
+            assert!(in_flight.iter().all(|(last, _)| *last > matched(node, id)));
+        }
+    }
 }
 
 impl Follower {

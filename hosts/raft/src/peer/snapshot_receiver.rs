@@ -27,6 +27,7 @@ pub(super) struct SnapshotReceiver {
     state: State,
     /// Numbers the transfers, to match the results of jobs.
     transfer: u64,
+    bytes_dropped: u64,
 }
 
 enum State {
@@ -50,7 +51,11 @@ struct Download {
 
 impl SnapshotReceiver {
     pub(super) fn new(spools: Spools) -> Self {
-        Self { spools, state: State::Idle, transfer: 0 }
+        Self { spools, state: State::Idle, transfer: 0, bytes_dropped: 0 }
+    }
+
+    pub(super) fn bytes_dropped(&self) -> u64 {
+        self.bytes_dropped
     }
 
     /// Meanwhile the member must neither append nor campaign. It may vote, by the log that it has acknowledged.
@@ -80,6 +85,7 @@ impl SnapshotReceiver {
         outbox: &mut Outbox,
     ) {
         let Chunk { header, attempt, offset, data } = chunk;
+        self.bytes_dropped += data.len();
         let own = node.raft.id;
         let includes_us = header.voters.contains(&own) || header.learners.contains(&own);
         if header.id.0 != node.raft.term || !includes_us || self.is_installing() {
@@ -108,6 +114,7 @@ impl SnapshotReceiver {
         let (offset, gap_in) = match data.verify() {
             Some(data) if offset == download.received && !data.is_empty() => {
                 download.received += data.len() as u64;
+                self.bytes_dropped -= data.len() as u64;
                 return outbox.job(Job::Append {
                     transfer: self.transfer,
                     spool: download.spool.clone(),
@@ -173,6 +180,14 @@ impl SnapshotReceiver {
         // Acknowledges it, if the sender still leads.
         let _ = node.step(message);
         self.state = State::Idle;
+    }
+
+    pub(super) fn check(&self, node: &Node) {
+        match &self.state {
+            State::Receiving(download) => assert!(download.written <= download.received),
+            State::Installing { header, .. } => assert!(is_needed(node, header)),
+            State::Idle | State::Backoff(_) => {}
+        }
     }
 
     /// `None` if the job was of an earlier transfer, or has failed.

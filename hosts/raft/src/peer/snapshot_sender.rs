@@ -205,6 +205,13 @@ impl SnapshotSender {
             (transfer.acked, transfer.idle) = (offset, 0);
         }
     }
+
+    pub(super) fn check(&self, limits: Limits) {
+        for Transfer { header, is_chunked, sent, acked, .. } in self.transfers.values() {
+            assert!(acked <= sent && *sent <= header.len && header.id.1 <= self.started);
+            assert!(!is_chunked || sent - acked < limits.window() + limits.message());
+        }
+    }
 }
 
 impl Transfer {

@@ -149,6 +149,7 @@ impl World {
                 }
             }
         }
+        machine.peer.check();
     }
 
     fn with(&mut self, member: u64, does: impl FnOnce(&mut Machine)) {

@@ -90,6 +90,16 @@ impl Cache {
         self.base.0 + self.entries.partition_point(|(start, _)| end - start > bytes) as u64
     }
 
+    pub(crate) fn check(&self) {
+        let (mut index, mut term) = self.base;
+        let mut end = self.entries.front().map_or(0, |(start, _)| *start);
+        for (start, entry) in &self.entries {
+            assert!(*start == end && entry.index == index + 1 && entry.term >= term);
+            (index, term, end) = (entry.index, entry.term, start + entry_bytes(entry));
+        }
+        assert_eq!(self.term_of(self.last()), Some(term));
+    }
+
     fn end(&self) -> u64 {
         self.entries.back().map_or(0, |(start, entry)| start + entry_bytes(entry))
     }

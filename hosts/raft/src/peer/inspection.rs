@@ -1,0 +1,66 @@
+//! A peer's counters, and the invariants that span its parts.
+
+use super::Peer;
+
+/// Counters and resource use, for the metrics and the simulator.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stats {
+    /// Saves that took longer than an election timeout.
+    pub disk_stalls: u64,
+    /// Snapshot transfers started.
+    pub snapshots_sent: u64,
+    /// The size of the uncompacted log.
+    pub log_bytes: u64,
+    /// The part of it that is not applied.
+    pub unapplied_bytes: u64,
+    /// The part of it that waits for the disk.
+    pub unsaved_bytes: u64,
+    /// The size of the largest message received.
+    pub largest_message: u64,
+    /// The index of the last entry.
+    pub last_index: u64,
+    /// Completed saves, each with an fsync.
+    pub saves: u64,
+    /// Messages of any kind.
+    pub messages_sent: u64,
+    /// Entries in messages, including those that the log had or rejected.
+    pub entries_received: u64,
+    /// Snapshot bytes in messages, less those that were spooled.
+    pub snapshot_bytes_dropped: u64,
+}
+
+impl Peer {
+    pub(crate) fn stats(&self) -> Stats {
+        let log = self.node.store();
+        Stats {
+            disk_stalls: self.disk_stalls,
+            snapshots_sent: self.sender.started(),
+            log_bytes: log.bytes_after(0),
+            unapplied_bytes: log.bytes_after(self.applied.0),
+            unsaved_bytes: log.bytes_after(self.node.raft.raft_log.persisted),
+            largest_message: self.largest_message,
+            last_index: log.last(),
+            saves: self.persistence.saves(),
+            messages_sent: self.outbox.messages_sent(),
+            entries_received: self.entries_received,
+            snapshot_bytes_dropped: self.receiver.bytes_dropped(),
+        }
+    }
+
+    /// Panics unless the parts agree, in time linear in the log. Drain the outputs first.
+    pub(crate) fn check(&self) {
+        let (log, raft) = (self.node.store(), &self.node.raft);
+        assert_eq!(log.last(), raft.raft_log.last_index(), "the cache lacks entries");
+        assert_eq!(self.leader.as_ref().map(|it| it.term), self.leads().then_some(raft.term));
+        assert!(self.leader.is_some() || self.sender.pins().next().is_none());
+        assert!(raft.prs().conf().to_conf_state().voters.iter().all(|id| log.voters.votes(*id)));
+        assert!(self.voters_batch <= self.persistence.required());
+        log.check();
+        self.persistence.check(self.now);
+        self.receiver.check(&self.node);
+        self.sender.check(self.limits);
+        if let Some(leader) = &self.leader {
+            leader.check(self.now, &self.node, self.limits);
+        }
+    }
+}
