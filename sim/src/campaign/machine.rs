@@ -17,10 +17,13 @@ use std::time::{Duration, Instant};
 use futures_core::Stream as _;
 use lessor::backend::{Backend, BackendError, RedbBackend};
 use lessor::driver::FlightRecorder;
-use lessor::{Config, LeaseId};
+use lessor::recording::{Reader, Record};
+use lessor::{Config, LeaseId, MemberInput, Request};
 
 use crate::env::creation::grant;
 use crate::judge::oracle::is_whole_recording;
+
+mod cluster;
 
 /// Works with leases for a moment in a temporary folder.
 ///
@@ -39,8 +42,9 @@ type Done = Result<(), Failure>;
 fn work() -> Done {
     let folder = tempfile::tempdir()?;
     keep_a_store(folder.path())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run_engines(folder.path()))?;
+    runtime.block_on(cluster::run_member(folder.path()))?;
     // With its tasks, which have the recorder.
     drop(runtime);
     let files = FlightRecorder::files(folder.path().join(FLIGHT))?;
@@ -109,6 +113,10 @@ async fn run_engines(folder: &Path) -> Done {
     let left = leases.time_to_live(kept).await?;
     must(left > LONG / 2 && left <= LONG, "a lease has another time to live than it was given")?;
     drop(leases.keep_alive(kept).await?);
+    // An idle engine's records must reach the file. The smoke test's timeout ends the wait.
+    while !has_record_of(folder, kept) {
+        tokio::time::sleep(SHORT).await;
+    }
     leases.stop().await?;
     record().await?.stop().await?;
     let leases = lessor::open(&path, config).await?;
@@ -116,6 +124,17 @@ async fn run_engines(folder: &Path) -> Done {
     let new = leases.grant(None, LONG).await?.id;
     must(new != kept && new != lost, "an id comes again after a restart")?;
     Ok(leases.stop().await?)
+}
+
+/// Whether a recording on the disk has a renew of this lease.
+fn has_record_of(folder: &Path, id: LeaseId) -> bool {
+    let is_renew = |record: Record| {
+        matches!(record, Record::Input { input: MemberInput::Request { request, .. }, .. }
+            if request == Request::Renew { id })
+    };
+    let files = FlightRecorder::files(folder.join(FLIGHT)).into_iter().flatten();
+    let mut files = files.filter_map(|file| fs::read(file).ok());
+    files.any(|file| Reader::new(&file).is_ok_and(|mut records| records.any(is_renew)))
 }
 
 fn must(holds: bool, otherwise: &str) -> Done {

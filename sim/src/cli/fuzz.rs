@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
@@ -13,7 +13,9 @@ use strum::VariantArray as _;
 use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Ended, Outcome, Plan, Tally, fuzz};
+use crate::host::HANG_TIMEOUT;
 use crate::judge::{Property, Situation};
+use crate::model::text;
 use crate::record::picture::picture;
 use crate::record::reach::Cell;
 use crate::record::report::{Report, Verdict};
@@ -135,6 +137,8 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
         None if ends => None,
         None => Some(SEEDS.min((u64::MAX - args.start).saturating_add(1))),
     };
+    let (mut testbed, command) = (tool.testbed.clone(), tool.called.command.clone());
+    testbed.on_hang = Some(Arc::new(move |scenario, at| exit_on_hang(&command, scenario, at)));
     Ok(Plan {
         start: args.start,
         seeds,
@@ -145,8 +149,29 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
         guided: args.guided,
         until_stable: args.until_stable,
         program,
-        testbed: tool.testbed.clone(),
+        testbed,
     })
+}
+
+/// Saves the scenario and ends the process, since nothing else ends the thread that hangs.
+fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
+    let (seed, secs) = (scenario.seed, HANG_TIMEOUT.as_secs());
+    complain(&format!(
+        "{}: seed {seed}: hangs at {}: no event for {secs} s of real time, so the campaign ends without a summary",
+        painted(Verdict::Liveness),
+        text::moment(at),
+    ));
+    let folder = Path::new(FAILURES).join(format!("hang/seed-{seed}"));
+    let file = folder.join(SCENARIO);
+    match std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(&file, scenario.to_toml()))
+    {
+        Ok(()) => complain(&format!(
+            "  look for a loop or a deadlock with a debugger on: {command} replay {}",
+            quote_path(file)
+        )),
+        Err(error) => complain(&format!("{}: cannot save the failure: {error}", folder.display())),
+    }
+    std::process::exit(Verdict::Liveness.code().into())
 }
 
 /// A number of seeds, if there are so many from the first one on.

@@ -20,6 +20,8 @@ pub(crate) fn registry() -> Registry {
         .with::<flap::Flap>("flap")
         .with::<load::Load>("load")
         .with::<load::Retry>("retry")
+        .with::<operation::FullSpool>("full-spool")
+        .with::<operation::Mistakes>("mistakes")
         .with::<operation::Move>("move")
         .with::<operation::Oversized>("oversized")
         .with::<operation::Rebuild>("rebuild")

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 
+use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 
 use super::injector::{Context, Injector};
@@ -18,6 +19,7 @@ pub(crate) enum Operation {
     Move,
     Rebuild { from_backup: bool },
     SendOversized,
+    MakeMistakes,
 }
 
 /// Lasts as long as its step. Rates are in bytes per second.
@@ -26,6 +28,7 @@ pub(crate) enum Condition {
     Bandwidth(NonZeroU32),
     DiskThroughput(NonZeroU32),
     Refusing,
+    SpoolFull,
 }
 
 /// The limits and the transport of all Raft members.
@@ -37,6 +40,9 @@ pub(crate) struct Tuning {
     /// Uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
     #[serde(default)]
     pub(crate) datagrams: bool,
+    /// This member sends and reads only what protocol 4 has. It implies `datagrams`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) legacy: Option<MemberId>,
 }
 
 impl Injector for Tuning {
@@ -128,5 +134,27 @@ pub(super) struct Oversized {}
 impl Injector for Oversized {
     fn on_wake(&mut self, context: &mut Context) {
         context.operation = Some(Operation::SendOversized);
+    }
+}
+
+/// A member has no space to spool a snapshot that it is to send.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FullSpool {}
+
+impl Injector for FullSpool {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Impose(Condition::SpoolFull));
+    }
+}
+
+/// An operator makes calls that must change nothing.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Mistakes {}
+
+impl Injector for Mistakes {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::MakeMistakes);
     }
 }

@@ -1,4 +1,4 @@
-//! Scenarios for the Raft host. Half have the usual swarm of faults. The others have one or two incidents or
+//! Scenarios for the Raft host. Some have the usual swarm of faults. Most have one or two incidents or
 //! procedures on an otherwise healthy cluster, which then owes availability.
 
 use std::time::Duration;
@@ -8,17 +8,19 @@ use toml::{Table, toml};
 
 use super::draw::Draw;
 use super::{ask, ask_of, faults, inject, lessees, step};
-use crate::scenario::{Action, Ending, Fault, NetworkSettings, PartName, Scenario, Span, Step};
+use crate::scenario::{
+    Action, Ending, Fault, Injection, NetworkSettings, PartName, Scenario, Span, Step,
+};
 
 /// Whether a campaign without `--log` runs this scenario on Raft.
 pub(crate) fn is_raft_seed(scenario: &Scenario) -> bool {
-    scenario.members > 1 && Draw::stream(scenario.seed, "raft").chance(10)
+    scenario.members > 1 && Draw::stream(scenario.seed, "raft").chance(20)
 }
 
 pub(crate) fn on_raft(scenario: Scenario) -> Scenario {
     let mut scenario = scenario.on_log(PartName::RAFT);
     let draw = &mut Draw::stream(scenario.seed, "operations");
-    if scenario.runs_raft_host() && draw.chance(50) {
+    if scenario.runs_raft_host() && draw.chance(60) {
         operate(draw, &mut scenario);
     } else {
         swarm(draw, &mut scenario);
@@ -33,7 +35,8 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
         faults::change_group(draw, scenario.members, until, &mut scenario.steps);
     }
     let datagrams = draw.chance(30) || !scenario.runs_raft_host();
-    scenario.steps.push(tune((256 << 10) << draw.below(8), 20 + draw.below(200), datagrams));
+    let transport = if datagrams { custom_transport(draw, scenario.members) } else { Table::new() };
+    scenario.steps.push(tune((256 << 10) << draw.below(8), 20 + draw.below(200), transport));
     for _ in 0..if datagrams { 0 } else { draw.below(6) } {
         let (fault, parameters) = match draw.below(4) {
             0 => ("refuse", Table::new()),
@@ -50,17 +53,24 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
 fn operate(draw: &mut Draw, scenario: &mut Scenario) {
     let members = draw.weighted(&[(6, 3), (2, 4), (1, 5)]);
     let max_log_bytes = (32 << 10) << draw.below(3);
-    let steps = vec![tune(max_log_bytes, draw.pick(&[5, 20, 10_000]), false)];
+    let datagrams = draw.chance(12);
+    let transport = if datagrams { custom_transport(draw, members) } else { Table::new() };
+    let steps = vec![tune(max_log_bytes, draw.pick(&[5, 20, 10_000]), transport)];
     let mut plan = Plan { draw, members, max_log_bytes, start: Duration::from_secs(4), steps };
-    if plan.draw.chance(35) {
-        plan.incident();
+    match plan.draw.below(10) {
+        0..3 => plan.incident(),
+        3..6 => plan.routine(),
+        _ => {}
     }
-    if plan.draw.chance(55) {
-        plan.incident();
-    } else {
-        plan.procedure();
+    match plan.draw.below(10) {
+        _ if datagrams => plan.catch_up(),
+        0..4 => plan.incident(),
+        4..6 => plan.catch_up(),
+        _ => plan.procedure(),
     }
-    let Plan { start: until, steps, .. } = plan;
+    let Plan { start: until, mut steps, .. } = plan;
+    let needs_streams = |it: Injection| NEED_STREAMS.contains(&it.fault.as_str());
+    steps.retain(|step| !datagrams || !step.action.injection().is_some_and(needs_streams));
 
     scenario.story = format!(
         "Drawn from seed {}. A healthy cluster meets an incident or an operator.",
@@ -101,12 +111,63 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// Something fails for longer than a failover may take.
-    fn incident(&mut self) {
+    /// Waits until a known leader has settled. Returns it and a follower.
+    fn settle(&mut self) -> (MemberId, MemberId) {
         let leader = self.draw.member(self.members);
-        let follower = self.draw.other(leader, self.members);
         self.add(0, ask_of(Some(leader), Request::Promote));
         self.start += self.draw.span_ms(6_000, 7_000);
+        (leader, self.draw.other(leader, self.members))
+    }
+
+    /// Nothing fails, so the bounds on latency and traffic apply.
+    fn routine(&mut self) {
+        let (leader, follower) = self.settle();
+        self.add(0, inject("mistakes", leader, None, Table::new()));
+        self.add(1_500, inject("mistakes", follower, None, Table::new()));
+        self.start += Duration::from_secs(3);
+    }
+
+    /// A follower returns after 4 s of writes, over a slow link.
+    fn fall_behind(&mut self, follower: MemberId) {
+        self.fault(0, Fault::Kill { member: follower });
+        self.load(0);
+        self.fault(4_000, Fault::Restart { member: follower });
+        self.throttle(follower);
+    }
+
+    /// The same, and something interrupts it while it catches up.
+    fn catch_up(&mut self) {
+        let (leader, follower) = self.settle();
+        self.fall_behind(follower);
+        for _ in 0..1 + self.draw.below(3) {
+            let at_ms = 4_000 + u64::from(self.draw.below(3_000));
+            let (member, span) =
+                (self.draw.pick(&[leader, follower]), self.draw.span_ms(100, 2_000));
+            let (from, to) = self.draw.pick(&[(leader, follower), (follower, leader)]);
+            match self.draw.below(6) {
+                0 => self.add(at_ms, inject("reset", member, None, Table::new())),
+                1 => self.add(3_900, inject("full-spool", leader, Some(span), Table::new())),
+                2 => self.add(at_ms, ask(Request::Demote)),
+                3 => self.fault(at_ms, Fault::Block { from, to, span: Some(Span(span)) }),
+                4 => {
+                    let span = Some(Span(span * 2));
+                    self.fault(
+                        4_000,
+                        Fault::Noise { loss_ppm: 100_000, duplicate_ppm: 50_000, span },
+                    );
+                }
+                _ => {
+                    self.fault(at_ms, Fault::Kill { member });
+                    self.fault(at_ms + 200, Fault::Restart { member });
+                }
+            }
+        }
+        self.start += EPISODE + Duration::from_secs(1);
+    }
+
+    /// Something fails for longer than a failover may take.
+    fn incident(&mut self) {
+        let (leader, follower) = self.settle();
         let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
         let span = Some(by);
         match self.draw.below(10) {
@@ -147,12 +208,7 @@ impl Plan<'_> {
                 );
                 self.load(0);
             }
-            5 | 6 => {
-                self.fault(0, Fault::Kill { member: follower });
-                self.load(0);
-                self.fault(4_000, Fault::Restart { member: follower });
-                self.throttle(follower);
-            }
+            5 | 6 => self.fall_behind(follower),
             7 => {
                 // A rolling restart.
                 for (turn, member) in (0..)
@@ -179,7 +235,17 @@ impl Plan<'_> {
     fn procedure(&mut self) {
         let (second, last) = (MemberId(2), MemberId(self.members.into()));
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
-        match self.draw.below(4) {
+        match self.draw.below(5) {
+            4 => {
+                // A healthy member is replaced or retired.
+                if self.draw.chance(50) {
+                    self.add(0, ask_of(Some(second), Request::Promote));
+                }
+                if self.draw.chance(50) {
+                    self.fault(1_000, Fault::Join { member: last });
+                }
+                self.fault(3_000, leave(second));
+            }
             0 => {
                 self.load(0);
                 self.throttle(last);
@@ -250,17 +316,28 @@ impl Plan<'_> {
     }
 }
 
-fn tune(max_log_bytes: u32, keep: u32, datagrams: bool) -> Step {
-    let parameters = toml! {
+fn tune(max_log_bytes: u32, keep: u32, transport: Table) -> Step {
+    let mut parameters = toml! {
         max_log_bytes = max_log_bytes
         keep = keep
-        datagrams = datagrams
     };
+    parameters.extend(transport);
     step(Duration::ZERO, inject("tune", MemberId(1), None, parameters))
+}
+
+/// Datagrams, in half of the cases with a member of protocol 4.
+fn custom_transport(draw: &mut Draw, members: u8) -> Table {
+    let legacy = 1 + draw.below(members.into());
+    if draw.chance(50) {
+        toml! { legacy = legacy }
+    } else {
+        toml! { datagrams = true }
+    }
 }
 
 fn rate(bytes_per_second: u32) -> Table {
     toml! { bytes_per_second = bytes_per_second }
 }
 
+const NEED_STREAMS: [&str; 4] = ["mistakes", "oversized", "reset", "throttle"];
 const EPISODE: Duration = Duration::from_secs(16);

@@ -96,6 +96,9 @@ impl Backend for SimBackend {
 
     /// Not by [`load`](Self::load), which tells that a process has begun.
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
+        if self.shared.world().cannot_spool(self.member) {
+            return Err(BackendError::other("no space to spool a snapshot"));
+        }
         self.store.whole_state()
     }
 

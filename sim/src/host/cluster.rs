@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use lessor::driver::{Handle, LogEvent};
+use lessor::driver::{Handle, KeepAlive, LogEvent, Runtime as _};
 use lessor::{LeaseId, MemberId};
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
@@ -18,6 +18,7 @@ use super::backend::SimBackend;
 use super::forward::Forwarder;
 use super::metrics::Exporter;
 use super::operator::Operator;
+use super::raft::remedy_of;
 use super::runtime::LesseeClock;
 use super::seat::{Seat, Service, Services};
 use super::testbed::Parts;
@@ -216,6 +217,14 @@ impl Cluster {
                 let operator = self.operator();
                 madsim::task::spawn(async move { operator.rebuild(member, from_backup).await });
             }
+            HostAction::MakeMistakes(member) => {
+                let (operator, turn) = (self.operator(), self.operator.clone());
+                madsim::task::spawn(async move {
+                    if let Ok(_no_change_in_progress) = turn.try_lock() {
+                        operator.make_mistakes(member).await;
+                    }
+                });
+            }
             HostAction::SendOversized(member) => {
                 let operator = self.operator();
                 madsim::task::spawn(async move { operator.send_oversized(member).await });
@@ -282,11 +291,13 @@ impl Cluster {
                 Some(Ok((mut guard, renewing))) => {
                     madsim::task::spawn(renewing);
                     shared.tell(|world| world.kept(call));
+                    clock.unobserved(async { check_guard(&guard, &clock, false) }).await;
                     let why = tokio::select! {
                         biased;
                         why = clock.unobserved(guard.lost()) => why,
                         _ = given_up => return,
                     };
+                    clock.unobserved(async { check_guard(&guard, &clock, true) }).await;
                     shared.tell(|world| world.lost(lessee, call, &why));
                 }
                 Some(Err(error)) => {
@@ -353,6 +364,9 @@ impl Cluster {
         let running = node.spawn(async move {
             let running = exporter.export(host.run(seat));
             let outcome = scheduled(&shared, member, running).await;
+            if let Some(remedy) = outcome.as_ref().err().and_then(remedy_of) {
+                shared.tell(|world| world.remedy_named(member, process, remedy));
+            }
             let outcome = outcome.map_err(|error| error.to_string());
             let shown = exporter.shown();
             shared.tell(|world| world.process_ended(member, process, outcome, shown.as_ref()));
@@ -360,6 +374,14 @@ impl Cluster {
         self.tasks.insert(member, running);
         self.nodes.insert(member, node);
     }
+}
+
+/// Panics unless a guard's other methods agree with its deadline and with `lost`, which S18 checks.
+fn check_guard(guard: &KeepAlive, clock: &LesseeClock, is_lost: bool) {
+    let left = guard.deadline().saturating_since(clock.now());
+    let expected = if is_lost { Duration::ZERO } else { left };
+    assert_eq!(guard.remaining(), expected, "a guard's remaining time");
+    assert_eq!(guard.is_valid(), !expected.is_zero(), "a guard's validity");
 }
 
 /// Runs the task of a member's engine. While the member is starved, it waits for a processor each time that it

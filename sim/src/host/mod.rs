@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
 use std::time::Duration;
 
 use lessor::{Instant, MemberId};
@@ -21,6 +21,8 @@ use crate::world::{Recorded, World};
 
 use self::cluster::Cluster;
 use self::time::Time;
+pub(crate) use self::watchdog::HANG_TIMEOUT;
+use self::watchdog::Pulse;
 
 pub(crate) mod app;
 mod backend;
@@ -31,6 +33,7 @@ mod forward;
 mod keys;
 mod log;
 mod metrics;
+mod mistakes;
 mod operator;
 mod platform;
 mod raft;
@@ -40,6 +43,7 @@ mod socket;
 mod tap;
 mod testbed;
 mod time;
+mod watchdog;
 
 /// Compiles the examples of TESTBED.md, the package's README. Cargo adjusts its path when it packages the crate.
 #[cfg(doctest)]
@@ -159,8 +163,11 @@ impl Testbed {
         let give_up = options.give_up.clone().unwrap_or_default();
         let (parts, faults) = (self.parts_of(scenario), self.faults.clone());
         let application = self.application.clone();
+        let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
+        let watched = pulse.clone();
         // Hash keys and generators of a thread are drawn once: a fresh thread has fresh ones.
         let thread = std::thread::spawn(move || {
+            let _is_running = is_running;
             PANIC.set(Some(None));
             let mut config = madsim::Config::default();
             config.net.send_latency = latency.start..latency.end + Duration::from_nanos(1);
@@ -168,7 +175,7 @@ impl Testbed {
             let inside = world.clone();
             let run = || {
                 runtime.block_on(async move {
-                    let shared = Shared::new(inside, give_up);
+                    let shared = Shared::new(inside, give_up, pulse);
                     let changed = shared.changed.clone();
                     shared.world().set_faults(faults, move || changed.notify_one());
                     let run = application.new_run();
@@ -199,6 +206,11 @@ impl Testbed {
             }
             report
         });
+        if let Some(on_hang) = &self.on_hang
+            && let Some(at) = watched.watch(&running, HANG_TIMEOUT)
+        {
+            on_hang(scenario, at);
+        }
         thread.join().expect("every panic inside was caught")
     }
 }
@@ -292,11 +304,12 @@ struct SharedState {
     listeners: Mutex<BTreeMap<String, platform::Listening>>,
     /// [`Options::give_up`].
     cancelled: Arc<AtomicBool>,
+    pulse: Arc<Pulse>,
 }
 
 impl Shared {
     /// To be called inside the simulation, of which it keeps the time.
-    fn new(world: Arc<Mutex<World>>, cancelled: Arc<AtomicBool>) -> Self {
+    fn new(world: Arc<Mutex<World>>, cancelled: Arc<AtomicBool>, pulse: Arc<Pulse>) -> Self {
         Self(Arc::new(SharedState {
             world,
             changed: Arc::new(Notify::new()),
@@ -307,6 +320,7 @@ impl Shared {
             raft: Mutex::default(),
             listeners: Mutex::default(),
             cancelled,
+            pulse,
         }))
     }
 
@@ -321,8 +335,9 @@ impl Shared {
 
     /// The world, which knows the time.
     fn world(&self) -> MutexGuard<'_, World> {
-        let mut world = lock(&self.world);
-        world.set_now(self.now());
+        let (mut world, now) = (lock(&self.world), self.now());
+        self.pulse.beat(now);
+        world.set_now(now);
         world
     }
 

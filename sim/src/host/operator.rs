@@ -20,13 +20,25 @@ pub(super) struct Operator {
     pub(super) services: Services,
 }
 
+enum Change {
+    Failed,
+    /// `was_listed`: an `Admin` saw the member in the leader's status before.
+    Done {
+        was_listed: bool,
+    },
+}
+
 impl Operator {
     /// Adds or removes a member. It tries all members in turn until one succeeds.
     pub(super) async fn change_group(&self, member: MemberId, joins: bool) {
         while !self.shared.world().has_ended() {
             let members = self.shared.world().members();
             for at in members {
-                if self.within_timeout(self.try_change(at, member, joins)).await == Some(true) {
+                let change = self.within_timeout(self.try_change(at, member, joins)).await;
+                if let Some(Change::Done { was_listed }) = change {
+                    if !joins && was_listed && self.shared.world().lets_removed_member_linger() {
+                        self.verify_removal(at, member).await;
+                    }
                     return self.shared.tell(|world| world.group_changed(member, joins));
                 }
             }
@@ -34,26 +46,29 @@ impl Operator {
         }
     }
 
-    async fn try_change(&self, at: MemberId, member: MemberId, joins: bool) -> bool {
+    async fn try_change(&self, at: MemberId, member: MemberId, joins: bool) -> Change {
         let has_streams = self.shared.world().has_streams();
         if has_streams {
             let admin = self.admin(at);
-            if !admin.status().await.is_ok_and(|status| status.leader == Some(at)) {
-                return false;
-            }
+            let status = admin.status().await.ok().filter(|status| status.leader == Some(at));
+            let Some(status) = status else { return Change::Failed };
             let result = if joins { admin.add(member).await } else { admin.remove(member).await };
             if let Err(AdminError::Group(GroupError::Leads)) = result {
                 let _ = admin.demote().await;
             }
-            return result.is_ok();
+            let was_listed = status.members.iter().any(|of| of.member == member);
+            return result.map_or(Change::Failed, |()| Change::Done { was_listed });
         }
         let group = lock(&self.shared.raft).get(&at).and_then(|process| process.group.clone());
-        let Some((group, service)) = group.zip(self.service(at)) else { return false };
+        let Some((group, service)) = group.zip(self.service(at)) else { return Change::Failed };
+        if group.members().await.is_err() {
+            return Change::Failed;
+        }
         let result = if joins { group.add(member).await } else { group.remove(member).await };
         if result == Err(GroupError::Leads) {
             let _ = service.request(Request::Demote).await;
         }
-        result.is_ok()
+        result.map_or(Change::Failed, |()| Change::Done { was_listed: false })
     }
 
     /// Rebuilds the cluster from one member: from its backup, or by `leave_group` on its store.
@@ -87,8 +102,13 @@ impl Operator {
     /// Sends a request just over the default limit. A checker fails if it is proposed.
     pub(super) async fn send_oversized(&self, member: MemberId) {
         let (id, items) = (LeaseId::new(1).expect("it is not 0"), vec![vec![b'x'; 8 << 20].into()]);
+        let request = Request::Attach { id, items };
         if let Some(service) = self.service(member) {
-            self.within_timeout(service.request(Request::Attach { id, items })).await;
+            self.within_timeout(service.request(request.clone())).await;
+            if let Service::Handle(handle) = service {
+                let size = handle.check_size(&request).map_err(|error| error.size);
+                assert_eq!(size, Err((8 << 20) + 1), "the size of an oversized request");
+            }
         }
     }
 
@@ -96,13 +116,13 @@ impl Operator {
         lock(&self.services).get(&member).cloned()
     }
 
-    fn admin(&self, member: MemberId) -> Admin {
+    pub(super) fn admin(&self, member: MemberId) -> Admin {
         let address = self.shared.world().address(member);
-        Admin::new(&Security::None, "leases", member, &address)
+        Admin::new(&Security::None, GROUP, member, &address)
             .with_platform(SimPlatform::of_operator(&self.shared, member))
     }
 
-    async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             result = work => Some(result),
@@ -111,4 +131,5 @@ impl Operator {
     }
 }
 
+pub(super) const GROUP: &str = "leases";
 const TIMEOUT: Duration = Duration::from_secs(5);

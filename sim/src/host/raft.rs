@@ -6,13 +6,14 @@ use std::time::Duration;
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
 use lessor::driver::{Forward, Handle};
-use lessor_raft::simulation::{Server, Spools, Startup};
-use lessor_raft::{Config, Group, RaftLog, Transport};
+use lessor_raft::simulation::{Server, Spools, Startup, to_oldest_protocol};
+use lessor_raft::{Config, Group, OpenError, RaftError, RaftLog, Remedy, Transport};
 
 use super::log::{AnyLog, LogSeat, Network};
 use super::platform::SimPlatform;
 use super::{HostError, Mount, Shared, lock};
 use crate::env::creation::finish;
+use crate::judge::ClusterEvent;
 
 /// What the stages of a member's start-up leave for each other.
 #[derive(Default)]
@@ -49,7 +50,8 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
         (process.forwarder, process.server) = (Some(server.forwarder()), Some(server));
         (log.group(), Box::new(log))
     } else {
-        let log = RaftLog::open(seat.runtime(), seat.network(), database, startup.settings, tick)?;
+        let transport = Datagrams { network: seat.network(), member, legacy: tuning.legacy };
+        let log = RaftLog::open(seat.runtime(), transport, database, startup.settings, tick)?;
         let log =
             log.with_max_log_bytes(tuning.max_log_bytes).with_request_timeout(request_timeout);
         (log.group(), Box::new(log))
@@ -57,8 +59,9 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     process.group = Some(group.clone());
     lock(&shared.raft).insert(member, process);
     madsim::task::spawn(async move {
-        while let Ok(stats) = group.stats().await {
-            shared.tell(|world| world.resources_sampled(member, stats));
+        while let Ok((stats, status)) = group.inspect().await {
+            let sample = ClusterEvent::Sample { member, stats, status: &status };
+            shared.tell(|world| world.observe_cluster(Some(member), &sample));
             shared.time.sleep(SAMPLE_INTERVAL).await;
         }
     });
@@ -70,6 +73,32 @@ pub(super) fn serve(shared: &Shared, member: MemberId, handle: Handle) -> Handle
     match lock(&shared.raft).get_mut(&member).and_then(|process| process.server.take()) {
         Some(server) => server.serve(handle),
         None => handle,
+    }
+}
+
+/// The remedy that the product names for the error with which a member has ended.
+pub(super) fn remedy_of(error: &HostError) -> Option<Remedy> {
+    let of_start = || error.downcast_ref().map(OpenError::remedy);
+    let of_log = || error.downcast_ref().map(RaftError::remedy);
+    error.downcast_ref().map(Remedy::of).or_else(of_start).or_else(of_log)
+}
+
+/// A custom transport. It converts all messages to and from the legacy member to protocol 4.
+struct Datagrams {
+    network: Network,
+    member: MemberId,
+    legacy: Option<MemberId>,
+}
+
+impl Transport for Datagrams {
+    fn send(&mut self, to: MemberId, message: Vec<u8>) {
+        let is_legacy = self.legacy.is_some_and(|legacy| [self.member, to].contains(&legacy));
+        let converted = is_legacy.then(|| to_oldest_protocol(&message)).flatten();
+        self.network.send(to, converted.unwrap_or(message));
+    }
+
+    async fn recv(&mut self) -> (MemberId, Vec<u8>) {
+        self.network.recv().await
     }
 }
 

@@ -69,7 +69,11 @@ pub struct Testbed {
     pub(super) application: Arc<dyn AnyApplication>,
     /// Otherwise the step `recipes` does.
     pub(super) starts_clients: bool,
+    /// Called with the virtual time at which a replay hangs. The replay cannot be cancelled.
+    pub(crate) on_hang: Option<Arc<OnHang>>,
 }
+
+type OnHang = dyn Fn(&Scenario, std::time::Duration) + Send + Sync;
 
 /// Opens a store on a disk.
 pub(super) type Opener =
@@ -148,6 +152,7 @@ impl Testbed {
             checkers: registry(),
             application: Arc::new(recipes()),
             starts_clients: false,
+            on_hang: None,
         };
         none.add_store(PartName::REDB_KEYS.as_str(), |disk, host| KeyedStore::open(&disk, host));
         none.add_store(PartName::REDB.as_str(), |disk, host| {

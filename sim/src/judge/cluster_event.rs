@@ -7,6 +7,7 @@ use lessor::backend::Stored;
 use lessor::driver::WatchEvent;
 use lessor::{LeaseId, LogIndex, MemberId};
 use lessor_raft::simulation::Stats;
+use lessor_raft::{GroupError, Remedy, Status};
 
 use crate::model::State;
 
@@ -14,9 +15,23 @@ use crate::model::State;
 pub enum ClusterEvent<'a> {
     /// Sampled five times a second, and after each fault.
     Health(&'a Health),
-    Resources {
+    /// Twice a second, from each running member.
+    Sample {
+        member: MemberId,
         stats: Stats,
-        max_log_bytes: u64,
+        status: &'a Status,
+    },
+    /// A member whose store is not corrupt has ended with an error.
+    Failed {
+        remedy: Remedy,
+        has_lost_its_log: bool,
+    },
+    /// The error is `None` if the call failed in any other way than by a refusal of the group.
+    AdminReturned {
+        call: AdminCall,
+        at: MemberId,
+        sent: Duration,
+        result: Result<(), Option<GroupError>>,
     },
     /// The forwarding RPC of `member` has returned.
     ForwardReturned {
@@ -33,6 +48,22 @@ pub enum ClusterEvent<'a> {
     RestoreFailed(&'a str),
     /// From the built-in client of this name.
     Recipe(&'a str, &'a RecipeEvent<'a>),
+}
+
+/// A call to a member that must change nothing.
+#[derive(Clone, Copy, Debug)]
+pub enum AdminCall {
+    AddItself,
+    AddZero,
+    AddRemoved(MemberId),
+    RemoveItself,
+    RemoveUnknown,
+    AskIfRemoved,
+    WrongGroup,
+    WrongMember,
+    WrongProtocol,
+    /// A call behind more silent connections than the member keeps.
+    Flood,
 }
 
 /// A client has one session, and waits for or holds one thing at a time.
@@ -78,6 +109,12 @@ pub struct Health {
     /// The number of membership changes in progress.
     pub changing: usize,
     pub max_log_bytes: u64,
+    /// Whether it would be calm, but for membership changes and elections.
+    pub is_unimpaired: bool,
+    /// Whether messages go over TCP, instead of being reordered and duplicated.
+    pub has_streams: bool,
+    /// Whether a member speaks protocol 4. Such a cluster counts as faulty.
+    pub is_mixed: bool,
 }
 
 /// The worst that is going on.

@@ -13,7 +13,7 @@ mod violation;
 pub(crate) use self::checker::Registry;
 pub use self::checker::{Check, Checker, PropertyDef};
 #[doc(hidden)]
-pub use self::cluster_event::{ClusterEvent, Health, RecipeEvent, Severity};
+pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent, Severity};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
 pub(crate) use self::invariant::registry;

@@ -43,6 +43,7 @@ pub(crate) enum HostAction {
         from_backup: bool,
     },
     SendOversized(MemberId),
+    MakeMistakes(MemberId),
     /// Stop this member's driver, gracefully.
     Stop(MemberId),
     /// Pause this member's process.

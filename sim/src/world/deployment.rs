@@ -26,6 +26,8 @@ pub(super) struct Deployment {
     pub(super) conditions: Vec<(MemberId, Condition, Duration)>,
     /// Whether a fault without a duration has struck since the last health sample.
     pub(super) is_disturbed: bool,
+    /// As of the last health sample.
+    pub(super) is_unimpaired: bool,
     /// While a new address may be unreplicated: since when the cluster has been calm.
     pub(super) new_address: Option<Duration>,
 }
@@ -48,12 +50,13 @@ impl Deployment {
         let (keep, max_log_bytes) =
             (20 + random.next_u64() % 200, (256 << 10) << (random.next_u64() % 8));
         Self {
-            tuning: Tuning { max_log_bytes, keep, datagrams: false },
+            tuning: Tuning { max_log_bytes, keep, datagrams: false, legacy: None },
             founders: scenario.founders().collect(),
             voters: scenario.founders().collect(),
             changing: Vec::new(),
             conditions: Vec::new(),
             is_disturbed: false,
+            is_unimpaired: false,
             new_address: Some(Duration::ZERO),
         }
     }
@@ -66,7 +69,12 @@ impl World {
 
     /// Whether members run the transport and RPC of `lessor-raft`. Otherwise their logs exchange datagrams.
     pub(crate) fn has_streams(&self) -> bool {
-        self.scenario.runs_raft_host() && !self.tuning().datagrams
+        self.scenario.runs_raft_host() && !self.tuning().datagrams && self.tuning().legacy.is_none()
+    }
+
+    /// Whether a member that was just removed may stay up for a moment, without changing what the cluster owes.
+    pub(crate) fn lets_removed_member_linger(&self) -> bool {
+        self.deployment.is_unimpaired && self.phase == Phase::Faulty
     }
 
     pub(crate) fn is_running(&self, member: MemberId, process: u64) -> bool {
@@ -116,6 +124,10 @@ impl World {
         self.conditions(member).any(|condition| condition == Condition::Refusing)
     }
 
+    pub(crate) fn cannot_spool(&self, member: MemberId) -> bool {
+        self.conditions(member).any(|condition| condition == Condition::SpoolFull)
+    }
+
     /// In bytes per second and connection.
     pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
         let limit = |it| if let Condition::Bandwidth(rate) = it { Some(rate.get()) } else { None };
@@ -151,7 +163,8 @@ impl World {
             Operation::Tune(tuning) if self.armed.is_zero() => self.deployment.tuning = tuning,
             Operation::Tune(_) => return false,
             Operation::Impose(condition)
-                if self.has_streams() || matches!(condition, Condition::DiskThroughput(_)) =>
+                if self.has_streams()
+                    || matches!(condition, Condition::DiskThroughput(_) | Condition::SpoolFull) =>
             {
                 self.take_written(member);
                 self.deployment.conditions.push((member, condition, until));
@@ -166,6 +179,7 @@ impl World {
             Operation::Rebuild { from_backup } => {
                 self.actions.push_back(HostAction::Rebuild { member, from_backup });
             }
+            Operation::MakeMistakes => self.actions.push_back(HostAction::MakeMistakes(member)),
             Operation::SendOversized => self.actions.push_back(HostAction::SendOversized(member)),
         }
         true

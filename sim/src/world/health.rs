@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::simulation::Stats;
+use lessor_raft::Remedy;
 
 use super::World;
 use super::machine::Process;
@@ -28,7 +28,14 @@ impl World {
         let responsive: Vec<_> =
             self.members().filter(|member| !is_disturbed && self.is_responsive(*member)).collect();
         let quorum = self.healthy_quorum(&responsive);
-        let severity = if responsive.len() < self.machines.len() || !self.are_linked(&responsive) {
+        let is_mixed = self.tuning().legacy.is_some();
+        let is_faulty =
+            is_mixed || responsive.len() < self.machines.len() || !self.are_linked(&responsive);
+        let is_impaired =
+            |member: &MemberId| self.is_throttled(*member) || self.has_slow_disk(*member);
+        let is_unimpaired = !is_faulty && !responsive.iter().any(is_impaired);
+        self.deployment.is_unimpaired = is_unimpaired;
+        let severity = if is_faulty {
             Severity::Faulty
         } else if !self.deployment.changing.is_empty()
             || responsive.iter().any(|member| self.is_throttled(*member))
@@ -59,8 +66,19 @@ impl World {
             voters: voters.len(),
             changing: self.deployment.changing.len(),
             max_log_bytes: self.tuning().max_log_bytes,
+            is_unimpaired,
+            has_streams: self.has_streams(),
+            is_mixed,
         };
         self.observe_cluster(None, &ClusterEvent::Health(&health));
+    }
+
+    /// A registered fault has struck. The checkers learn of it now, and again with the next sample.
+    pub(super) fn disturb_cluster(&mut self) {
+        if !std::mem::replace(&mut self.deployment.is_disturbed, true) {
+            self.sample_health();
+            self.deployment.is_disturbed = true;
+        }
     }
 
     /// The largest set of healthy, connected voters, if it is a majority however the changes in progress end.
@@ -119,6 +137,7 @@ impl World {
             || has(FaultKind::HoldStore)
             || self.now < self.machines.of(member).slow_until
             || self.conditions(member).any(|it| matches!(it, Condition::DiskThroughput(_)))
+            || self.cannot_spool(member)
     }
 
     fn is_throttled(&self, member: MemberId) -> bool {
@@ -130,16 +149,20 @@ impl World {
         members.iter().all(|from| members.iter().all(|to| is_clear(*from, *to)))
     }
 
-    pub(crate) fn resources_sampled(&mut self, member: MemberId, stats: Stats) {
-        let max_log_bytes = self.tuning().max_log_bytes;
-        self.observe_cluster(Some(member), &ClusterEvent::Resources { stats, max_log_bytes });
+    /// A process of a member is about to end with an error.
+    pub(crate) fn remedy_named(&mut self, member: MemberId, process: u64, remedy: Remedy) {
+        let machine = self.machines.of(member);
+        if self.is_running(member, process) && !self.power_is_off(member) && !machine.is_rotten() {
+            let has_lost_its_log = machine.has_lost_its_log;
+            self.observe_cluster(Some(member), &ClusterEvent::Failed { remedy, has_lost_its_log });
+        }
     }
 
     pub(crate) fn forward_returned(&mut self, member: MemberId, leader: MemberId, sent: Duration) {
         self.observe_cluster(Some(member), &ClusterEvent::ForwardReturned { member, leader, sent });
     }
 
-    pub(super) fn observe_cluster(&mut self, member: Option<MemberId>, event: &ClusterEvent<'_>) {
+    pub(crate) fn observe_cluster(&mut self, member: Option<MemberId>, event: &ClusterEvent<'_>) {
         if !self.has_ended() {
             self.watch.oracle.observe_cluster(self.now, member, event);
             self.watch.write_violations(self.now);

@@ -7,7 +7,7 @@ use lessor::{MemberId, Request};
 
 use super::agenda::Due;
 use super::{Phase, World};
-use crate::fault::{Context, Injector, Registry};
+use crate::fault::{Context, Injector, Operation, Registry};
 use crate::scenario::{Action, Injection, Step};
 
 /// The registered faults of a run.
@@ -87,11 +87,13 @@ impl World {
                 wake_after: None,
             };
             let mut has_effect = call(&mut *active.injector, &mut context);
+            // The cluster must not notice them.
+            let is_harmless = matches!(context.operation, Some(Operation::MakeMistakes));
             if let Some(operation) = context.operation {
                 has_effect |= self.operate(active.member, operation, active.until);
             }
-            if has_effect {
-                self.deployment.is_disturbed = true;
+            if has_effect && !is_harmless {
+                self.disturb_cluster();
                 self.stable_since = self.now;
             }
             for action in context.actions {

@@ -69,7 +69,7 @@ impl<'a> Runner<'a> {
         let (kept, program, budget) = (self.results(&bug.name)?, self.build()?, self.args.shrink);
         let (mut figures, shortest) = self.campaign(&program, &kept, before)?;
         let commonest = figures.by.iter().max_by_key(|(_, hits)| **hits);
-        let seed = commonest.map(|(fingerprint, _)| shortest[fingerprint]);
+        let seed = commonest.and_then(|(fingerprint, _)| shortest.get(fingerprint));
         if let Some(seed) = seed.filter(|_| !budget.is_zero()) {
             let (file, time) = (kept.join("shrunk.toml"), format!("{}s", budget.as_secs_f64()));
             let mut shrink = self.command(&program);
@@ -134,6 +134,13 @@ impl<'a> Runner<'a> {
             if within(fuzz, CAMPAIGN_TIMEOUT, &log)?.is_none() {
                 let limit = CAMPAIGN_TIMEOUT.as_secs();
                 return Err(format!("the campaign did not end within {limit} s"));
+            }
+            // A campaign that hangs leaves no results.
+            if LogFile(log.errors()).read().is_ok_and(|text| text.contains(": hangs at ")) {
+                figures.seeds += part;
+                figures.hits += 1;
+                *figures.by.entry("hang".to_owned()).or_default() += 1;
+                break;
             }
             let tally = read_tally(&json)?;
             figures.seeds += tally.seeds.len() as u64;

@@ -81,6 +81,9 @@ pub(crate) fn registry() -> Registry {
         .with(recipes::Recipe::<recipes::locks::Fairness>::new)
         .with(recipes::Recipe::<recipes::watch::WatchOrder>::new)
         .with(driver::role_change::RoleChange::new)
+        .with(cluster::status::TruthfulStatus::new)
+        .with(cluster::administration::Administration::new)
+        .with(cluster::traffic::Traffic::new)
         .with(cluster::availability::Availability::new)
         .with(cluster::availability::Service::new)
         .with(cluster::handover::Handover::new)
@@ -88,6 +91,8 @@ pub(crate) fn registry() -> Registry {
         .with(cluster::catch_up::CatchUp::new)
         .with(cluster::redirect::Redirect::new)
         .with(recipes::Recipe::<recipes::wake_up::WakeUp>::new)
+        .with(cluster::latency::Latency::new)
+        .with(cluster::administration::MembershipProgress::new)
 }
 
 /// The checkers of [`Property`], in the order in which they run.

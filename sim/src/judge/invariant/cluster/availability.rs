@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Output, Request, RequestError};
 
-use super::{entry_bytes, hop, is_fast_cluster, requests_role_change};
+use super::{entry_bytes, hop, is_fast_cluster, message_bytes, requests_role_change};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Scenario;
@@ -59,7 +59,7 @@ impl Checker for Availability {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
         if health.quorum != self.quorum {
             self.quorum.clone_from(&health.quorum);
-            let messages = self.committed_bytes / (health.max_log_bytes / 128).clamp(16, 256 << 10);
+            let messages = self.committed_bytes / message_bytes(health.max_log_bytes);
             let hops = u32::try_from(20 + messages).unwrap_or(u32::MAX);
             (self.since, self.deadline) = (now, now + FAILOVER_TIME + self.hop * hops);
         }

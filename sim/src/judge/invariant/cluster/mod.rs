@@ -8,19 +8,30 @@ use postcard::ser_flavors::Size;
 use crate::judge::Kind;
 use crate::scenario::Scenario;
 
+pub(super) mod administration;
 pub(super) mod availability;
 pub(super) mod backup;
 pub(super) mod catch_up;
 pub(super) mod handover;
+pub(super) mod latency;
 pub(super) mod membership;
 pub(super) mod redirect;
 pub(super) mod resources;
 pub(super) mod stability;
+pub(super) mod status;
 #[cfg(test)]
 mod tests;
+pub(super) mod traffic;
 
 /// How long a cluster is left alone before it counts as settled.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+const TICK: Duration = Duration::from_millis(100);
+
+/// The entries or the snapshot chunk of one message, at most.
+fn message_bytes(max_log_bytes: u64) -> u64 {
+    (max_log_bytes / 128).clamp(16, 256 << 10)
+}
 
 /// One message and one fsync.
 fn hop(scenario: &Scenario) -> Duration {

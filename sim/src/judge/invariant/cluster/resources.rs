@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lessor::Command;
 
-use super::entry_bytes;
+use super::{entry_bytes, message_bytes};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
@@ -13,6 +13,9 @@ use crate::scenario::Scenario;
 pub(crate) struct Resources {
     applies: bool,
     largest_entry: u64,
+    max_log_bytes: u64,
+    /// Protocol 4 sends a snapshot as one message.
+    is_mixed: bool,
 }
 
 impl Resources {
@@ -42,10 +45,14 @@ impl Checker for Resources {
     }
 
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Resources { stats, max_log_bytes } = *event else { return Check::skip() };
-        let message = (max_log_bytes / 128).clamp(16, 256 << 10);
+        if let ClusterEvent::Health(health) = event {
+            (self.max_log_bytes, self.is_mixed) = (health.max_log_bytes, health.is_mixed);
+        }
+        let ClusterEvent::Sample { stats, .. } = *event else { return Check::skip() };
+        let message = message_bytes(self.max_log_bytes);
+        let largest_message = if self.is_mixed { 0 } else { stats.largest_message };
         let bounds = [
-            ("in a message", stats.largest_message, message + self.largest_entry + HEADER_BYTES),
+            ("in a message", largest_message, message + self.largest_entry + HEADER_BYTES),
             // Two windows of 16 messages from its time as leader, and one from its successor.
             (
                 "of unsaved entries",
@@ -55,7 +62,7 @@ impl Checker for Resources {
             (
                 "of applied entries",
                 stats.log_bytes - stats.unapplied_bytes,
-                max_log_bytes.saturating_mul(3),
+                self.max_log_bytes.saturating_mul(3),
             ),
         ];
         match bounds.into_iter().find(|(_, bytes, limit)| bytes > limit) {

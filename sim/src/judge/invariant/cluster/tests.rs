@@ -3,14 +3,22 @@
 use std::time::Duration;
 
 use lessor::backend::Stored;
-use lessor::{Instant, LogIndex, MemberId, MemberInput, RequestError, Role, Term};
+use lessor::{
+    Confirmation, Entry, Instant, LogIndex, MemberId, MemberInput, RequestError, Role, Term,
+};
 use lessor_raft::simulation::Stats;
+use lessor_raft::{GroupError, MemberState, Remedy, Status};
+use serde_json::json;
 
 use super::super::harness::{entry, fails, granted, renew};
+use super::administration::{Administration, MembershipProgress};
 use super::availability::{Availability, Service};
+use super::latency::Latency;
+use super::status::TruthfulStatus;
+use super::traffic::Traffic;
 use super::{backup, catch_up, handover, membership, redirect, resources, stability};
 use crate::env::raft::Note;
-use crate::judge::{Asker, Checker, ClusterEvent, Event, Health, Kind, Severity};
+use crate::judge::{AdminCall, Asker, Checker, ClusterEvent, Event, Health, Kind, Severity};
 use crate::model::State;
 use crate::scenario::{Fault, Scenario};
 
@@ -41,6 +49,20 @@ impl<C: Checker> Run<C> {
     fn health(&mut self, secs: u64, health: &Health) -> bool {
         self.cluster(secs, &ClusterEvent::Health(health))
     }
+
+    fn sample(&mut self, secs: u64, stats: Stats, status: &Status) -> bool {
+        self.cluster(secs, &ClusterEvent::Sample { member: ONE, stats, status })
+    }
+}
+
+/// Of member 1, which leads three voters.
+fn status() -> Status {
+    let voter = |member| json!({ "member": member, "votes": true, "is_heard": true, "behind": 0 });
+    let status = json!({
+        "member": 1, "leader": 1, "term": 0, "committed": 5, "applied": 5,
+        "members": [voter(1), voter(2), voter(3)], "state": "voter",
+    });
+    serde_json::from_value(status).unwrap()
 }
 
 fn calm() -> Health {
@@ -51,6 +73,8 @@ fn calm() -> Health {
         primary: Some(ONE),
         voters: 3,
         max_log_bytes: 1_000,
+        is_unimpaired: true,
+        has_streams: true,
         ..Health::default()
     }
 }
@@ -124,8 +148,8 @@ fn canary_a_request_waits_for_the_old_leader() {
 #[test]
 fn canary_a_resource_grows_without_bound() {
     let (mut run, none) = (Run::new(resources::Resources::new), Stats::default());
-    let mut sample =
-        |stats| run.cluster(7, &ClusterEvent::Resources { stats, max_log_bytes: 1 << 20 });
+    run.health(7, &Health { max_log_bytes: 1 << 20, ..calm() });
+    let mut sample = |stats| run.sample(7, stats, &status());
     assert!(!sample(Stats {
         log_bytes: 2 << 20,
         unsaved_bytes: 1 << 18,
@@ -163,5 +187,127 @@ fn canary_a_restore_repeats_fencing_tokens() {
             ),
             is_wrong
         );
+    }
+}
+
+#[test]
+fn canary_a_status_is_wrong() {
+    let lies: [fn(&mut Status); 9] = [
+        |status| status.member = TWO,
+        |status| status.applied = LogIndex(6),
+        |status| status.leader = Some(TWO),
+        |status| status.term = Term(2),
+        |status| status.state = Some(MemberState::Learner),
+        |status| (status.committed, status.applied) = (LogIndex(4), LogIndex(4)),
+        |status| status.members.truncate(2),
+        |status| status.members[1].is_heard = false,
+        |status| status.members[1].votes = false,
+    ];
+    let mut run = Run::new(TruthfulStatus::new);
+    run.event(6, Kind::Committed(&entry(5, granted(7, 1_000))));
+    assert!(!run.health(7, &calm()) && !run.sample(7, Stats::default(), &status()));
+    for lie in lies {
+        let mut status = status();
+        lie(&mut status);
+        assert!(run.sample(7, Stats::default(), &status), "{status:?}");
+    }
+}
+
+#[test]
+fn canary_a_leader_hears_a_member_that_is_down() {
+    let mut run = Run::new(TruthfulStatus::new);
+    let (now, kind) = (Duration::from_secs(7), Kind::Down { all: false });
+    let _ = run.0.on_event(&Event { now, member: Some(TWO), clock: Instant::ZERO, kind });
+    run.health(7, &Health { quorum: vec![ONE, MemberId(3)], severity: Severity::Faulty, ..calm() });
+    assert!(!run.sample(8, Stats::default(), &status()));
+    assert!(run.sample(9, Stats::default(), &status()));
+}
+
+#[test]
+fn canary_an_error_has_the_wrong_remedy() {
+    for (remedy, has_lost_its_log) in [(Remedy::Restart, false), (Remedy::Replace, true)] {
+        let mut run = Run::new(TruthfulStatus::new);
+        assert!(!run.cluster(7, &ClusterEvent::Failed { remedy, has_lost_its_log }));
+        assert!(
+            run.cluster(7, &ClusterEvent::Failed { remedy, has_lost_its_log: !has_lost_its_log })
+        );
+    }
+}
+
+#[test]
+fn canary_a_mistaken_call_succeeds() {
+    let refusals = [
+        (AdminCall::RemoveItself, ONE, Some(GroupError::Leads)),
+        (AdminCall::AddRemoved(TWO), ONE, Some(GroupError::Removed(TWO))),
+        (AdminCall::AddItself, TWO, Some(GroupError::NotLeader { leader: Some(ONE) })),
+        (AdminCall::WrongGroup, TWO, None),
+    ];
+    for (call, at, refusal) in refusals {
+        let (mut run, sent) = (Run::new(Administration::new), Duration::from_secs(7));
+        let returned = |result| ClusterEvent::AdminReturned { call, at, sent, result };
+        assert!(!run.cluster(7, &returned(Err(refusal))) && run.cluster(7, &returned(Ok(()))));
+        // During a fault, only a handshake has a certain result.
+        run.health(7, &Health { is_unimpaired: false, ..calm() });
+        assert_eq!(run.cluster(8, &returned(Ok(()))), refusal.is_none());
+    }
+}
+
+#[test]
+fn canary_a_membership_change_does_not_complete() {
+    for is_unimpaired in [true, false] {
+        let mut run = Run::new(MembershipProgress::new);
+        let changing = Health { changing: 1, is_unimpaired, ..calm() };
+        assert_eq!((run.health(15, &changing), run.health(17, &changing)), (false, is_unimpaired));
+    }
+}
+
+#[test]
+fn canary_a_settled_cluster_does_needless_work() {
+    let none = Stats::default();
+    let needed = Stats { messages_sent: 30, last_index: 1, entries_received: 1, saves: 1, ..none };
+    let cases = [
+        (needed, false),
+        (Stats { messages_sent: 60, ..needed }, true),
+        (Stats { entries_received: 2, ..needed }, true),
+        (Stats { saves: 2, ..needed }, true),
+    ];
+    for (stats, is_needless) in cases {
+        let mut run = Run::new(Traffic::new);
+        assert!(!run.sample(7, none, &status()) && !run.sample(8, none, &status()));
+        assert_eq!(run.sample(9, stats, &status()), is_needless, "{stats:?}");
+    }
+    let no_op = Entry { proposal: None, ..entry(5, granted(7, 1_000)) };
+    assert!(Run::new(Traffic::new).event(7, Kind::Committed(&no_op)));
+}
+
+#[test]
+fn canary_a_snapshot_is_sent_again_and_again() {
+    for severity in [Severity::Connected, Severity::Faulty] {
+        let mut run = Run::new(Traffic::new);
+        run.health(7, &Health { severity, ..calm() });
+        let mut drop = |secs, snapshot_bytes_dropped| {
+            run.sample(secs, Stats { snapshot_bytes_dropped, ..Stats::default() }, &status())
+        };
+        assert!(!drop(7, 5_000) && !drop(8, 5_500));
+        assert_eq!(drop(9, 6_000), severity == Severity::Connected);
+    }
+}
+
+#[test]
+fn canary_a_lone_request_waits_for_a_tick() {
+    let entry = &entry(5, granted(7, 1_000));
+    for members in 0..=3 {
+        let mut run = Run::new(Latency::new);
+        run.event(7, Kind::Proposed(entry.proposal.as_ref().unwrap()));
+        for _ in 0..members {
+            run.event(7, Kind::Handed { entry, gap: false });
+        }
+        assert_eq!(run.health(8, &calm()), members < 3);
+    }
+    for (secs, is_late) in [(7, false), (8, true)] {
+        let (mut run, confirmation) = (Run::new(Latency::new), Confirmation(1));
+        run.event(7, Kind::Confirm(confirmation));
+        let confirmed = MemberInput::Confirmed { confirmation, committed: None };
+        assert_eq!(run.event(secs, Kind::Input(&confirmed)), is_late);
     }
 }

@@ -1,0 +1,93 @@
+//! A member of `lessor-raft` on real files and a loopback socket, and the tools that work on its store.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::Duration;
+
+use lessor::backend::BackendError;
+use lessor::driver::{Granted, Handle};
+use lessor::{LogIndex, MemberId};
+use lessor_raft::{Admin, Config, MemberState, OpenError, Remedy, Security};
+
+use super::{Done, Failure, LONG, must};
+
+/// Backs a member up, restores it, and takes its store out of the group. Without loopback sockets it does nothing.
+pub(super) async fn run_member(folder: &Path) -> Done {
+    let [store, backup, restored] = ["member", "backup", "restored"].map(|name| folder.join(name));
+    let Some((leases, address)) = open_on_free_port(&store).await? else { return Ok(()) };
+    let admin = Admin::new(&Security::None, "leases", ID, &address);
+    admin.promote().await?;
+    let lease = leases.grant(None, LONG).await?;
+    let status = lessor_raft::status(&Security::None, "leases", ID, &address).await?;
+    let is_leading = (status.leader, status.state) == (Some(ID), Some(MemberState::Voter));
+    must(is_leading && status.committed >= lease.index, "a sole member has a wrong status")?;
+    must(admin.backup(&backup).await? >= lease.index, "a backup lacks an acknowledged grant")?;
+    must(admin.backup(&backup).await.is_err(), "a backup replaces a file")?;
+    let in_use = config(ID, &folder.join("other"), &address);
+    needs(in_use, Remedy::Restart, "an address that is in use").await?;
+    admin.demote().await?;
+    leases.stop().await?;
+
+    let other = MemberId(2);
+    needs(config(other, &store, ANY_PORT), Remedy::Reconfigure, "another member's store").await?;
+    let unlisted = Config::new(other, &store, [(ID, address)]);
+    needs(unlisted, Remedy::Reconfigure, "a list without the member").await?;
+    let alone = lessor::open(&store, lessor::Config::default()).await.err();
+    let is_refused = alone.is_some_and(|error| {
+        matches!(error, lessor::driver::DriverError::Backend(BackendError::OfGroup { .. }))
+    });
+    must(is_refused, "a member's store opens outside of its group")?;
+
+    let (min_index, plain) = (LogIndex(1_000), |store| store);
+    let index = lessor_raft::restore(&backup, &restored, min_index, plain)?;
+    must(index == min_index, "a restore does not advance the index")?;
+    let again = lessor_raft::restore(&backup, &restored, min_index, plain);
+    must(again.is_err(), "a restore replaces a file")?;
+    fs::write(&backup, "not a store")?;
+    let corrupt = lessor_raft::restore(&backup, folder.join("none"), min_index, plain);
+    must(corrupt.is_err() && !folder.join("none").exists(), "a corrupt backup is restored")?;
+
+    let before = fs::metadata(&store)?.len();
+    lessor_raft::leave_group(&store, plain)?;
+    lessor_raft::compact(&store)?;
+    must(fs::metadata(&store)?.len() <= before, "compaction grows a store")?;
+    must(lessor_raft::compact(folder.join("none")).is_err(), "a missing store is compacted")?;
+    has_lease(&store, lease).await?;
+    has_lease(&restored, lease).await
+}
+
+/// Returns the member and its address.
+async fn open_on_free_port(store: &Path) -> Result<Option<(Handle, String)>, Failure> {
+    for _ in 0..10 {
+        let Ok(address) = TcpListener::bind(ANY_PORT).and_then(|free| free.local_addr()) else {
+            return Ok(None);
+        };
+        match lessor_raft::open(config(ID, store, &address.to_string())).await {
+            // Another process was faster.
+            Err(OpenError::Listen { .. }) => {}
+            opened => return Ok(Some((opened?, address.to_string()))),
+        }
+    }
+    Err("a member cannot listen on a free port".into())
+}
+
+fn config(member: MemberId, store: &Path, address: &str) -> Config {
+    let mut config = Config::new(member, store, [(member, address.to_owned())]);
+    config.tick = Duration::from_millis(10);
+    config
+}
+
+async fn needs(config: Config, remedy: Remedy, mistake: &str) -> Done {
+    let named = lessor_raft::open(config).await.err().map(|error| error.remedy());
+    must(named == Some(remedy), &format!("{mistake} has the remedy {named:?}, not {remedy:?}"))
+}
+
+async fn has_lease(store: &Path, lease: Granted) -> Done {
+    let leases = lessor::open(store, lessor::Config::default()).await?;
+    must(leases.lookup(lease.id).await?.is_some(), "a lease is lost on the way out of a group")?;
+    Ok(leases.stop().await?)
+}
+
+const ID: MemberId = MemberId(1);
+const ANY_PORT: &str = "127.0.0.1:0";

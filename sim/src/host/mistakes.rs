@@ -1,0 +1,120 @@
+//! An operator's calls that must change nothing: refused ones, repeated ones, and those of a wrong program.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lessor::MemberId;
+use lessor_raft::simulation::{Platform as _, Stream};
+use lessor_raft::{Admin, AdminError, GroupError, MemberState, Security};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::operator::{GROUP, Operator};
+use super::platform::SimPlatform;
+use crate::judge::{AdminCall, ClusterEvent};
+
+type CallResult = Result<(), Option<GroupError>>;
+
+impl Operator {
+    pub(super) async fn make_mistakes(&self, at: MemberId) {
+        use AdminCall::{
+            AddItself, AddZero, Flood, RemoveItself, RemoveUnknown, WrongGroup, WrongMember,
+            WrongProtocol,
+        };
+        let of_membership = [AddItself, AddZero, RemoveItself, RemoveUnknown];
+        let of_transport = [WrongGroup, WrongMember, WrongProtocol, Flood];
+        for call in of_membership.into_iter().chain(of_transport) {
+            self.report(call, at).await;
+        }
+    }
+
+    /// Leaves a removed member running until it can know, and tries to add it again.
+    pub(super) async fn verify_removal(&self, leader: MemberId, member: MemberId) {
+        self.shared.time.sleep(GOSSIP_TIME).await;
+        self.report(AdminCall::AskIfRemoved, member).await;
+        self.report(AdminCall::AddRemoved(member), leader).await;
+    }
+
+    async fn report(&self, call: AdminCall, at: MemberId) {
+        let sent = self.shared.now();
+        let result = self.within_timeout(self.call(call, at)).await.unwrap_or(Err(None));
+        let returned = ClusterEvent::AdminReturned { call, at, sent, result };
+        self.shared.tell(|world| world.observe_cluster(Some(at), &returned));
+    }
+
+    async fn call(&self, call: AdminCall, at: MemberId) -> CallResult {
+        let admin = self.admin(at);
+        let change = match call {
+            AdminCall::AddItself => admin.add(at).await,
+            AdminCall::AddZero => admin.add(MemberId(0)).await,
+            AdminCall::AddRemoved(member) => admin.add(member).await,
+            AdminCall::RemoveItself => admin.remove(at).await,
+            AdminCall::RemoveUnknown => admin.remove(UNKNOWN).await,
+            AdminCall::WrongGroup => return self.ask_status(at, "other", at).await,
+            AdminCall::WrongMember => return self.ask_status(at, GROUP, UNKNOWN).await,
+            AdminCall::WrongProtocol => return self.speak_wrong_protocol(at).await,
+            AdminCall::Flood => return self.flood(at).await,
+            AdminCall::AskIfRemoved => {
+                let state = admin.status().await.ok().and_then(|status| status.state);
+                return (state == Some(MemberState::Removed)).then_some(()).ok_or(None);
+            }
+        };
+        change
+            .map_err(|error| if let AdminError::Group(error) = error { Some(error) } else { None })
+    }
+
+    async fn ask_status(&self, at: MemberId, group: &str, member: MemberId) -> CallResult {
+        let address = self.shared.world().address(at);
+        let admin = Admin::new(&Security::None, group, member, &address)
+            .with_platform(SimPlatform::of_operator(&self.shared, at));
+        admin.status().await.map(drop).map_err(|_| None)
+    }
+
+    /// Succeeds if any of these handshakes gets the empty frame that accepts it.
+    async fn speak_wrong_protocol(&self, at: MemberId) -> CallResult {
+        let frame = |bytes: &[u8]| [&[bytes.len().to_le_bytes()[0], 0, 0, 0], bytes].concat();
+        let hello = |protocol| {
+            [
+                b"lessor-raft\0",
+                &[protocol][..],
+                b"\x06leases\0",
+                &at.0.to_le_bytes()[..1],
+                b"\0\x01",
+            ]
+            .concat()
+        };
+        let http = b"GET / HTTP/1.1\r\n\r\n".to_vec();
+        for bytes in
+            [http, frame(b"ping"), frame(&hello(3)), frame(&hello(99)), frame(&hello(4)[..15])]
+        {
+            let mut stream = self.connect(at).await.ok_or(None)?;
+            if stream.write_all(&bytes).await.is_ok() && matches!(stream.read_u32_le().await, Ok(0))
+            {
+                return Ok(());
+            }
+        }
+        Err(None)
+    }
+
+    /// Succeeds if the member still takes a call, having closed the oldest of too many silent connections.
+    async fn flood(&self, at: MemberId) -> CallResult {
+        let mut oldest = self.connect(at).await.ok_or(None)?;
+        let _others = join_all((0..MAX_CONNECTIONS).map(|_| self.connect(at))).await;
+        self.ask_status(at, GROUP, at).await?;
+        tokio::select! {
+            biased;
+            _closed = oldest.read_u8() => Ok(()),
+            () = self.shared.time.sleep(Duration::from_millis(100)) => Err(None),
+        }
+    }
+
+    async fn connect(&self, at: MemberId) -> Option<Stream> {
+        let address = self.shared.world().address(at);
+        SimPlatform::of_operator(&self.shared, at).connect(&address).await.ok()
+    }
+}
+
+/// No scenario has so many members.
+const UNKNOWN: MemberId = MemberId(1_000);
+/// The limit of a member.
+const MAX_CONNECTIONS: usize = 256;
+const GOSSIP_TIME: Duration = Duration::from_secs(1);

@@ -1,0 +1,141 @@
+//! S33, truthful status: a member's `Status` is consistent. In a settled cluster it has the true
+//! leader, term, voters and progress, and a leader does not hear a member that is down. A member
+//! that fails with an intact store asks for a restart, and one that has lost its log for a replacement.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use lessor::{LogIndex, MemberId, Term};
+use lessor_raft::{MemberState, Remedy, Status};
+
+use super::is_fast_cluster;
+use super::stability::Settled;
+use crate::env::raft::Note;
+use crate::judge::{
+    Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef, Severity,
+};
+use crate::scenario::{Fault, Scenario};
+
+#[derive(Default)]
+pub(crate) struct TruthfulStatus {
+    applies: bool,
+    is_fast: bool,
+    settled: Settled,
+    health: Health,
+    term: Term,
+    /// The last entry that was committed `LAG` ago, and the later ones with their times.
+    old_commit: LogIndex,
+    new_commits: VecDeque<(Duration, LogIndex)>,
+    /// Since when each member is down, or in the healthy majority.
+    down: BTreeMap<MemberId, Duration>,
+    healthy: BTreeMap<MemberId, Duration>,
+    /// Whether a message may arrive long after its sender has ended.
+    has_late_messages: bool,
+    has_disk_errors: bool,
+}
+
+impl TruthfulStatus {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
+        Self { applies, is_fast, ..Self::default() }
+    }
+
+    /// The first expectation that the status does not meet.
+    fn unmet(&self, now: Duration, member: MemberId, status: &Status) -> Option<&'static str> {
+        let Status { leader, members, committed, applied, .. } = status;
+        let (leads, voters) = (*leader == Some(member), &self.health.quorum);
+        let is_settled = self.is_fast && self.settled.is_settled;
+        let is_voter = voters.contains(&member);
+        let is_old = |since: Option<&Duration>| since.is_some_and(|since| now >= *since + SILENCE);
+        let knows_who_is_down =
+            self.is_fast && !self.has_late_messages && is_old(self.healthy.get(&member));
+        let state = if is_voter { MemberState::Voter } else { MemberState::Joining };
+        let listed = || members.iter().map(|of| of.member);
+        let expectations = [
+            ("its own ID", status.member == member),
+            ("no applied entry that is not committed", applied <= committed),
+            ("a list of members at the leader alone", leads != members.is_empty()),
+            (
+                "a leader to hear itself",
+                members.iter().all(|of| of.member != member || of.is_heard),
+            ),
+            (
+                "no response from a member that is down",
+                !knows_who_is_down
+                    || members.iter().all(|of| !of.is_heard || !is_old(self.down.get(&of.member))),
+            ),
+            ("its true state", !is_settled || status.state == Some(state)),
+        ];
+        let of_settled_voter = [
+            (
+                "the true leader and term",
+                (*leader, status.term) == (self.health.primary, self.term),
+            ),
+            ("a recent commit index", *committed >= self.old_commit),
+            ("the true voters", !leads || listed().eq(voters.iter().copied())),
+            ("all members to vote and respond", members.iter().all(|of| of.votes && of.is_heard)),
+        ];
+        let of_settled_voter = of_settled_voter.into_iter().filter(|_| is_settled && is_voter);
+        expectations.into_iter().chain(of_settled_voter).find(|(_, is_met)| !is_met).map(|it| it.0)
+    }
+}
+
+impl Checker for TruthfulStatus {
+    const PROPERTY: PropertyDef = PropertyDef::safety("S33", "truthful status");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        self.settled.on_event(event);
+        match (&event.kind, event.member) {
+            (Kind::Log(Note::Elected { term, .. }), _) => self.term = *term,
+            (Kind::Committed(entry), _) => self.new_commits.push_back((event.now, entry.index)),
+            (Kind::Down { .. }, Some(member)) => drop(self.down.insert(member, event.now)),
+            (Kind::Opened { .. }, Some(member)) => drop(self.down.remove(&member)),
+            (Kind::Disturbed { disturbance: Disturbance::Slowed, .. }, _) => {
+                self.has_late_messages = true;
+            }
+            (Kind::Ordered { fault: Fault::FailSync { .. } | Fault::FullDisk { .. }, .. }, _) => {
+                self.has_disk_errors = true;
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
+
+    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
+        self.settled.on_cluster_event(now, event, Severity::Calm);
+        match *event {
+            ClusterEvent::Health(health) => {
+                self.healthy.retain(|member, _| health.quorum.contains(member));
+                for member in &health.quorum {
+                    self.healthy.entry(*member).or_insert(now);
+                }
+                while let Some((_, index)) = self.new_commits.pop_front_if(|it| it.0 + LAG <= now) {
+                    self.old_commit = index;
+                }
+                self.health.clone_from(health);
+                Check::skip()
+            }
+            ClusterEvent::Sample { member, status, .. } => match self.unmet(now, member, status) {
+                Some(expected) => Check::fail(expected, format_args!("{status:?}")),
+                None => Check::pass(),
+            },
+            ClusterEvent::Failed { remedy, has_lost_its_log } => {
+                let expected = if has_lost_its_log { Remedy::Replace } else { Remedy::Restart };
+                if remedy == expected || remedy == Remedy::Restart && self.has_disk_errors {
+                    return Check::pass();
+                }
+                Check::fail(format_args!("the remedy {expected:?}"), format_args!("{remedy:?}"))
+            }
+            _ => Check::skip(),
+        }
+    }
+}
+
+/// How far a member of a settled cluster may trail.
+const LAG: Duration = Duration::from_secs(1);
+/// An election timeout, with a margin for clock drift and messages in flight.
+const SILENCE: Duration = Duration::from_millis(1_500);
