@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lessor::backend::{Backend, BackendError, Stored};
+use lessor::backend::{Backend, BackendError, Stored, Undeleted};
 use lessor::{Change, HostCommand, LogIndex, StateAt, Transaction, Write};
 use prost::Message as _;
 
@@ -130,6 +130,14 @@ impl<B: Backend> Backend for KeyStore<B> {
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
         std::mem::take(&mut self.replies)
+    }
+
+    fn undeleted(&self) -> Vec<Undeleted> {
+        self.inner.undeleted()
+    }
+
+    fn delete_again(&mut self) -> Result<(), BackendError> {
+        self.inner.delete_again()
     }
 
     fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
