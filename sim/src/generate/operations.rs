@@ -235,7 +235,18 @@ impl Plan<'_> {
     fn procedure(&mut self) {
         let (second, last) = (MemberId(2), MemberId(self.members.into()));
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
-        match self.draw.below(5) {
+        match self.draw.below(6) {
+            5 => {
+                // A member returns with an empty disk, or with a copy from before its last restart.
+                let gets_copy = self.draw.chance(50);
+                if gets_copy {
+                    self.fault(0, Fault::CopyDisk { member: second });
+                    self.fault(200, Fault::Kill { member: second });
+                    self.fault(400, Fault::Restart { member: second });
+                }
+                self.fault(9_000, Fault::Leave { member: second, loses_disk: true, gets_copy });
+                self.start += Duration::from_secs(5);
+            }
             4 => {
                 // A healthy member is replaced or retired.
                 if self.draw.chance(50) {

@@ -46,6 +46,11 @@ pub enum ClusterEvent<'a> {
         persisted: LogIndex,
     },
     RestoreFailed(&'a str),
+    /// A store was taken out of its group. It had acknowledged up to `persisted`.
+    LeftGroup {
+        applied: LogIndex,
+        persisted: LogIndex,
+    },
     /// From the built-in client of this name.
     Recipe(&'a str, &'a RecipeEvent<'a>),
 }

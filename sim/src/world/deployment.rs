@@ -214,6 +214,9 @@ impl World {
                 Some(founder),
                 &ClusterEvent::Restored { stored, expected, persisted },
             );
+        } else {
+            let left = ClusterEvent::LeftGroup { applied: stored.applied, persisted };
+            self.observe_cluster(Some(founder), &left);
         }
         self.machines.of_mut(founder).copy = Some((file, Medium::Sound));
         for member in self.members() {

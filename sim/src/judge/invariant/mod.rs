@@ -93,6 +93,7 @@ pub(crate) fn registry() -> Registry {
         .with(recipes::Recipe::<recipes::wake_up::WakeUp>::new)
         .with(cluster::latency::Latency::new)
         .with(cluster::administration::MembershipProgress::new)
+        .with(cluster::eviction::Eviction::new)
 }
 
 /// The checkers of [`Property`], in the order in which they run.

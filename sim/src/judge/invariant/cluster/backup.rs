@@ -1,5 +1,6 @@
 //! S27, backup: a restored store has the log's state at the backup's index, which covers all that its
-//! source had acknowledged. Its index exceeds every fencing token issued before.
+//! source had acknowledged. Its index exceeds every fencing token issued before. A store that
+//! leaves its group keeps all that it had acknowledged.
 
 use std::time::Duration;
 
@@ -37,6 +38,10 @@ impl Checker for Backup {
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         match *event {
             ClusterEvent::RestoreFailed(error) => Check::fail("a restored store", error),
+            ClusterEvent::LeftGroup { applied, persisted } if applied < persisted => {
+                Check::fail(format_args!("the entries up to {persisted} in the store"), applied)
+            }
+            ClusterEvent::LeftGroup { .. } => Check::pass(),
             ClusterEvent::Restored { expected, persisted, .. } if expected.applied < persisted => {
                 Check::fail(format_args!("a backup up to {persisted}"), expected.applied)
             }

@@ -12,6 +12,7 @@ pub(super) mod administration;
 pub(super) mod availability;
 pub(super) mod backup;
 pub(super) mod catch_up;
+pub(super) mod eviction;
 pub(super) mod handover;
 pub(super) mod latency;
 pub(super) mod membership;

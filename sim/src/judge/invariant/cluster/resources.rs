@@ -1,9 +1,11 @@
 //! S25, resource bounds: messages, entries in flight to a disk, and the applied log stay within
-//! what `max_log_bytes` allows. No entry exceeds `max_request_bytes`.
+//! what `max_log_bytes` allows. No entry exceeds `max_request_bytes`, and no smaller request is
+//! rejected for its size.
 
 use std::time::Duration;
 
-use lessor::Command;
+use lessor::{Command, Error, Request, RequestError};
+use postcard::ser_flavors::Size;
 
 use super::{entry_bytes, message_bytes};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
@@ -32,6 +34,16 @@ impl Checker for Resources {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
+        if let Kind::Answered {
+            request, answer: Err(RequestError::Refused(Error::EmptyItem)), ..
+        } = event.kind
+            && is_valid(request)
+        {
+            return Check::fail(
+                format_args!("{request} to be accepted"),
+                "a rejection of its size",
+            );
+        }
         let Kind::Proposed(proposal) = event.kind else { return Check::skip() };
         self.largest_entry = self.largest_entry.max(entry_bytes(Some(proposal)));
         match &proposal.command {
@@ -72,6 +84,19 @@ impl Checker for Resources {
             None => Check::pass(),
         }
     }
+}
+
+/// Whether it has no empty key, and is far below the limit.
+fn is_valid(request: &Request) -> bool {
+    let items = match request {
+        Request::Attach { items, .. }
+        | Request::Detach { items, .. }
+        | Request::Claim { items, .. } => &items[..],
+        Request::Host(command) => &command.items,
+        _ => &[],
+    };
+    let size = postcard::serialize_with_flavor(request, Size::default());
+    items.iter().all(|item| !item.key().is_empty()) && size.is_ok_and(|size| size < 4 << 20)
 }
 
 const HEADER_BYTES: u64 = 1 << 10;

@@ -4,21 +4,25 @@ use std::time::Duration;
 
 use lessor::backend::Stored;
 use lessor::{
-    Confirmation, Entry, Instant, LogIndex, MemberId, MemberInput, RequestError, Role, Term,
+    Confirmation, Entry, Error, Instant, LogIndex, MemberId, MemberInput, Request, RequestError,
+    Role, Term,
 };
 use lessor_raft::simulation::Stats;
 use lessor_raft::{GroupError, MemberState, Remedy, Status};
 use serde_json::json;
 
-use super::super::harness::{entry, fails, granted, renew};
+use super::super::harness::{entry, fails, granted, lease, renew};
 use super::administration::{Administration, MembershipProgress};
 use super::availability::{Availability, Service};
+use super::eviction::Eviction;
 use super::latency::Latency;
 use super::status::TruthfulStatus;
 use super::traffic::Traffic;
 use super::{backup, catch_up, handover, membership, redirect, resources, stability};
 use crate::env::raft::Note;
-use crate::judge::{AdminCall, Asker, Checker, ClusterEvent, Event, Health, Kind, Severity};
+use crate::judge::{
+    AdminCall, Asker, Checker, ClusterEvent, Event, Exchange, Health, Kind, Severity,
+};
 use crate::model::State;
 use crate::scenario::{Fault, Scenario};
 
@@ -309,5 +313,39 @@ fn canary_a_lone_request_waits_for_a_tick() {
         run.event(7, Kind::Confirm(confirmation));
         let confirmed = MemberInput::Confirmed { confirmation, committed: None };
         assert_eq!(run.event(secs, Kind::Input(&confirmed)), is_late);
+    }
+}
+
+#[test]
+fn canary_a_member_runs_on_without_its_store() {
+    for ends in [true, false] {
+        let mut run = Run::new(Eviction::new);
+        let fault = &Fault::Leave { member: ONE, loses_disk: true, gets_copy: false };
+        run.event(7, Kind::Ordered { step: 0, fault });
+        run.event(7, Kind::Down { all: false });
+        run.event(7, Kind::Exchanged(Exchange::Empty));
+        if ends {
+            run.event(8, Kind::Down { all: false });
+        }
+        assert_eq!(run.health(13, &Health::default()), !ends);
+    }
+}
+
+#[test]
+fn canary_a_store_leaves_its_group_without_its_last_entries() {
+    let left =
+        |applied| ClusterEvent::LeftGroup { applied: LogIndex(applied), persisted: LogIndex(5) };
+    let mut run = Run::new(backup::Backup::new);
+    assert!(!run.cluster(8, &left(5)) && run.cluster(8, &left(4)));
+}
+
+#[test]
+fn canary_a_small_request_is_rejected_for_its_size() {
+    for key in ["", "key"] {
+        let request = &Request::Attach { id: lease(7), items: vec![key.into()] };
+        let (by, answer) = (Asker::Expectation, &Err(RequestError::Refused(Error::EmptyItem)));
+        let answered =
+            Kind::Answered { call: 1, by, request, sent: Duration::ZERO, elsewhere: false, answer };
+        assert_eq!(Run::new(resources::Resources::new).event(7, answered), !key.is_empty());
     }
 }

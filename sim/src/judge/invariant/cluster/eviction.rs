@@ -1,0 +1,76 @@
+//! L22, eviction: a voter of a settled cluster that returns with an empty or outdated store ends
+//! within 5 s, unless another fault strikes.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::is_fast_cluster;
+use super::stability::Settled;
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::scenario::{Fault, Scenario};
+
+#[derive(Default)]
+pub(crate) struct Eviction {
+    applies: bool,
+    settled: Settled,
+    voters: Vec<MemberId>,
+    /// The member that is to lose its store, and when it did.
+    victim: Option<(MemberId, Option<Duration>)>,
+}
+
+impl Eviction {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        Self { applies: is_fast_cluster(scenario), ..Self::default() }
+    }
+}
+
+impl Checker for Eviction {
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L22", "eviction");
+
+    fn applies(&self) -> bool {
+        self.applies
+    }
+
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        self.settled.on_event(event);
+        match (&event.kind, &mut self.victim) {
+            (
+                Kind::Ordered { fault: Fault::Leave { member, loses_disk: true, .. }, .. },
+                victim,
+            ) => {
+                let is_owed = self.settled.is_settled && self.voters.contains(member);
+                *victim = is_owed.then_some((*member, None));
+            }
+            (Kind::Ordered { .. } | Kind::WriteFailed | Kind::PowerLost { .. }, victim)
+                if victim.is_some_and(|(member, _)| event.member != Some(member)) =>
+            {
+                *victim = None;
+            }
+            (Kind::Exchanged(_), Some((_, since))) => *since = Some(event.now),
+            (Kind::Down { .. }, Some((member, Some(_)))) if event.member == Some(*member) => {
+                self.victim = None;
+                return Check::pass();
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
+
+    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
+        self.settled.on_cluster_event(now, event, Severity::Calm);
+        let ClusterEvent::Health(health) = event else { return Check::skip() };
+        self.voters.clone_from(&health.quorum);
+        match self.victim {
+            Some(_) if health.is_disturbed => self.victim = None,
+            Some((member, Some(since))) if now > since + LIMIT => {
+                return Check::fail("a member that lost its store to end", "one that runs")
+                    .with_member(member);
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
+}
+
+const LIMIT: Duration = Duration::from_secs(5);
