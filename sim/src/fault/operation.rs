@@ -43,6 +43,9 @@ pub(crate) struct Tuning {
     /// This member sends and reads only what protocol 4 has. It implies `datagrams`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) legacy: Option<MemberId>,
+    /// Whether the operator leaves a removed member running for a second, to verify its removal.
+    #[serde(default)]
+    pub(crate) linger: bool,
 }
 
 impl Injector for Tuning {

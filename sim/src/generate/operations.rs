@@ -331,6 +331,7 @@ fn tune(max_log_bytes: u32, keep: u32, transport: Table) -> Step {
     let mut parameters = toml! {
         max_log_bytes = max_log_bytes
         keep = keep
+        linger = true
     };
     parameters.extend(transport);
     step(Duration::ZERO, inject("tune", MemberId(1), None, parameters))

@@ -50,7 +50,7 @@ impl Deployment {
         let (keep, max_log_bytes) =
             (20 + random.next_u64() % 200, (256 << 10) << (random.next_u64() % 8));
         Self {
-            tuning: Tuning { max_log_bytes, keep, datagrams: false, legacy: None },
+            tuning: Tuning { max_log_bytes, keep, datagrams: false, legacy: None, linger: false },
             founders: scenario.founders().collect(),
             voters: scenario.founders().collect(),
             changing: Vec::new(),
@@ -74,7 +74,7 @@ impl World {
 
     /// Whether a member that was just removed may stay up for a moment, without changing what the cluster owes.
     pub(crate) fn lets_removed_member_linger(&self) -> bool {
-        self.deployment.is_unimpaired && self.phase == Phase::Faulty
+        self.tuning().linger && self.deployment.is_unimpaired && self.phase == Phase::Faulty
     }
 
     pub(crate) fn is_running(&self, member: MemberId, process: u64) -> bool {
