@@ -19,6 +19,8 @@ pub(crate) struct CatchUp {
     /// The size of the log up to each entry.
     offsets: BTreeMap<LogIndex, u64>,
     proposed_bytes: u64,
+    /// A snapshot up to here may be from an earlier leader, and have waited for a slow disk.
+    barrier: LogIndex,
     /// The offset of each member's last snapshot.
     installed: BTreeMap<MemberId, u64>,
 }
@@ -45,7 +47,9 @@ impl Checker for CatchUp {
                 self.offsets.insert(entry.index, offset);
                 self.proposed_bytes = self.proposed_bytes.max(offset);
             }
-            Kind::Log(Note::Installed { member, index }) if self.is_connected => {
+            Kind::Log(Note::Installed { member, index })
+                if self.is_connected && *index > self.barrier =>
+            {
                 let offset = self.offsets.get(index).copied().unwrap_or(0);
                 return match self
                     .installed
@@ -59,7 +63,12 @@ impl Checker for CatchUp {
                     _ => Check::pass(),
                 };
             }
-            Kind::Log(_) => self.installed.clear(),
+            Kind::Log(note) => {
+                if let Note::Elected { barrier, .. } = note {
+                    self.barrier = *barrier;
+                }
+                self.installed.clear();
+            }
             _ => {}
         }
         Check::skip()

@@ -142,6 +142,16 @@ fn canary_a_member_gets_one_snapshot_after_another() {
 }
 
 #[test]
+fn a_snapshot_of_an_earlier_leader_does_not_count() {
+    let (mut run, barrier) = (Run::new(catch_up::CatchUp::new), LogIndex(1));
+    let elected = Note::Elected { leader: ONE, term: Term(2), barrier, in_flight: 0, survived: 0 };
+    run.event(7, Kind::Log(&elected));
+    for index in [barrier, barrier.next()] {
+        assert!(!run.event(8, Kind::Log(&Note::Installed { member: TWO, index })));
+    }
+}
+
+#[test]
 fn canary_a_request_waits_for_the_old_leader() {
     let mut run = Run::new(redirect::Redirect::new);
     run.event(7, Kind::Input(&MemberInput::Role(Role::Follower { leader: None })));
