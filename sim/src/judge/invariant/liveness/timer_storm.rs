@@ -1,5 +1,5 @@
-//! L9, timer rate: wake-ups per second are bounded by a constant, plus one per response, expiry,
-//! retry and checkpoint. A member that has received a listing may also build and tear down its
+//! L9, timer rate: wake-ups per second are bounded by a constant, plus one per response, cancellation,
+//! expiry, retry and checkpoint. A member that has received a listing may also build and tear down its
 //! indexes, one chunk per wake-up.
 //!
 //! S12: a timer without work is not due again immediately.
@@ -30,7 +30,7 @@ struct Second {
 }
 
 impl Invariant for TimerStorm {
-    wants!(Came Decided Promoted Timer Told);
+    wants!(Came Decided Forgot Promoted Timer Told);
 
     fn observe(
         &mut self,
@@ -45,7 +45,8 @@ impl Invariant for TimerStorm {
                 return Err(Broken::new(Property::S12, what));
             }
             Fact::Timer { idle: false } => self.last.entry(scene.member).or_default(),
-            Fact::Decided { ticket, .. } => {
+            // A client may cancel a request just as the timer for its timeout fires.
+            Fact::Decided { ticket, .. } | Fact::Forgot { ticket } => {
                 let second = self.last.entry(scene.member).or_default();
                 second.forget(scene.now);
                 second.responses.push_back((scene.now, *ticket));
