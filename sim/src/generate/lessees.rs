@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lessor::{HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, Request, RequestId, Ttl};
+use lessor::{
+    HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, MemberId, Request, RequestId, Ttl,
+};
 
 use super::draw::Draw;
 use super::faults::miss_the_log;
@@ -407,6 +409,21 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Scenario) {
     }
     scenario.steps.extend(revokes);
     scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// The first leader takes seconds for a commit while guards renew, which other faults rarely bring about.
+pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Scenario, until: Duration) {
+    let guarded = scenario.herds.iter().find(|herd| herd.keep_alive);
+    let Some(at) = guarded.map(|herd| herd.start + herd.over).filter(|at| *at < until) else {
+        return;
+    };
+    if !scenario.is_calm() && draw.chance(20) {
+        let (by, span) = (Span(draw.span_ms(1_000, 3_000)), Some(Span(Duration::from_secs(1))));
+        let stall = Action::Fault(Fault::SlowDisk { member: MemberId(1), by, span });
+        let write = ask(Request::Grant { id: None, ttl: Ttl::from_secs(5) });
+        scenario.steps.extend([step(at, stall), step(at, write)]);
+        scenario.steps.sort_by_key(|step| step.at);
+    }
 }
 
 /// When all is well again, lessees are served as ever.

@@ -167,6 +167,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     lessees::watched(&mut stream("watched"), &mut scenario, unrest);
     lessees::patience(&mut stream("patience"), &mut scenario);
     lessees::guards(&mut stream("guards"), &mut scenario);
+    lessees::stall_under_guards(&mut stream("stalls"), &mut scenario, unrest);
     scenario
 }
 
