@@ -72,16 +72,10 @@ impl Operator {
     /// Succeeds if any of these handshakes gets the empty frame that accepts it.
     async fn speak_wrong_protocol(&self, at: MemberId) -> CallResult {
         let frame = |bytes: &[u8]| [&[bytes.len().to_le_bytes()[0], 0, 0, 0], bytes].concat();
-        let hello = |protocol| {
-            [
-                b"lessor-raft\0",
-                &[protocol][..],
-                b"\x06leases\0",
-                &at.0.to_le_bytes()[..1],
-                b"\0\x01",
-            ]
-            .concat()
-        };
+        // An admin's hello: magic, protocol, group, sender 0, receiver, no address, and RPC.
+        let to = at.0.to_le_bytes()[0];
+        let hello =
+            |protocol| [&b"lessor-raft\0"[..], &[protocol], b"\x06leases", &[0, to, 0, 1]].concat();
         let http = b"GET / HTTP/1.1\r\n\r\n".to_vec();
         for bytes in
             [http, frame(b"ping"), frame(&hello(3)), frame(&hello(99)), frame(&hello(4)[..15])]
