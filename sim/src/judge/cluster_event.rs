@@ -116,6 +116,8 @@ pub struct Health {
     pub max_log_bytes: u64,
     /// Whether it would be calm, but for membership changes and elections.
     pub is_unimpaired: bool,
+    /// Whether the only change in progress is a removal, and all other members are healthy voters under a primary.
+    pub is_removal_due: bool,
     /// Whether messages go over TCP, instead of being reordered and duplicated.
     pub has_streams: bool,
     /// Whether a member speaks protocol 4. Such a cluster counts as faulty.

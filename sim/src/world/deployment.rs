@@ -22,6 +22,8 @@ pub(super) struct Deployment {
     pub(super) voters: BTreeSet<MemberId>,
     /// Those whose addition or removal is in progress.
     pub(super) changing: Vec<MemberId>,
+    /// Those whose removal was requested.
+    pub(super) leaving: BTreeSet<MemberId>,
     /// Each with its end.
     pub(super) conditions: Vec<(MemberId, Condition, Duration)>,
     /// Whether a fault without a duration has struck since the last health sample.
@@ -54,6 +56,7 @@ impl Deployment {
             founders: scenario.founders().collect(),
             voters: scenario.founders().collect(),
             changing: Vec::new(),
+            leaving: BTreeSet::new(),
             conditions: Vec::new(),
             is_disturbed: false,
             is_unimpaired: false,

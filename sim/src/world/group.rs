@@ -64,6 +64,7 @@ impl World {
     pub(super) fn request_change(&mut self, member: MemberId, joins: bool, after: Duration) {
         self.deployment.voters.remove(&member);
         self.deployment.changing.push(member);
+        self.deployment.leaving.extend((!joins).then_some(member));
         self.deployment.new_address = Some(self.now);
         self.actions.push_back(HostAction::ChangeGroup { member, joins, after });
     }

@@ -57,6 +57,13 @@ impl World {
         };
         let voters = &self.deployment.voters;
         let cut_off = voters.iter().copied().filter(is_alone).collect();
+        // The operator waits before it removes a member that has lost its log.
+        let is_leaving = |member| {
+            self.deployment.leaving.contains(&member) && !self.machines.of(member).has_lost_its_log
+        };
+        let is_removal_due = matches!(self.deployment.changing[..], [member] if is_leaving(member))
+            && quorum.len() + 1 == self.machines.len()
+            && primary.is_some_and(|primary| quorum.contains(&primary));
         let health = Health {
             quorum,
             severity,
@@ -67,6 +74,7 @@ impl World {
             changing: self.deployment.changing.len(),
             max_log_bytes: self.tuning().max_log_bytes,
             is_unimpaired,
+            is_removal_due,
             has_streams: self.has_streams(),
             is_mixed,
         };

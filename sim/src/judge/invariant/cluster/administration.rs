@@ -2,7 +2,7 @@
 //! unimpaired cluster, each call of an operator has the result that docs/CLUSTER.md gives.
 //!
 //! L21, membership progress: while the cluster is unimpaired, a change of its members completes in
-//! 10 s, plus the time to transfer the state.
+//! 12 s, plus the time to transfer the state. A removal takes 12 s even if that member has failed.
 
 use std::time::Duration;
 
@@ -134,11 +134,12 @@ impl Checker for MembershipProgress {
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
-        if health.changing == 0 || !health.is_unimpaired {
+        if health.changing == 0 || !(health.is_unimpaired || health.is_removal_due) {
             self.since = now;
             return Check::skip();
         }
-        let messages = self.committed_bytes / message_bytes(health.max_log_bytes);
+        let bytes = if health.is_removal_due { 0 } else { self.committed_bytes };
+        let messages = bytes / message_bytes(health.max_log_bytes);
         let limit = CHANGE_TIME + self.hop * u32::try_from(messages).unwrap_or(u32::MAX);
         if now - self.since <= limit {
             return Check::pass();
@@ -147,4 +148,5 @@ impl Checker for MembershipProgress {
     }
 }
 
-const CHANGE_TIME: Duration = Duration::from_secs(10);
+/// Two calls of the operator may time out first.
+const CHANGE_TIME: Duration = Duration::from_secs(12);

@@ -268,10 +268,11 @@ fn canary_a_mistaken_call_succeeds() {
 
 #[test]
 fn canary_a_membership_change_does_not_complete() {
-    for is_unimpaired in [true, false] {
+    for (is_unimpaired, is_removal_due) in [(true, false), (false, true), (false, false)] {
         let mut run = Run::new(MembershipProgress::new);
-        let changing = Health { changing: 1, is_unimpaired, ..calm() };
-        assert_eq!((run.health(15, &changing), run.health(17, &changing)), (false, is_unimpaired));
+        let changing = Health { changing: 1, is_unimpaired, is_removal_due, ..calm() };
+        assert!(!run.health(17, &changing));
+        assert_eq!(run.health(19, &changing), is_unimpaired || is_removal_due);
     }
 }
 
