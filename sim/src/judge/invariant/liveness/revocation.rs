@@ -23,6 +23,8 @@ pub(crate) struct Revocation {
     peak_leases: usize,
     /// Since when each primary has been fault-free, on its clock.
     stable: BTreeMap<MemberId, Instant>,
+    /// When each member last ran again after a wait, on its clock. A request that waited carries an earlier time.
+    resumed: BTreeMap<MemberId, Instant>,
     /// The members that have healed.
     core: Vec<MemberId>,
     /// When the faults that outlast the healing end: slow disk operations in flight, and later steps.
@@ -68,13 +70,17 @@ impl Invariant for Revocation {
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
         let state = scene.state;
+        if let Fact::Resumed | Fact::Scheduled = fact {
+            self.resumed.insert(scene.member, scene.latest);
+        }
         let is_healthy = |member| self.faulty_until.get(member) <= Some(&scene.now);
         if scene.healed.is_some()
             && !self.stable.contains_key(&scene.member)
             && self.leaderships.contains_key(&scene.member)
             && self.core.iter().all(is_healthy)
         {
-            self.stable.insert(scene.member, scene.latest);
+            let resumed = self.resumed.get(&scene.member).copied().unwrap_or_default();
+            self.stable.insert(scene.member, scene.latest.max(resumed));
         }
         match fact {
             Fact::Promoted { again, .. } => {
