@@ -1,5 +1,4 @@
 //! Notices a replay that is stuck in a loop or a deadlock. No checker can, since no further event comes.
-#![expect(clippy::disallowed_methods, reason = "it waits in real time, outside the replay")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
