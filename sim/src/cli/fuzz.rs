@@ -157,7 +157,7 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
 fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
     let (seed, secs) = (scenario.seed, HANG_TIMEOUT.as_secs());
     complain(&format!(
-        "{}: seed {seed}: hangs at {}: no event for {secs} s of real time, so the campaign ends without a summary",
+        "{}: seed {seed}: {HANGS_AT} {}: no event for {secs} s of real time, so the campaign ends without a summary",
         painted(Verdict::Liveness),
         text::moment(at),
     ));
@@ -415,6 +415,8 @@ pub(super) fn verdict_in_words(tally: &Tally) -> String {
     )
 }
 
+/// By these words `bugs` recognises a campaign that hung.
+pub(super) const HANGS_AT: &str = "hangs at";
 const SEEDS: u64 = 200;
 /// How many marks are shown.
 const RAREST: usize = 10;

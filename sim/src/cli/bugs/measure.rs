@@ -11,6 +11,7 @@ use super::schemata::SWITCH;
 use super::workspace::Workspace;
 use crate::campaign::bank::{Bug, Figures};
 use crate::campaign::seeds::{Outcome, Tally};
+use crate::cli::fuzz::HANGS_AT;
 use crate::record::report::Verdict;
 use crate::scenario::Scenario;
 
@@ -136,7 +137,10 @@ impl<'a> Runner<'a> {
                 return Err(format!("the campaign did not end within {limit} s"));
             }
             // A campaign that hangs leaves no results.
-            if LogFile(log.errors()).read().is_ok_and(|text| text.contains(": hangs at ")) {
+            if LogFile(log.errors())
+                .read()
+                .is_ok_and(|text| text.contains(&format!(": {HANGS_AT} ")))
+            {
                 figures.seeds += part;
                 figures.hits += 1;
                 *figures.by.entry("hang".to_owned()).or_default() += 1;

@@ -2,14 +2,14 @@
 //! unimpaired cluster, each call of an operator has the result that docs/CLUSTER.md gives.
 //!
 //! L21, membership progress: while the cluster is unimpaired, a change of its members completes in
-//! 12 s, plus the time to transfer the state. A removal takes 12 s even if that member has failed.
+//! 12 s, plus the time to transfer the state. A removal has 12 s even if that member has failed.
 
 use std::time::Duration;
 
 use lessor::MemberId;
 use lessor_raft::GroupError;
 
-use super::{SETTLE_TIME, entry_bytes, hop, is_fast_cluster, message_bytes, requests_role_change};
+use super::{SETTLE_TIME, entry_bytes, hop, is_fast_cluster, requests_role_change, transfer_time};
 use crate::judge::{AdminCall, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
@@ -139,8 +139,7 @@ impl Checker for MembershipProgress {
             return Check::skip();
         }
         let bytes = if health.is_removal_due { 0 } else { self.committed_bytes };
-        let messages = bytes / message_bytes(health.max_log_bytes);
-        let limit = CHANGE_TIME + self.hop * u32::try_from(messages).unwrap_or(u32::MAX);
+        let limit = CHANGE_TIME + transfer_time(bytes, health.max_log_bytes, self.hop);
         if now - self.since <= limit {
             return Check::pass();
         }

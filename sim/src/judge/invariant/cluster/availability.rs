@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Output, Request, RequestError};
 
-use super::{entry_bytes, hop, is_fast_cluster, message_bytes, requests_role_change};
+use super::{entry_bytes, hop, is_fast_cluster, requests_role_change, transfer_time};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Scenario;
@@ -59,9 +59,8 @@ impl Checker for Availability {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
         if health.quorum != self.quorum {
             self.quorum.clone_from(&health.quorum);
-            let messages = self.committed_bytes / message_bytes(health.max_log_bytes);
-            let hops = u32::try_from(20 + messages).unwrap_or(u32::MAX);
-            (self.since, self.deadline) = (now, now + FAILOVER_TIME + self.hop * hops);
+            let catch_up = transfer_time(self.committed_bytes, health.max_log_bytes, self.hop);
+            (self.since, self.deadline) = (now, now + FAILOVER_TIME + self.hop * 20 + catch_up);
         }
         if self.quorum.is_empty() || now < self.deadline {
             return Check::skip();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::{MemberInput, Proposal, Request};
 use postcard::ser_flavors::Size;
 
-use crate::judge::Kind;
+use crate::judge::{Check, Kind};
 use crate::scenario::Scenario;
 
 pub(super) mod administration;
@@ -32,6 +32,19 @@ const TICK: Duration = Duration::from_millis(100);
 /// The entries or the snapshot chunk of one message, at most.
 fn message_bytes(max_log_bytes: u64) -> u64 {
     (max_log_bytes / 128).clamp(16, 256 << 10)
+}
+
+/// How long a member may take to receive so much of the log: a hop for each message.
+fn transfer_time(bytes: u64, max_log_bytes: u64, hop: Duration) -> Duration {
+    hop * u32::try_from(bytes / message_bytes(max_log_bytes)).unwrap_or(u32::MAX)
+}
+
+/// Fails for the first count that exceeds its limit.
+fn within<const N: usize>(bounds: [(&str, u64, u64); N]) -> Check {
+    match bounds.into_iter().find(|(_, count, limit)| count > limit) {
+        Some((what, count, limit)) => Check::fail(format_args!("at most {limit} {what}"), count),
+        None => Check::pass(),
+    }
 }
 
 /// One message and one fsync.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::{Command, Error, Request, RequestError};
 use postcard::ser_flavors::Size;
 
-use super::{entry_bytes, message_bytes};
+use super::{entry_bytes, message_bytes, within};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
@@ -63,26 +63,20 @@ impl Checker for Resources {
         let ClusterEvent::Sample { stats, .. } = *event else { return Check::skip() };
         let message = message_bytes(self.max_log_bytes);
         let largest_message = if self.is_mixed { 0 } else { stats.largest_message };
-        let bounds = [
-            ("in a message", largest_message, message + self.largest_entry + HEADER_BYTES),
+        within([
+            ("bytes in a message", largest_message, message + self.largest_entry + HEADER_BYTES),
             // Two windows of 16 messages from its time as leader, and one from its successor.
             (
-                "of unsaved entries",
+                "bytes of unsaved entries",
                 stats.unsaved_bytes,
                 48 * message + 4 * (self.largest_entry + HEADER_BYTES),
             ),
             (
-                "of applied entries",
+                "bytes of applied entries",
                 stats.log_bytes - stats.unapplied_bytes,
                 self.max_log_bytes.saturating_mul(3),
             ),
-        ];
-        match bounds.into_iter().find(|(_, bytes, limit)| bytes > limit) {
-            Some((what, bytes, limit)) => {
-                Check::fail(format_args!("at most {limit} bytes {what}"), bytes)
-            }
-            None => Check::pass(),
-        }
+        ])
     }
 }
 

@@ -9,7 +9,7 @@ use lessor::MemberId;
 use lessor_raft::simulation::Stats;
 
 use super::stability::Settled;
-use super::{TICK, is_fast_cluster, message_bytes};
+use super::{TICK, is_fast_cluster, message_bytes, within};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef, Severity};
 use crate::scenario::Scenario;
 
@@ -104,12 +104,5 @@ impl Checker for Traffic {
         // What was in flight before, and one more window if the connection was half-open.
         let limit = 2 * 17 * message_bytes(self.health.max_log_bytes);
         within([("snapshot bytes sent in vain", dropped, limit)])
-    }
-}
-
-fn within<const N: usize>(bounds: [(&str, u64, u64); N]) -> Check {
-    match bounds.into_iter().find(|(_, count, limit)| count > limit) {
-        Some((what, count, limit)) => Check::fail(format_args!("at most {limit} {what}"), count),
-        None => Check::pass(),
     }
 }
