@@ -72,26 +72,39 @@ struct Sample {
     appended: Tick,
     /// How long a quorum without the leader took to save it.
     quorum_took: Option<Tick>,
+    is_probe: bool,
 }
 
 impl StallDetector {
     /// Returns whether the leader should hand over.
-    pub(super) fn handle_tick(&mut self, now: Tick, node: &Node) -> bool {
+    pub(super) fn handle_tick(&mut self, now: Tick, node: &mut Node) -> bool {
+        self.sample(now, node, false);
         let log = &node.raft.raft_log;
-        if self.unsaved.back().is_none_or(|sample| sample.index < log.last_index()) {
-            self.unsaved.push_back(Sample {
-                index: log.last_index(),
-                appended: now,
-                quorum_took: None,
-            });
-        }
         self.unsaved.retain(|sample| sample.index > log.persisted);
         for sample in self.unsaved.iter_mut().filter(|sample| sample.index <= log.committed) {
             sample.quorum_took.get_or_insert(now - sample.appended);
         }
         let timeout = node.raft.election_timeout() as Tick;
-        self.unsaved.iter().any(|sample| {
+        let is_stalled = self.unsaved.iter().any(|sample| {
             sample.quorum_took.is_some_and(|took| now - sample.appended >= timeout + 3 * took)
-        })
+        });
+        // A quorum that was slow may only have been down, and no further entry may come to show that. A no-op does.
+        // Probes alone cause no further one, or a slow leader would never be idle.
+        if !is_stalled
+            && self.unsaved.back().is_some_and(|last| last.quorum_took >= Some(timeout))
+            && self.unsaved.iter().any(|sample| !sample.is_probe)
+            && node.propose(Vec::new(), Vec::new()).is_ok()
+        {
+            self.sample(now, node, true);
+        }
+        is_stalled
+    }
+
+    /// Starts timing the last entry, if it is new.
+    fn sample(&mut self, now: Tick, node: &Node, is_probe: bool) {
+        let index = node.raft.raft_log.last_index();
+        if self.unsaved.back().is_none_or(|sample| sample.index < index) {
+            self.unsaved.push_back(Sample { index, appended: now, quorum_took: None, is_probe });
+        }
     }
 }

@@ -439,6 +439,32 @@ fn a_leader_whose_fsync_hangs_is_replaced_within_two_election_timeouts() {
 }
 
 #[test]
+fn a_leader_whose_fsync_hangs_is_replaced_soon_after_a_quorum_returns() {
+    let (mut world, leader, follower) = World::settled(1);
+    world.cut_off = Some(follower);
+    world.machine(leader).fsync = u64::MAX;
+    world.propose(leader);
+    world.run(100);
+    world.cut_off = None;
+    world.run(30);
+    let successor = world.machine(leader).peer.status().leader.unwrap();
+    assert!(successor.0 != leader && world.judge.leads(successor).is_some());
+}
+
+#[test]
+fn a_leader_that_is_somewhat_slower_than_its_quorum_stops_probing() {
+    let (mut world, leader, _) = World::settled(1);
+    for member in 1..=3 {
+        world.machine(member).fsync = if member == leader { 35 } else { 20 };
+    }
+    world.propose(leader);
+    world.run(200);
+    let end = world.end;
+    world.run(200);
+    assert_eq!((world.end, world.group().0), (end, leader));
+}
+
+#[test]
 fn a_group_of_slow_disks_keeps_its_leader_and_can_elect_one() {
     for seed in 0..20 {
         let (mut world, leader, _) = World::settled(seed);
