@@ -177,33 +177,36 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         if outcome.as_ref().is_err_and(|error| matches!(**error, DriverError::Aborted)) {
             return outcome;
         }
-        // The store must be closed before it can be reopened, even if a commit outlived the log.
-        if let Some(job) = self.job.take() {
-            self.backend = Some(job.await.1);
-        }
-        if !self.close_log().await {
-            return outcome;
-        }
-        // Flushes a flight recorder.
-        drop(self.observer.take());
-        let backend = self.backend.take();
-        self.runtime.run_blocking(move || drop(backend)).await;
+        self.close().await;
         outcome
     }
 
-    /// Returns false if an abort cut it short: closing may wait for a handover. Calls fail meanwhile.
-    async fn close_log(&mut self) -> bool {
+    /// Closes the log and the store. That waits for the disk and for a handover, so an abort cuts it short. Calls fail
+    /// meanwhile.
+    async fn close(&mut self) {
+        let Self { runtime, backend, log, observer, job, calls, aborted, .. } = self;
+        let closed = async {
+            // The store must be closed before it can be reopened, even if a commit outlived the log.
+            if let Some(job) = job.take() {
+                *backend = Some(job.await.1);
+            }
+            log.close().await;
+            // Flushes a flight recorder.
+            drop(observer.take());
+            let backend = backend.take();
+            runtime.run_blocking(move || drop(backend)).await;
+        };
         let aborted = async {
-            while !self.aborted.load(Ordering::Acquire) {
-                if self.calls.recv().await.is_none() {
+            while !aborted.load(Ordering::Acquire) {
+                if calls.recv().await.is_none() {
                     std::future::pending::<()>().await;
                 }
             }
         };
         tokio::select! {
             biased;
-            () = self.log.close() => true,
-            () = aborted => false,
+            () = closed => {}
+            () = aborted => {}
         }
     }
 

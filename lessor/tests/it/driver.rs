@@ -343,6 +343,19 @@ async fn whoever_cannot_wait_for_the_disk_aborts() {
     assert!(matches!(answer, Err(CallError::Request(RequestError::Unknown))), "{answer:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_abort_ends_an_engine_whose_disk_hangs_while_it_closes_the_store() {
+    let disk = StallingDisk::default();
+    let engine = Engine::on(disk.clone(), &Config::default()).await;
+    engine.handle.grant(Some(id(7)), 600 * SECOND).await.unwrap();
+    disk.stall(3_600 * SECOND);
+    assert!(timeout(60 * SECOND, engine.handle.stop()).await.is_err(), "it waits for the disk");
+
+    engine.handle.abort();
+
+    timeout(TICK, engine.run).await.expect("it ends at once").unwrap().unwrap();
+}
+
 /// It told of that at its next renew, 20 s later at a ttl of 60 s.
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_lost_at_once_when_its_engine_ends() {

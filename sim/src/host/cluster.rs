@@ -124,11 +124,10 @@ impl Cluster {
                     let log = self.logs.get(&member).cloned();
                     handle.abort();
                     let shared = self.shared.clone();
-                    let at = shared.now();
                     let at_once = AT_ONCE + shared.world().time_to_run(member);
                     madsim::task::spawn(async move {
                         if madsim::time::timeout(at_once, running).await.is_err() {
-                            shared.tell(|world| world.ignores_abort(member, at));
+                            shared.tell(|world| world.ignores_abort(member));
                         }
                         drop(log);
                     });

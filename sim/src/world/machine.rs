@@ -57,8 +57,6 @@ pub(super) struct Machine {
     /// A power cut that waits.
     pub(super) crashing: Option<Crashing>,
     pub(super) keys: KeysLeft,
-    /// When its engine last began disk work after it was aborted.
-    pub(super) closed_at: Option<Duration>,
     /// How often its address has changed.
     pub(super) moves: u32,
     /// Connections older than this break at their next write.
@@ -255,7 +253,6 @@ impl Machine {
             has_lost_its_log: false,
             log_fails: false,
             moves: 0,
-            closed_at: None,
             reset_at: Duration::ZERO,
             slow_until: Duration::ZERO,
             starved_until: Duration::ZERO,

@@ -316,7 +316,6 @@ impl World {
     pub(crate) fn blocked(&mut self, member: MemberId, process: u64, begins: bool) {
         if begins && self.is_dead(member) {
             // An engine that is about to be killed with its process, and does not know it yet.
-            self.machines.of_mut(member).closed_at = Some(self.now);
             return;
         }
         let now = self.now;
@@ -376,13 +375,9 @@ impl World {
         }
     }
 
-    /// A member's engine has not ended though its host has aborted it. It may have failed just before, and close
-    /// its store.
-    pub(crate) fn ignores_abort(&mut self, member: MemberId, at: Duration) {
-        let machine = self.machines.of(member);
-        if machine.committing == 0 && machine.closed_at < Some(at) {
-            self.emit(Some(member), Kind::EndsWrongly("it was aborted, and goes on"));
-        }
+    /// A member's engine has not ended although its host has aborted it.
+    pub(crate) fn ignores_abort(&mut self, member: MemberId) {
+        self.emit(Some(member), Kind::EndsWrongly("it was aborted, and goes on"));
     }
 
     /// Whether the host of a member refuses to delete the keys of a lease that ends.
