@@ -137,6 +137,15 @@ impl Backend for JournalBackend {
     }
 }
 
+/// Where the last whole record begins. Corruption in that record looks like a torn write.
+pub(crate) fn last_record_offset(file: &[u8]) -> usize {
+    let (mut rest, mut offset) = (file, 0);
+    while let Some((_, behind)) = record(rest) {
+        (rest, offset) = (behind, file.len() - rest.len());
+    }
+    offset
+}
+
 fn bytes_of(transaction: &Transaction) -> Vec<u8> {
     let mut bytes = vec![0; HEAD];
     serde_json::to_writer(&mut bytes, transaction).expect("a transaction has only text as keys");

@@ -10,6 +10,7 @@ use super::agenda::Due;
 use super::machine::{Crashing, Medium, Process};
 use super::{HostAction, World};
 use crate::env::creation::create_at_once;
+use crate::env::journal::last_record_offset;
 use crate::env::raft::Raft;
 use crate::judge::{Doing, Exchange, Kind, OverBy, Situation};
 use crate::model::text;
@@ -470,7 +471,11 @@ impl World {
             return HasEffect::Never;
         }
         let seed = self.random.next_u64();
-        let flipped = self.machines.of_mut(member).disk.rot(pages, seed);
+        let disk = &self.machines.of(member).disk;
+        // After a restore or a failed fsync, the last record need not be in the pages of the last fsync.
+        let is_journal = self.scenario.store == PartName::JOURNAL;
+        let end = if is_journal { last_record_offset(&disk.copy()) } else { usize::MAX };
+        let flipped = disk.rot_before(end, pages, seed);
         self.tell(Some(member), fault, &format!("disk corruption: {flipped} bits flipped"));
         if flipped == 0 {
             return HasEffect::Never;

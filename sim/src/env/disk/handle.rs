@@ -161,8 +161,14 @@ impl FaultyDisk {
     /// header bit that selects the current commit, so a flip there silently rolls one back. The
     /// disk must not be mounted.
     pub fn rot(&self, pages: u32, seed: u64) -> u32 {
+        self.rot_before(usize::MAX, pages, seed)
+    }
+
+    /// Like [`rot`](Self::rot), within the first `end` bytes.
+    pub(crate) fn rot_before(&self, end: usize, pages: u32, seed: u64) -> u32 {
         let state = &mut *self.state();
-        let flipped = state.media.corrupt(&mut state.durable, pages, seed);
+        let end = end.min(state.durable.len());
+        let flipped = state.media.corrupt(&mut state.durable[..end], pages, seed);
         state.reload();
         flipped
     }
