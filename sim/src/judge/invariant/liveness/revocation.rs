@@ -1,7 +1,7 @@
 //! L1, timely revoke: under a stable primary, an unrenewed lease is gone from every connected
 //! member by its deadline plus retries, rate limiting and one commit. Checked at the end, and for
 //! each revoke after the faults, with no allowance for retries, unless a grant of the same ID was
-//! in flight at the deadline.
+//! in flight at the deadline, or a renew waited for a checkpoint reset that the log had lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,9 @@ pub(crate) struct Revocation {
     faulty_until: BTreeMap<MemberId, Duration>,
     /// Each primary's lost grants, by sequence number. To it they are in flight until it applies a later proposal.
     lost_grants: BTreeMap<MemberId, BTreeMap<(Term, u64), LeaseId>>,
-    /// The longest delay of a revoke that was due since then.
+    /// The leases whose checkpoint reset the log has lost. The renew that waits for its retry holds off the expiry.
+    lost_resets: BTreeSet<(MemberId, LeaseId)>,
+    /// The longest delay of a revoke that was due without faults.
     latest: Option<(Duration, LeaseId)>,
 }
 
@@ -42,9 +44,16 @@ impl Invariant for Revocation {
         let (members, span) = match event.kind {
             Kind::Healed { core, .. } => return self.core = core.to_vec(),
             Kind::Log(Note::Lost { member, proposal }) => {
-                if let Command::Grant { id, .. } = proposal.command {
-                    let lost = self.lost_grants.entry(*member).or_default();
-                    lost.insert((proposal.term, proposal.sequence), id);
+                match &proposal.command {
+                    Command::Grant { id, .. } => {
+                        let lost = self.lost_grants.entry(*member).or_default();
+                        lost.insert((proposal.term, proposal.sequence), *id);
+                    }
+                    Command::Checkpoint { checkpoints } => {
+                        let resets = checkpoints.iter().filter(|it| it.remaining.is_none());
+                        self.lost_resets.extend(resets.map(|reset| (*member, reset.id)));
+                    }
+                    _ => {}
                 }
                 return;
             }
@@ -143,6 +152,7 @@ impl Invariant for Revocation {
                     && let Some(deadline) = leadership.get_mut(&id)
                 {
                     *deadline = scene.latest.saturating_add(ttl.as_duration()).max(*deadline);
+                    self.lost_resets.remove(&(scene.member, id));
                 }
             }
             Fact::Ended { end } => return self.check(scene, end, checks),
@@ -179,6 +189,7 @@ impl Revocation {
 
     /// Records the delay of a revoke that was due without faults.
     fn note(&mut self, scene: &Scene<'_>, id: LeaseId) {
+        let retries = u32::from(self.lost_resets.remove(&(scene.member, id)));
         let deadline =
             self.leaderships.get(&scene.member).and_then(|leadership| leadership.get(&id));
         if let (Some(deadline), Some(stable)) = (deadline, self.stable.get(&scene.member))
@@ -186,6 +197,7 @@ impl Revocation {
             && scene.clocks_steady
         {
             let late = scene.latest.saturating_since(*deadline);
+            let late = late.saturating_sub(scene.config.retry_interval * retries);
             self.latest = self.latest.max(Some((late, id)));
         }
     }
@@ -253,7 +265,7 @@ pub(crate) fn slack(config: &Config, leases: usize, end: &End) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{Checked, History, granted, promoted, revoked};
+    use crate::judge::invariant::harness::{Checked, History, granted, lease, promoted, revoked};
 
     fn ended(history: &mut History<Revocation>, at: u64) -> Result<Checked, Broken> {
         history.at(at);
@@ -351,6 +363,30 @@ mod tests {
             }
             let found = ended(&mut history, 60_000).map_err(|b| b.property);
             assert_eq!(found, verdict, "{next}, {revoke}");
+        }
+    }
+
+    #[test]
+    fn a_lost_reset_excuses_one_retry_for_its_own_lease() {
+        let late = Err(Property::L1);
+        for (id, revoke, verdict) in
+            [(7, 16_000, Ok(Checked::Holds)), (7, 16_001, late), (8, 16_000, late)]
+        {
+            let mut history = granted_on_both();
+            let checkpoints = vec![lessor::Checkpoint { id: lease(id), remaining: None }];
+            let command = Command::Checkpoint { checkpoints };
+            let proposal = Proposal { term: Term(1), sequence: 1, command };
+            history.fault(Kind::Log(&Note::Lost { member: MemberId(1), proposal }));
+            history.healed = Some(Duration::ZERO);
+            history.on(1);
+            history.holds(Fact::Timer { idle: false });
+            history.at(revoke);
+            for member in [1, 2] {
+                history.on(member);
+                history.log(2, revoked(7));
+            }
+            let found = ended(&mut history, 60_000).map_err(|b| b.property);
+            assert_eq!(found, verdict, "{id}, {revoke}");
         }
     }
 
