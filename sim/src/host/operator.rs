@@ -61,9 +61,6 @@ impl Operator {
         }
         let group = lock(&self.shared.raft).get(&at).and_then(|process| process.group.clone());
         let Some((group, service)) = group.zip(self.service(at)) else { return Change::Failed };
-        if group.members().await.is_err() {
-            return Change::Failed;
-        }
         let result = if joins { group.add(member).await } else { group.remove(member).await };
         if result == Err(GroupError::Leads) {
             let _ = service.request(Request::Demote).await;
