@@ -24,7 +24,11 @@ use crate::scenario::{CrashWhen, Fault, FaultKind, Unsynced};
 impl World {
     /// How long a member's disk takes for what it is asked.
     pub(crate) fn disk_latency(&mut self, member: MemberId) -> Duration {
-        let slower = self.injected.lasting.slower_disk(member) + self.write_time(member);
+        let mut slower = self.injected.lasting.slower_disk(member) + self.write_time(member);
+        // Only the Raft host has several operations in flight. They queue behind one that hangs.
+        if self.scenario.runs_raft_host() {
+            slower = slower.max(self.machines.of(member).hung_until.saturating_sub(self.now));
+        }
         if !slower.is_zero() {
             let machine = self.machines.of_mut(member);
             machine.slow_until = machine.slow_until.max(self.now + slower);

@@ -1,11 +1,13 @@
 //! When a member campaigns, and when a leader's disk should cost it the leadership.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use raft::{INVALID_ID, StateRole};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
+use super::replication::matched;
 use super::{Node, Tick};
 
 /// Replaces the election timer of raft-rs, which uses the thread's RNG and so does not replay.
@@ -76,12 +78,12 @@ struct Sample {
 }
 
 impl StallDetector {
-    /// Returns whether the leader should hand over.
-    pub(super) fn handle_tick(&mut self, now: Tick, node: &mut Node) -> bool {
+    /// Returns whether the leader should hand over. The `blocked` followers wait for a snapshot from its disk.
+    pub(super) fn handle_tick(&mut self, now: Tick, node: &mut Node, blocked: &[u64]) -> bool {
         self.sample(now, node, false);
-        let log = &node.raft.raft_log;
-        self.unsaved.retain(|sample| sample.index > log.persisted);
-        for sample in self.unsaved.iter_mut().filter(|sample| sample.index <= log.committed) {
+        self.unsaved.retain(|sample| sample.index > node.raft.raft_log.persisted);
+        let reached = quorum_index(node, blocked);
+        for sample in self.unsaved.iter_mut().filter(|sample| sample.index <= reached) {
             sample.quorum_took.get_or_insert(now - sample.appended);
         }
         let timeout = node.raft.election_timeout() as Tick;
@@ -107,4 +109,19 @@ impl StallDetector {
             self.unsaved.push_back(Sample { index, appended: now, quorum_took: None, is_probe });
         }
     }
+}
+
+/// The last index that a quorum of followers has saved. A blocked one counts as if it kept up with the others, since
+/// under another leader it could.
+fn quorum_index(node: &Node, blocked: &[u64]) -> u64 {
+    let voters = &node.store().voters.members.voters;
+    let (waiting, others): (Vec<u64>, Vec<u64>) =
+        voters.iter().filter(|id| **id != node.raft.id).partition(|id| blocked.contains(id));
+    let mut saved: Vec<u64> = others.into_iter().map(|id| matched(node, id)).collect();
+    saved.sort_unstable_by_key(|index| Reverse(*index));
+    let quorum = voters.len() / 2 + 1;
+    if waiting.len() + saved.len() < quorum {
+        return 0;
+    }
+    saved.get(quorum.saturating_sub(waiting.len() + 1)).copied().unwrap_or(0)
 }

@@ -32,6 +32,8 @@ pub(super) struct Leader {
     stall: StallDetector,
     /// The applied index, and since when entries have waited behind it.
     applied: (u64, Tick),
+    /// For how long followers have waited for a snapshot from this member's disk.
+    blocked_for: Tick,
     /// Not appended yet.
     proposals: VecDeque<Entry>,
     proposal_bytes: u64,
@@ -46,6 +48,7 @@ impl Leader {
             address_index: 0,
             stall: StallDetector::default(),
             applied: (0, 0),
+            blocked_for: 0,
             proposals: VecDeque::new(),
             proposal_bytes: 0,
             disk_probe: None,
@@ -98,11 +101,13 @@ impl Leader {
         }
     }
 
+    /// The `blocked` followers wait for a snapshot from this member's disk.
     pub(super) fn handle_tick(
         &mut self,
         now: Tick,
         node: &mut Node,
         applied: u64,
+        blocked: &[u64],
         outbox: &mut Outbox,
     ) {
         let timeout = node.raft.election_timeout() as Tick;
@@ -115,7 +120,11 @@ impl Leader {
             // The disk may have hung under the lease store. Then this entry is not saved either, which shows below.
             self.probe_disks(now, node);
         }
-        if self.stall.handle_tick(now, node)
+        self.blocked_for = if blocked.is_empty() { 0 } else { self.blocked_for + 1 };
+        if self.blocked_for == timeout.div_ceil(2) {
+            self.probe_disks(now, node);
+        }
+        if self.stall.handle_tick(now, node, blocked)
             && node.raft.lead_transferee.is_none()
             && let Some(successor) = self.replication.successor(now, node)
         {

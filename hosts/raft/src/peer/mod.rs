@@ -191,7 +191,8 @@ impl Peer {
         }
         self.track_leadership();
         if let Some(leader) = &mut self.leader {
-            leader.handle_tick(now, &mut self.node, self.applied.0, &mut self.outbox);
+            let blocked = self.sender.blocked(now, &self.node, &leader.replication);
+            leader.handle_tick(now, &mut self.node, self.applied.0, &blocked, &mut self.outbox);
             self.sender.handle_tick(
                 now,
                 &mut self.node,

@@ -60,6 +60,15 @@ impl SnapshotSender {
         self.source != Source::Idle
     }
 
+    /// The responsive followers that wait for this member's disk, to take a snapshot or to read a chunk.
+    pub(super) fn blocked(&self, now: Tick, node: &Node, replication: &Replication) -> Vec<u64> {
+        let mut blocked =
+            if self.is_preparing() { lagging(now, node, replication) } else { Vec::new() };
+        let reading = self.transfers.iter().filter(|(_, transfer)| transfer.pending_reads > 0);
+        blocked.extend(reading.map(|(id, _)| *id).filter(|id| replication.is_responsive(now, *id)));
+        blocked
+    }
+
     pub(super) fn cancel_transfers(&mut self) {
         self.transfers.clear();
     }

@@ -452,6 +452,14 @@ fn a_leader_whose_fsync_hangs_is_replaced_soon_after_a_quorum_returns() {
 }
 
 #[test]
+fn an_idle_leader_whose_disk_hangs_under_a_snapshot_is_replaced() {
+    let (mut world, leader, follower) = World::with_lagging_follower();
+    world.machine(leader).fsync = u64::MAX;
+    world.run(40);
+    assert!(world.judge.leads(MemberId(6 - leader - follower)).is_some());
+}
+
+#[test]
 fn a_leader_that_is_somewhat_slower_than_its_quorum_stops_probing() {
     let (mut world, leader, _) = World::settled(1);
     for member in 1..=3 {
