@@ -55,7 +55,7 @@ pub fn shrink(
         testbed.replay_for_verdict(candidate, &options)
     };
     let fails = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
-        testbed.check(candidate).is_ok()
+        testbed.validate(candidate).is_ok()
             && fingerprint(&replay(candidate, give_up)) == goal
             && !give_up.load(Ordering::Relaxed)
     };

@@ -26,6 +26,15 @@ pub trait Injector: Send + 'static {
         None
     }
 
+    /// Checks the parameters against the scenario, before it runs.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong, which is shown to the user with the step's location.
+    fn validate(&self, _scenario: &Scenario) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Called when the fault starts, and after each [`Context::wake_after`].
     fn on_wake(&mut self, _context: &mut Context) {}
 

@@ -6,8 +6,8 @@ use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 
 use super::injector::{Context, Injector};
-use crate::scenario::Fault;
 use crate::scenario::client_fault::ClientFault;
+use crate::scenario::{Fault, Scenario, unknown_member};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
@@ -49,6 +49,13 @@ pub(crate) struct Tuning {
 }
 
 impl Injector for Tuning {
+    fn validate(&self, scenario: &Scenario) -> Result<(), String> {
+        match self.legacy.filter(|legacy| !(1..=scenario.members.into()).contains(&legacy.0)) {
+            Some(legacy) => Err(format!("`legacy`: {}", unknown_member(legacy, scenario.members))),
+            None => Ok(()),
+        }
+    }
+
     fn on_wake(&mut self, context: &mut Context) {
         context.operation = Some(Operation::Tune(*self));
     }

@@ -68,7 +68,8 @@ impl Registry {
     /// Checks the names and parameters of all `inject` steps.
     pub(crate) fn validate(&self, scenario: &Scenario) -> Result<(), String> {
         for step in &scenario.steps {
-            if let Some(Err(error)) = step.action.injection().map(|it| self.build(&it)) {
+            let validate = |injection| self.build(&injection)?.1.validate(scenario);
+            if let Some(Err(error)) = step.action.injection().map(validate) {
                 return Err(format!("{}: {}: {error}", scenario.name, step.location()));
             }
         }

@@ -414,7 +414,7 @@ impl Fault {
 }
 
 /// What to say of a member that is not in a group of so many.
-pub(super) fn unknown_member(member: impl std::fmt::Display, members: u8) -> String {
+pub(crate) fn unknown_member(member: impl std::fmt::Display, members: u8) -> String {
     match members {
         1 => format!("there is no member {member}; the scenario has only member 1"),
         members => format!("there is no member {member}; the scenario has members 1 to {members}"),

@@ -29,6 +29,7 @@ mod write;
 pub use self::check::DELAYS;
 pub(crate) use self::check::MOST_MEMBERS;
 pub use self::error::ScenarioError;
+pub(crate) use self::fault::unknown_member;
 pub use self::fault::{Crash, CrashWhen, Fault, FaultKind, Then};
 pub(crate) use self::injection::Injection;
 pub use self::part::PartName;

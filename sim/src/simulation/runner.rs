@@ -143,7 +143,7 @@ impl Runner {
             Scenario { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() }
                 == original
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
-                && self.testbed.check(candidate).is_ok()
+                && self.testbed.validate(candidate).is_ok()
                 && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
                 && !cancelled.load(Ordering::Relaxed)
         };

@@ -99,9 +99,11 @@ fn seeds_use_a_registered_fault_and_are_otherwise_unchanged() {
 
 #[test]
 fn unknown_names_and_parameters_are_rejected_with_their_line() {
-    for (inject, hint) in
-        [("fault = 'mut'", "mute"), ("fault = 'kill-on-expiry', lease = 1", "leases")]
-    {
+    for (inject, hint) in [
+        ("fault = 'mut'", "mute"),
+        ("fault = 'kill-on-expiry', lease = 1", "leases"),
+        ("fault = 'tune', max_log_bytes = 4096, keep = 8, legacy = 4", "there is no member 4"),
+    ] {
         let error = testbed().validate(&scenario(inject)).unwrap_err().to_string();
         assert!(error.contains("line 6") && error.contains(hint), "{error}");
     }
