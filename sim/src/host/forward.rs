@@ -51,7 +51,12 @@ impl Forward for Forwarder {
 impl Forwarder {
     /// Forwards a request and its response. No response if the target is absent.
     async fn carry(self, leader: MemberId, request: Request, mut reply: oneshot::Sender<Answer>) {
+        let restored_at = self.shared.world().restored_at();
         self.travel(self.from, leader).await;
+        // Like the log's messages, it does not reach a cluster that was restored meanwhile.
+        if self.shared.world().restored_at() != restored_at {
+            return;
+        }
         let Some(service) = lock(&self.services).get(&leader).cloned() else { return };
         self.shared.tell(|world| world.forwarded(self.call, leader, &request));
         let given_up = async {

@@ -374,6 +374,11 @@ impl Oracle {
         }
     }
 
+    /// When the log last restarted from an older copy.
+    pub(crate) fn restored_at(&self) -> Duration {
+        self.restored_at
+    }
+
     /// The only member's store serves as the log.
     pub fn log_is_local(&mut self) {
         self.local = true;

@@ -193,6 +193,11 @@ impl World {
         call
     }
 
+    /// When the cluster was last restored from a backup; zero if it never was.
+    pub(crate) fn restored_at(&self) -> Duration {
+        self.watch.oracle.restored_at()
+    }
+
     /// The member that was asked has taken a call to this one.
     pub(crate) fn forwarded(&mut self, call: u64, member: MemberId, request: &Request) {
         if let Some(call) = self.calls.on_their_way.get_mut(&call) {
