@@ -76,11 +76,13 @@ impl Runtime for SimRuntime {
             shared.world().blocked(member, process, false);
             result
         });
+        let shared = self.shared.clone();
         async move {
             match task.await {
-                Ok(result) => result,
+                // After a power loss within a poll, the engine runs on until it yields. It must acknowledge nothing.
+                Ok(result) if !shared.world().power_is_off(member) => result,
                 // Its machine has lost its power, or its process was killed.
-                Err(_) => std::future::pending().await,
+                Ok(_) | Err(_) => std::future::pending().await,
             }
         }
     }
