@@ -117,7 +117,7 @@ impl Invariant for ExpiryOrder {
                     return Ok(());
                 };
                 let held = self.held.may_wait(scene, scene.clock);
-                let few = scene.config.revoke_rate.get().div_ceil(2) as usize;
+                let few = (scene.config.revoke_rate.get() / 2).max(1) as usize;
                 if held || scene.state.leases.len() > few {
                     leadership.crowded = scene.clock;
                     return Ok(());
