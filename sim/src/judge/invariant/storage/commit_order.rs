@@ -1,7 +1,7 @@
 //! S12a, duplicate commit: a store rejects a repeated transaction.
 //!
-//! S12b, fail-stop: after a failed commit the process neither commits nor responds, except in the
-//! turn in which a starved engine learns of it.
+//! S12b, fail-stop: after a failed commit the process neither commits nor responds. It may
+//! finish the outputs of an earlier input, and the turn in which a starved engine learns of it.
 //!
 //! S12c, commit order: each transaction follows the previous one.
 
@@ -16,12 +16,19 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 #[derive(Debug, Default)]
 pub(crate) struct CommitOrder {
     applied_index: BTreeMap<MemberId, LogIndex>,
-    /// Members with a failed write, and their first turn since then if they were starved.
-    failed: BTreeMap<MemberId, Option<Duration>>,
+    failed: BTreeMap<MemberId, SinceFailure>,
+}
+
+/// What a member has done since a write failed.
+#[derive(Clone, Copy, Debug, Default)]
+struct SinceFailure {
+    had_input: bool,
+    /// Its first turn, if it was starved.
+    turn: Option<Duration>,
 }
 
 impl Invariant for CommitOrder {
-    wants!(Commit Opened Repeated Scheduled Told WriteFailed);
+    wants!(Commit Opened Repeated Scheduled Stands Told WriteFailed);
 
     fn observe(
         &mut self,
@@ -32,7 +39,9 @@ impl Invariant for CommitOrder {
         let failed = self.failed.get(&scene.member).copied();
         let continues = match fact {
             Fact::Commit { .. } => failed.is_some(),
-            Fact::Told { .. } => failed.is_some_and(|turn| turn != Some(scene.now)),
+            Fact::Told { .. } => {
+                failed.is_some_and(|since| since.had_input && since.turn != Some(scene.now))
+            }
             _ => false,
         };
         if continues {
@@ -47,11 +56,16 @@ impl Invariant for CommitOrder {
                 }
             }
             Fact::WriteFailed => {
-                self.failed.insert(scene.member, None);
+                self.failed.insert(scene.member, SinceFailure::default());
             }
             Fact::Scheduled => {
-                if let Some(turn) = self.failed.get_mut(&scene.member) {
-                    turn.get_or_insert(scene.now);
+                if let Some(since) = self.failed.get_mut(&scene.member) {
+                    since.turn.get_or_insert(scene.now);
+                }
+            }
+            Fact::Stands { .. } => {
+                if let Some(since) = self.failed.get_mut(&scene.member) {
+                    since.had_input = true;
                 }
             }
             Fact::Commit { transaction, .. } => {
@@ -79,8 +93,8 @@ impl Invariant for CommitOrder {
 
 #[cfg(test)]
 mod tests {
-    use lessor::Ticket;
     use lessor::backend::Stored;
+    use lessor::{Digest, Ticket};
 
     use super::*;
     use crate::judge::invariant::harness::{Checked, History, transaction};
@@ -112,9 +126,11 @@ mod tests {
         assert_eq!(commit(&mut history, 0, 1), Err(Property::S12b));
         let at = LogIndex(0);
         let acknowledged =
-            Fact::Told { ticket: Ticket(1), asked: true, speaks_of: at, durable: at };
+            || Fact::Told { ticket: Ticket(1), asked: true, speaks_of: at, durable: at };
+        assert_eq!(history.see(acknowledged()), Ok(Checked::NotConcerned), "of an earlier input");
+        history.holds(Fact::Stands { applied: at, digest: Digest::default() });
         assert_eq!(
-            history.see(acknowledged).map_err(|broken| broken.property),
+            history.see(acknowledged()).map_err(|broken| broken.property),
             Err(Property::S12b)
         );
         let stored = Stored::default();
@@ -127,6 +143,7 @@ mod tests {
     fn canary_a_starved_engine_that_answers_after_it_has_learnt_of_a_lost_write_is_found() {
         let mut history = History::<CommitOrder>::default();
         history.holds(Fact::WriteFailed);
+        history.holds(Fact::Stands { applied: LogIndex(0), digest: Digest::default() });
         for (turn, verdict) in [(1_000, Ok(Checked::NotConcerned)), (2_000, Err(Property::S12b))] {
             history.at(turn);
             history.holds(Fact::Scheduled);
