@@ -1,5 +1,6 @@
 //! L22, eviction: a voter of a settled cluster that returns with an empty or outdated store ends
-//! within 5 s, unless another fault strikes.
+//! within 5 s, unless another fault strikes. An outdated store ends once most of the voters that it
+//! lists object, so it must list the current ones, and at least three.
 
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ pub(crate) struct Eviction {
     applies: bool,
     settled: Settled,
     voters: Vec<MemberId>,
+    has_changed_members: bool,
+    /// The members whose last backup lists the current voters.
+    has_current_copy: Vec<MemberId>,
     /// The member that is to lose its store, and when it did.
     victim: Option<(MemberId, Option<Duration>)>,
 }
@@ -36,11 +40,15 @@ impl Checker for Eviction {
         self.settled.on_event(event);
         match (&event.kind, &mut self.victim) {
             (
-                Kind::Ordered { fault: Fault::Leave { member, loses_disk: true, .. }, .. },
+                Kind::Ordered {
+                    fault: Fault::Leave { member, loses_disk: true, gets_copy }, ..
+                },
                 victim,
             ) => {
+                let is_outvoted =
+                    !gets_copy || self.has_current_copy.contains(member) && self.voters.len() > 2;
                 let is_owed = self.settled.is_settled && self.voters.contains(member);
-                *victim = is_owed.then_some((*member, None));
+                *victim = (is_owed && is_outvoted).then_some((*member, None));
             }
             (Kind::Ordered { .. } | Kind::WriteFailed | Kind::PowerLost { .. }, victim)
                 if victim.is_some_and(|(member, _)| event.member != Some(member)) =>
@@ -51,6 +59,19 @@ impl Checker for Eviction {
             (Kind::Down { .. }, Some((member, Some(_)))) if event.member == Some(*member) => {
                 self.victim = None;
                 return Check::pass();
+            }
+            _ => {}
+        }
+        match event.kind {
+            Kind::Ordered { fault: Fault::CopyDisk { member }, .. } => {
+                self.has_current_copy.retain(|other| other != member);
+                if self.settled.is_settled || !self.has_changed_members {
+                    self.has_current_copy.push(*member);
+                }
+            }
+            Kind::Ordered { fault: Fault::Join { .. } | Fault::Leave { .. }, .. } => {
+                self.has_changed_members = true;
+                self.has_current_copy.clear();
             }
             _ => {}
         }

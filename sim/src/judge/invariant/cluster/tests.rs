@@ -343,6 +343,22 @@ fn canary_a_member_runs_on_without_its_store() {
 }
 
 #[test]
+fn canary_a_member_runs_on_with_a_copy_that_lists_the_current_voters() {
+    let leave = |member, lost| Fault::Leave { member, loses_disk: lost, gets_copy: lost };
+    for is_current in [true, false] {
+        let mut run = Run::new(Eviction::new);
+        run.event(6, Kind::Ordered { step: 0, fault: &Fault::CopyDisk { member: ONE } });
+        if !is_current {
+            run.event(6, Kind::Ordered { step: 1, fault: &leave(MemberId(4), false) });
+        }
+        assert!(!run.health(7, &calm()) && !run.health(13, &calm()));
+        run.event(14, Kind::Ordered { step: 2, fault: &leave(ONE, true) });
+        run.event(14, Kind::Exchanged(Exchange::Older));
+        assert_eq!(run.health(20, &Health::default()), is_current);
+    }
+}
+
+#[test]
 fn canary_a_store_leaves_its_group_without_its_last_entries() {
     let left =
         |applied| ClusterEvent::LeftGroup { applied: LogIndex(applied), persisted: LogIndex(5) };
