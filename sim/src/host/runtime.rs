@@ -71,9 +71,13 @@ impl Runtime for SimRuntime {
                 shared.tell(|world| world.power_lost(member));
                 std::future::pending::<()>().await;
             }
+            let has_failed = shared.world().take_write_failure(member);
             let latency = shared.world().disk_latency(member);
             shared.time.sleep(latency).await;
             shared.world().blocked(member, process, false);
+            if has_failed {
+                shared.world().write_failed(member);
+            }
             result
         });
         let shared = self.shared.clone();

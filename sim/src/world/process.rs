@@ -335,9 +335,15 @@ impl World {
                 machine.inherited.saturating_sub(u32::from(process != machine.processes));
             machine.keys.work_ends(machine.busy_since, now);
         }
-        if !begins && std::mem::take(&mut machine.write_failed) {
-            self.emit(Some(member), Kind::WriteFailed);
-        }
+    }
+
+    /// Whether the work that just ran has failed to write. The engine hears of that only when the work ends.
+    pub(crate) fn take_write_failure(&mut self, member: MemberId) -> bool {
+        std::mem::take(&mut self.machines.of_mut(member).write_failed)
+    }
+
+    pub(crate) fn write_failed(&mut self, member: MemberId) {
+        self.emit(Some(member), Kind::WriteFailed);
     }
 
     /// The log of a member fails, which may not go on without it.
