@@ -31,14 +31,15 @@ pub(crate) struct Revocation {
     faulty_until: BTreeMap<MemberId, Duration>,
     /// Each primary's lost grants, by sequence number. To it they are in flight until it applies a later proposal.
     lost_grants: BTreeMap<MemberId, BTreeMap<(Term, u64), LeaseId>>,
-    /// The leases whose checkpoint reset the log has lost. The renew that waits for its retry holds off the expiry.
-    lost_resets: BTreeSet<(MemberId, LeaseId)>,
+    /// The leases that a fault may delay by one retry: those that expired while faults were active, and those whose
+    /// checkpoint reset was lost, since the renew that waits for it holds off the expiry.
+    awaits_retry: BTreeSet<(MemberId, LeaseId)>,
     /// The longest delay of a revoke that was due without faults.
     latest: Option<(Duration, LeaseId)>,
 }
 
 impl Invariant for Revocation {
-    wants!(Applied Demoted Ended Installed Opened Promoted Resumed Scheduled Served Stands Timer);
+    wants!(Applied Demoted Ended Expired Installed Opened Promoted Resumed Scheduled Served Stands Timer);
 
     fn observe_fault(&mut self, event: &Event<'_>) {
         let (members, span) = match event.kind {
@@ -51,7 +52,7 @@ impl Invariant for Revocation {
                     }
                     Command::Checkpoint { checkpoints } => {
                         let resets = checkpoints.iter().filter(|it| it.remaining.is_none());
-                        self.lost_resets.extend(resets.map(|reset| (*member, reset.id)));
+                        self.awaits_retry.extend(resets.map(|reset| (*member, reset.id)));
                     }
                     _ => {}
                 }
@@ -109,6 +110,10 @@ impl Invariant for Revocation {
                     *deadline = (base + left(lease)).max(*deadline) + spread;
                 }
             }
+            // Its deadline here is an upper bound, and may lie after the faults.
+            Fact::Expired { batch } if !self.stable.contains_key(&scene.member) => {
+                self.awaits_retry.extend(batch.leases.iter().map(|id| (scene.member, *id)));
+            }
             // Starvation can begin after the other faults have healed.
             Fact::Scheduled => drop(self.stable.remove(&scene.member)),
             Fact::Demoted => {
@@ -152,7 +157,7 @@ impl Invariant for Revocation {
                     && let Some(deadline) = leadership.get_mut(&id)
                 {
                     *deadline = scene.latest.saturating_add(ttl.as_duration()).max(*deadline);
-                    self.lost_resets.remove(&(scene.member, id));
+                    self.awaits_retry.remove(&(scene.member, id));
                 }
             }
             Fact::Ended { end } => return self.check(scene, end, checks),
@@ -189,7 +194,7 @@ impl Revocation {
 
     /// Records the delay of a revoke that was due without faults.
     fn note(&mut self, scene: &Scene<'_>, id: LeaseId) {
-        let retries = u32::from(self.lost_resets.remove(&(scene.member, id)));
+        let retries = u32::from(self.awaits_retry.remove(&(scene.member, id)));
         let deadline =
             self.leaderships.get(&scene.member).and_then(|leadership| leadership.get(&id));
         if let (Some(deadline), Some(stable)) = (deadline, self.stable.get(&scene.member))
@@ -265,7 +270,9 @@ pub(crate) fn slack(config: &Config, leases: usize, end: &End) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::{Checked, History, granted, lease, promoted, revoked};
+    use crate::judge::invariant::harness::{
+        Checked, History, batch, granted, lease, promoted, revoked,
+    };
 
     fn ended(history: &mut History<Revocation>, at: u64) -> Result<Checked, Broken> {
         history.at(at);
@@ -387,6 +394,24 @@ mod tests {
             }
             let found = ended(&mut history, 60_000).map_err(|b| b.property);
             assert_eq!(found, verdict, "{id}, {revoke}");
+        }
+    }
+
+    #[test]
+    fn an_expiry_excuses_one_retry_only_while_faults_are_active() {
+        for (healed, verdict) in [(None, Ok(Checked::Holds)), (Some(0), Err(Property::L1))] {
+            let mut history = granted_on_both();
+            history.on(1);
+            history.healed = healed.map(Duration::from_secs);
+            history.holds(Fact::Expired { batch: &batch(&[7]) });
+            history.healed = Some(Duration::ZERO);
+            history.holds(Fact::Timer { idle: false });
+            history.at(16_000);
+            for member in [1, 2] {
+                history.on(member);
+                history.log(2, revoked(7));
+            }
+            assert_eq!(ended(&mut history, 60_000).map_err(|b| b.property), verdict, "{healed:?}");
         }
     }
 
