@@ -1,6 +1,8 @@
 //! L13, availability: once the same majority has been healthy and connected for 10 s, one of its
 //! members is primary, whatever happens to the others. The bound grows with latency, and with the
-//! data that a member of the majority has yet to receive.
+//! data that a member of the majority has yet to receive. It starts over if the leader is deposed just after
+//! another member's disk recovers from a hang: that one may have won a pre-vote before, and only
+//! now announce its term.
 //!
 //! L14, service: from then on, its members complete each request that they may serve, so a client
 //! that renews in time keeps its lease. Needs a fast network and no overload.
@@ -11,6 +13,7 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId, Output, Request, RequestError};
 
 use super::{entry_bytes, hop, is_fast_cluster, requests_role_change, transfer_time};
+use crate::env::raft::Note;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Scenario;
@@ -24,6 +27,8 @@ pub(crate) struct Availability {
     /// When the majority must serve.
     deadline: Duration,
     committed_bytes: u64,
+    /// When each hung disk operation ends, and whose it is.
+    recoveries: Vec<(Duration, Option<MemberId>)>,
 }
 
 impl Availability {
@@ -49,6 +54,15 @@ impl Checker for Availability {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         match &event.kind {
             Kind::Committed(entry) => self.committed_bytes += entry_bytes(entry.proposal.as_ref()),
+            Kind::SlowDisk(by) if *by >= FAILOVER_TIME / 2 => {
+                self.recoveries.push((event.now.saturating_add(*by), event.member));
+            }
+            Kind::Log(Note::Deposed { leader, .. }) if self.quorum.contains(leader) => {
+                self.recoveries.retain(|(at, _)| event.now.saturating_sub(*at) <= ANNOUNCE_TIME);
+                if self.recoveries.iter().any(|(at, of)| *at <= event.now && *of != Some(*leader)) {
+                    self.quorum.clear();
+                }
+            }
             kind if requests_role_change(kind) => self.quorum.clear(),
             _ => {}
         }
@@ -78,6 +92,8 @@ impl Checker for Availability {
 
 /// An idle timeout, a handshake timeout and several election timeouts.
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
+/// Covers an fsync, a heartbeat and its response.
+const ANNOUNCE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Service {

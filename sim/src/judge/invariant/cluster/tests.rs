@@ -93,6 +93,18 @@ fn canary_a_failed_leader_is_not_replaced() {
 }
 
 #[test]
+fn only_a_disk_that_has_just_recovered_excuses_an_election() {
+    for (deposed, is_excused) in [(22, false), (23, true), (25, false)] {
+        let mut run = Run::new(Availability::new);
+        let hung = Health { quorum: vec![TWO, MemberId(3)], primary: Some(TWO), ..calm() };
+        run.event(7, Kind::SlowDisk(Duration::from_secs(16)));
+        assert!(!run.health(7, &hung));
+        run.event(deposed, Kind::Log(&Note::Deposed { leader: TWO, term: Term(2) }));
+        assert_eq!(run.health(deposed, &Health { primary: None, ..hung }), !is_excused);
+    }
+}
+
+#[test]
 fn canary_a_healthy_majority_fails_a_renew() {
     for (secs, is_owed) in [(9, false), (11, true)] {
         let (request, sent, answer) =
