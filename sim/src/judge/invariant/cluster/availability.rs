@@ -1,8 +1,8 @@
 //! L13, availability: once the same majority has been healthy and connected for 10 s, one of its
 //! members is primary, whatever happens to the others. The bound grows with latency, and with the
-//! data that a member of the majority has yet to receive. It starts over if the leader is deposed just after
-//! another member's disk recovers from a hang: that one may have won a pre-vote before, and only
-//! now announce its term.
+//! data that a member of the majority has yet to receive. It starts over if the leader is deposed
+//! just after another member's disk recovers from a hang, since that member may have won a pre-vote
+//! before the hang.
 //!
 //! L14, service: from then on, its members complete each request that they may serve, so a client
 //! that renews in time keeps its lease. Needs a fast network and no overload.

@@ -39,7 +39,9 @@ pub(crate) struct Revocation {
 }
 
 impl Invariant for Revocation {
-    wants!(Applied Demoted Ended Expired Installed Opened Promoted Resumed Scheduled Served Stands Timer);
+    wants!(
+        Applied Demoted Ended Expired Installed Opened Promoted Resumed Scheduled Served Stands Timer
+    );
 
     fn observe_fault(&mut self, event: &Event<'_>) {
         let (members, span) = match event.kind {
