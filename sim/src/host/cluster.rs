@@ -40,6 +40,8 @@ pub(super) struct Cluster {
     pub(super) tasks: BTreeMap<MemberId, JoinHandle<()>>,
     /// The members whose engine was aborted, so that their process runs on without one.
     pub(super) aborted: BTreeSet<MemberId>,
+    /// The operator's calls that must change nothing, since the last membership change.
+    mistakes: Vec<JoinHandle<()>>,
     clients: Supervisor,
     /// Held by who changes the group, in the order of the steps.
     operator: Arc<tokio::sync::Mutex<()>>,
@@ -60,6 +62,7 @@ impl Cluster {
             calls: Arc::default(),
             tasks: BTreeMap::new(),
             aborted: BTreeSet::new(),
+            mistakes: Vec::new(),
             operator: Arc::default(),
         }
     }
@@ -205,6 +208,8 @@ impl Cluster {
                 self.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
             }
             HostAction::ChangeGroup { member, joins, after } => {
+                // At a member that is down, their timeouts would hold the change up.
+                self.mistakes.drain(..).for_each(|task| task.abort());
                 let (operator, turn) = (self.operator(), self.operator.clone());
                 madsim::task::spawn(async move {
                     operator.shared.time.sleep(after).await;
@@ -218,11 +223,11 @@ impl Cluster {
             }
             HostAction::MakeMistakes(member) => {
                 let (operator, turn) = (self.operator(), self.operator.clone());
-                madsim::task::spawn(async move {
+                self.mistakes.push(madsim::task::spawn(async move {
                     if let Ok(_no_change_in_progress) = turn.try_lock() {
                         operator.make_mistakes(member).await;
                     }
-                });
+                }));
             }
             HostAction::SendOversized(member) => {
                 let operator = self.operator();
