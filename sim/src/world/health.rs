@@ -52,6 +52,11 @@ impl World {
             .new_address
             .map(|since| if severity == Severity::Calm { since } else { self.now });
         self.deployment.new_address = since.filter(|since| self.now < *since + REPLICATION_TIME);
+        let severity = if severity != Severity::Faulty && self.may_dial_old_address() {
+            Severity::Connected
+        } else {
+            severity
+        };
         let is_alone = |member: &MemberId| {
             !self.machines.members().any(|other| other != *member && self.hears(*member, other))
         };
@@ -79,6 +84,12 @@ impl World {
             is_mixed,
         };
         self.observe_cluster(None, &ClusterEvent::Health(&health));
+    }
+
+    /// A member that has just started tries the configured address of a peer first, even if that peer has moved.
+    fn may_dial_old_address(&self) -> bool {
+        self.machines.iter().any(|(_, machine)| machine.moves > 0)
+            && self.machines.iter().any(|(_, machine)| self.now < machine.since + REPLICATION_TIME)
     }
 
     /// A registered fault has struck. The checkers learn of it now, and again with the next sample.
