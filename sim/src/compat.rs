@@ -9,14 +9,47 @@ use crate::scenario::{Action, Injection, PartName, Span};
 const SAFETY: Property = Property::SPEC;
 const LIVENESS: Property = Property::L12;
 
-pub(crate) fn to_definition(property: Property) -> PropertyDef {
-    PropertyDef { id: property.id(), title: property.title(), is_liveness: property.is_liveness() }
+/// Properties that nothing reports any more, each with what covers it. Their IDs stay reserved.
+pub(crate) const RETIRED: [(&str, &str); 15] = [
+    ("S1b", "SPEC"),
+    ("S3b", "SPEC"),
+    ("S4c", "SPEC"),
+    ("S5a", "SPEC"),
+    ("S6a", "SPEC"),
+    ("S8", "SPEC"),
+    ("S9f", "S23"),
+    ("S13", "SPEC"),
+    ("S16", "SPEC"),
+    ("S35", "S25 and L17"),
+    ("L4", "SPEC"),
+    ("L4a", "SPEC"),
+    ("L8", "SPEC"),
+    ("L9", "SPEC"),
+    ("L20", "L14"),
+];
+
+/// The retired properties that have no variant.
+pub(crate) const RETIRED_DEFINITIONS: [PropertyDef; 2] =
+    [PropertyDef::safety("S35", "bounded traffic"), PropertyDef::liveness("L20", "latency")];
+
+/// What covers a retired property.
+pub(crate) fn successor(id: &str) -> Option<&'static str> {
+    RETIRED.iter().find(|(retired, _)| *retired == id).map(|(_, successor)| *successor)
+}
+
+impl From<Property> for PropertyDef {
+    fn from(property: Property) -> Self {
+        Self { id: property.id(), title: property.title(), is_liveness: property.is_liveness() }
+    }
 }
 
 /// `Broken` and `Violation` have no field for an open property, so it prefixes the text.
 pub(crate) fn to_broken(property: PropertyDef, message: &str) -> Broken {
     let PropertyDef { id, title, is_liveness } = property;
-    to_named_broken(id, title, is_liveness, message)
+    match Property::of_id(id) {
+        Some(released) => Broken::new(released, message.to_owned()),
+        None => to_named_broken(id, title, is_liveness, message),
+    }
 }
 
 pub(crate) fn to_named_broken(id: &str, title: &str, is_liveness: bool, message: &str) -> Broken {

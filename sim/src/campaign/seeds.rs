@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::guided::Corpus;
 use super::pool;
+use crate::compat::successor;
 use crate::host::{Options, Testbed};
 use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
@@ -517,7 +518,7 @@ impl Tally {
             )
         });
         let properties = self.judged.iter().filter(|(_, judged)| **judged == 0);
-        let properties = properties.filter(|(id, _)| expected(id));
+        let properties = properties.filter(|(id, _)| expected(id) && successor(id).is_none());
         let properties = properties.map(|(id, _)| format!("the property {id} was never checked"));
         let marks = self.marks.iter().filter(|(_, count)| **count == 0);
         let marks = marks.filter(|(name, _)| shown(name) && large);
@@ -555,8 +556,8 @@ const ENOUGH_SEEDS: usize = 100;
 /// And from so many on it must have been everywhere.
 const ENOUGH_FOR_MARKS: usize = 1_500;
 /// What only a few seeds in a hundred reach, most of it because it needs the Raft host or the recipes.
-const RARE: &str = "S4d S16 S19 S25 S26 S27 S28 S29 S30 S31 S33 S34 S35 \
-                    L11 L13 L14 L15 L16 L17 L18 L19 L20 L21 L22 refuse-deletion join leave";
+const RARE: &str = "S4d S19 S25 S26 S27 S28 S29 S30 S31 S33 S34 \
+                    L11 L13 L14 L15 L16 L17 L18 L19 L21 L22 refuse-deletion join leave";
 
 #[cfg(test)]
 mod tests {

@@ -18,7 +18,7 @@ use crate::judge::{Property, Situation};
 use crate::model::text;
 use crate::record::picture::picture;
 use crate::record::reach::Cell;
-use crate::record::report::{Report, Verdict};
+use crate::record::report::{LIVENESS_MARKER, Report, Verdict};
 use crate::record::trace::folded;
 use crate::scenario::{FaultKind, Scenario};
 
@@ -405,11 +405,12 @@ pub(super) fn verdict_in_words(tally: &Tally) -> String {
     let machine = tally.machine.iter().map(|what| format!("; {}", on_this_machine(what)));
     let machine: String = machine.collect();
     format!(
-        "{}: {}: {clean} clean, {} failed{kinds}{bound}; requests acknowledged: {}; \
+        "{}: {}: {clean} clean, {} failed{kinds}{bound}; liveness checked in {}; requests acknowledged: {}; \
          seeds also run in a fresh process: {}{early}{machine}\n",
         painted(tally.verdict()),
         count(seeds, "seed", "seeds"),
         seeds - clean,
+        tally.judged.get(LIVENESS_MARKER.id()).unwrap_or(&0),
         tally.acknowledged,
         tally.verified,
     )

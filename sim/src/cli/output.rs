@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstyle::{AnsiColor, Style};
 
-use crate::record::report::Verdict;
+use crate::record::report::{Report, Verdict};
 
 use super::Tool;
 use super::shell::quote;
@@ -203,3 +203,9 @@ pub(crate) const CANNOT_JUDGE: u8 = 125;
 pub(crate) const INTERRUPTED: u8 = 130;
 /// How many lines of its trace a failed scenario shows in the summary.
 pub(crate) const LAST_LINES: usize = 30;
+
+/// What follows the verdict of a clean run that says nothing of liveness.
+pub(crate) fn liveness_caveat(report: &Report) -> &'static str {
+    let is_unchecked = report.verdict() == Verdict::Clean && !report.is_liveness_checked();
+    if is_unchecked { " (liveness not checked)" } else { "" }
+}

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
+use crate::compat::successor;
 use crate::judge::Property;
 
 use super::Tool;
@@ -31,7 +32,7 @@ pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
             Err(code) => return code,
         };
         let properties = properties.map(|(id, title, needs, broken_by)| {
-json!({ "id": id, "title": title, "needs": needs, "broken_by": broken_by })
+json!({ "id": id, "title": title, "needs": needs, "broken_by": broken_by, "covered_by": successor(id) })
 });
         let document = json!({ "schema": 1, "properties": properties.collect::<Vec<_>>() });
         return target.write_json(0, &document);
@@ -39,6 +40,10 @@ json!({ "id": id, "title": title, "needs": needs, "broken_by": broken_by })
     let mut text = String::new();
     for (id, title, needs, broken_by) in properties {
         let _ = writeln!(text, "{title} ({id})");
+        if let Some(successor) = successor(id) {
+            let _ = writeln!(text, "    retired: covered by {successor}");
+            continue;
+        }
         for (label, value) in [("needs", needs), ("violated by", broken_by)] {
             if !value.is_empty() {
                 let _ = writeln!(text, "    {label} {value}");

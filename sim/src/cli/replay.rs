@@ -22,7 +22,7 @@ use crate::scenario::Herd;
 use super::input::{draw_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::log::{self, Level};
-use super::output::{BAD_INPUT, Target, complain, next_steps, painted, print, to_paste};
+use super::output::{BAD_INPUT, Target, complain, liveness_caveat, next_steps, painted, print, to_paste};
 use super::pager::print_paged;
 use super::progress::Progress;
 use super::recording;
@@ -339,7 +339,7 @@ fn text(
     for finding in replayed.findings() {
         let _ = writeln!(text, "  {finding}");
     }
-    format!("{text}{next}{}: {}\n", report.name, painted(verdict))
+    format!("{text}{next}{}: {}{}\n", report.name, painted(verdict), liveness_caveat(report))
 }
 
 fn lease(text: &str) -> Result<LeaseId, String> {

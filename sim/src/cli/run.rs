@@ -157,10 +157,11 @@ fn summary(
     let worst = replayed.iter().map(Replayed::verdict).max().unwrap_or(Verdict::Clean);
     let mut text = String::new();
     let verdict = format!(
-        "{}: {}: {clean} clean, {} failed; {} virtual s in {:.1} s, each replayed twice\n",
+        "{}: {}: {clean} clean, {} failed; liveness checked in {}; {} virtual s in {:.1} s, each replayed twice\n",
         painted(worst),
         count(replayed.len(), "scenario", "scenarios"),
         replayed.len() - clean,
+        replayed.iter().filter(|one| one.report.is_liveness_checked()).count(),
         virtual_time.as_secs(),
         wall.as_secs_f64(),
     );

@@ -7,4 +7,5 @@ pub mod disk;
 pub mod journal;
 pub mod lessee;
 pub mod packet;
+pub(crate) mod probe;
 pub mod raft;

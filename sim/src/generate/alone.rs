@@ -27,8 +27,9 @@ pub(super) fn on_local_log(draw: &mut Draw, scenario: Scenario) -> Scenario {
             at += draw.span_ms(100, 1_000);
         }
     }
-    promotions.extend(scenario.ending.as_ref().map(|ending| ending.at + Duration::from_secs(1)));
+    promotions.extend(scenario.ending.as_ref().map(|ending| ending.at));
     steps.extend(promotions.into_iter().map(|at| step(at, ask(Request::Promote))));
     steps.sort_by_key(|step| step.at);
+    super::fit_duration(&mut scenario);
     scenario
 }

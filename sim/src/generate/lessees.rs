@@ -1,5 +1,6 @@
 //! What lessees do.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use lessor::{
@@ -426,23 +427,15 @@ pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Scenario, until
     }
 }
 
-/// When all is well again, lessees are served as ever.
-pub(super) fn probes(draw: &mut Draw, from: Duration, rest: Duration) -> Vec<Step> {
-    let at = from + Duration::from_secs(rest.as_secs() / 3);
-    let id = LeaseId::new(55).expect("it is not 0");
-    let ttl = Ttl::from_secs(10 + u64::from(draw.below(20)));
-    let asks = [
-        (0, Request::Grant { id: Some(id), ttl }),
-        (2_000, Request::Attach { id, items: items(draw) }),
-        (4_000, Request::Renew { id }),
-        (6_000, Request::Lookup { id }),
-    ];
-    let ask = |(millis, request)| {
-        let lessee = Some("probe".to_owned());
-        let ask = Action::Ask { request, member: None, lessee, answer: None, patience: None };
-        step(at + Duration::from_millis(millis), ask)
-    };
-    asks.into_iter().map(ask).collect()
+/// Raises the revoke rate so that all leases of the herds can end within seconds. A longer backlog shows nothing new, and
+/// the audit would wait for it.
+pub(super) fn bound_backlog(scenario: &mut Scenario) {
+    let leases: u32 = scenario.herds.iter().map(|herd| herd.leases).sum();
+    let Some(least) = NonZeroU32::new(leases / 20) else { return };
+    let Configs { all, own } = &mut scenario.config;
+    for config in own.values_mut().chain([all]) {
+        config.revoke_rate = config.revoke_rate.max(least);
+    }
 }
 
 /// Lessees in numbers, each with a lease of its own. They come in the first half, and some stay to the end.

@@ -60,7 +60,9 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     // The same faults in less time meet each other more often, and few leases get the strictest checks.
     let is_dense = sizes.chance(dense_percent);
     let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 120) };
-    let rest = sizes.span(60, if is_dense { 70 } else { 150 });
+    // The audit follows at once in most seeds. A few idle first, so that slow timers fire and a log can re-elect.
+    let (shortest, longest) = sizes.weighted(&[(86, (1, 1)), (10, (5, 15)), (4, (45, 70))]);
+    let rest = sizes.span(shortest, longest);
     let ending = ending(&mut stream("ending"), members, unrest);
     let upkeep = upkeep(&mut stream("upkeep"));
     let mut scenario = Scenario {
@@ -118,7 +120,6 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     steps.extend(lessees::pages(&mut stream("pages"), unrest));
     steps.extend(lessees::moves(&mut stream("moves"), unrest));
     steps.extend(lessees::ties(&mut stream("ties"), unrest));
-    steps.extend(lessees::probes(&mut stream("probes"), unrest, rest));
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
     let (mut swarm, limits) = (stream("swarm"), Limits { members, until: unrest, operations });
     let calm = swarm.chance(5);
@@ -168,7 +169,14 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     lessees::patience(&mut stream("patience"), &mut scenario);
     lessees::guards(&mut stream("guards"), &mut scenario);
     lessees::stall_under_guards(&mut stream("stalls"), &mut scenario, unrest);
+    lessees::bound_backlog(&mut scenario);
+    fit_duration(&mut scenario);
     scenario
+}
+
+/// Lets a scenario last until its last step.
+fn fit_duration(scenario: &mut Scenario) {
+    scenario.duration = scenario.steps.iter().map(|step| step.at).fold(scenario.duration, Ord::max);
 }
 
 /// All heal, or a majority.

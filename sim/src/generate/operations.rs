@@ -26,6 +26,7 @@ pub(crate) fn on_raft(scenario: Scenario) -> Scenario {
         swarm(draw, &mut scenario);
     }
     scenario.steps.sort_by_key(|step| step.at);
+    super::fit_duration(&mut scenario);
     scenario
 }
 
@@ -78,7 +79,7 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
     );
     (scenario.members, scenario.store, scenario.steps) = (members, PartName::REDB, steps);
     scenario.ending = Some(Ending { at: until, core: Vec::new() });
-    scenario.duration = until + Duration::from_secs(25);
+    scenario.duration = until + Duration::from_secs(1);
     scenario.forwards = draw.chance(80);
     scenario.config.own.clear();
     scenario.config.all =

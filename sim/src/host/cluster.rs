@@ -155,6 +155,10 @@ impl Cluster {
                 self.shared.tell(|world| world.opened_again(member, refusal.as_deref()));
             }
             HostAction::Subscribe { member, step, leaves } => self.subscribe(member, step, leaves),
+            HostAction::Watch { number, member, item } => {
+                let (shared, services) = (self.shared.clone(), self.services.clone());
+                madsim::task::spawn(super::audit::watch(shared, services, number, member, item));
+            }
             HostAction::Pause(member) => {
                 if let Some(node) = self.nodes.get(&member) {
                     supervisor.pause(node.id());

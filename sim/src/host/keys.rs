@@ -289,7 +289,6 @@ impl Backend for KeyedStore {
     }
 
     fn delete_again(&mut self) -> Result<(), BackendError> {
-        self.host.shared.world().keys_are_tried(self.host.member);
         let undeleted = self.store.undeleted().into_iter().map(|undeleted| undeleted.lease);
         self.turns.begin(undeleted.collect());
         lock(&self.host.asked).clear();

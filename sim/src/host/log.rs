@@ -95,7 +95,7 @@ impl Log for SimLog {
                 let event = log.next().await;
                 self.shared.tell(|world| match &event {
                     Ok(event) => world.handed(self.member, event),
-                    Err(_) => world.log_failed(self.member),
+                    Err(_) => world.write_failed(self.member),
                 });
                 event
             }

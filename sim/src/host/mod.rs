@@ -25,6 +25,7 @@ pub(crate) use self::watchdog::HANG_TIMEOUT;
 use self::watchdog::Pulse;
 
 pub(crate) mod app;
+mod audit;
 mod backend;
 mod cluster;
 mod data;
@@ -150,7 +151,7 @@ impl Testbed {
         }
         world.set_clients(self.application.names());
         if self.starts_clients {
-            world.start_clients();
+            world.start_application();
         }
         if let Some(fork) = options.fork {
             world.fork(fork);

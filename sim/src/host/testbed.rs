@@ -263,7 +263,9 @@ impl Testbed {
         self,
         new: impl Fn(&Scenario) -> C + Send + Sync + 'static,
     ) -> Self {
-        Self { checkers: self.checkers.with(new), ..self }
+        let mut checkers = self.checkers.with(new);
+        checkers.has_custom = true;
+        Self { checkers, ..self }
     }
 
     pub(crate) fn with_application(mut self, application: Arc<dyn AnyApplication>) -> Self {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
+use super::obligation::WAKE_UP;
 use super::{Broken, ClusterEvent, Event, Fact, Judgements, Scene};
 use crate::compat;
 use crate::scenario::Scenario;
@@ -121,7 +122,11 @@ impl Check {
 
 /// The checkers to build for each run, in order.
 #[derive(Clone, Default)]
-pub(crate) struct Registry(Vec<(PropertyDef, Arc<Factory>)>);
+pub(crate) struct Registry {
+    checkers: Vec<(PropertyDef, Arc<Factory>)>,
+    /// Whether a user has added one.
+    pub(crate) has_custom: bool,
+}
 
 type Factory = dyn Fn(&Scenario) -> Option<Box<CheckFn>> + Send + Sync;
 type CheckFn = dyn FnMut(Input<'_>) -> Check + Send;
@@ -155,14 +160,15 @@ impl Registry {
                 Input::Fact(scene, fact) => checker.on_fact(scene, fact),
             }))
         };
-        self.0.push((C::PROPERTY, Arc::new(factory)));
+        self.checkers.push((C::PROPERTY, Arc::new(factory)));
         self
     }
 
     /// All of `Property`, then the registered ones.
     pub(crate) fn properties(&self) -> impl Iterator<Item = PropertyDef> {
-        let released = super::Property::ALL.into_iter().map(compat::to_definition);
-        released.chain(self.0.iter().map(|(property, _)| *property))
+        let released = super::Property::ALL.into_iter().map(PropertyDef::from);
+        let registered = self.checkers.iter().map(|(property, _)| *property);
+        released.chain([WAKE_UP]).chain(compat::RETIRED_DEFINITIONS).chain(registered)
     }
 
     pub(crate) fn title_of(&self, id: &str) -> Option<&'static str> {
@@ -171,11 +177,11 @@ impl Registry {
 
     pub(super) fn build(&self, scenario: &Scenario, checks: &mut Judgements) -> Checkers {
         // A count of zero is how a campaign notices a checker that never checks.
-        for (property, _) in &self.0 {
+        for property in self.properties().skip(super::Property::ALL.len()) {
             checks.add_open(property.id, 0);
         }
         let mut checkers = Checkers::default();
-        for (property, new) in &self.0 {
+        for (property, new) in &self.checkers {
             match new(scenario) {
                 Some(check) => checkers.active.push((*property, check)),
                 None => checkers.inapplicable.push(property.id),

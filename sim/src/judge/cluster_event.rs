@@ -99,39 +99,35 @@ pub enum RecipeEvent<'a> {
     },
 }
 
+/// What the [health record](super::health) says of a Raft cluster at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     /// A healthy, connected majority that no degraded leader holds up; otherwise empty.
     pub quorum: Vec<MemberId>,
-    pub severity: Severity,
-    /// Whether a registered fault has just changed links, limits or addresses.
-    pub is_disturbed: bool,
+    /// Since when it has lost no member, and no fault has struck the whole cluster.
+    pub quorum_since: Duration,
     pub primary: Option<MemberId>,
+    /// When a fault last struck the whole cluster.
+    pub disturbed_at: Duration,
+    /// Since when all members run and reach each other, with whatever disks and bandwidth.
+    pub connected_since: Option<Duration>,
+    /// Since when all members are healthy.
+    pub unimpaired_since: Option<Duration>,
+    /// Whether three voters or more have been healthy for the settling time, without a membership change.
+    pub is_settled: bool,
+    /// Whether it was settled, and only followers' disks have been slow since.
+    pub is_stable: bool,
     /// Voters that are down, paused, or reach no other member.
     pub cut_off: Vec<MemberId>,
     /// The number of voters, without those being added or removed.
     pub voters: usize,
     /// The number of membership changes in progress.
     pub changing: usize,
-    pub max_log_bytes: u64,
-    /// Whether it would be calm, but for membership changes and elections.
-    pub is_unimpaired: bool,
-    /// Whether the only change in progress is a removal, and all other members are healthy voters under a primary.
+    /// Whether the only change in progress is a removal, and all other members are in the quorum.
     pub is_removal_due: bool,
-    /// Whether messages go over TCP, instead of being reordered and duplicated.
-    pub has_streams: bool,
-    /// Whether a member speaks protocol 4. Such a cluster counts as faulty.
+    /// How long a member may take to receive the whole log.
+    pub transfer: Duration,
+    pub max_log_bytes: u64,
+    /// Whether a member speaks protocol 4. Such a cluster is never connected, unimpaired or settled.
     pub is_mixed: bool,
-}
-
-/// The worst that is going on.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Severity {
-    Calm,
-    /// Disks of followers are slow.
-    SlowFollowers,
-    /// All members run and reach each other, with whatever disks and bandwidth.
-    Connected,
-    #[default]
-    Faulty,
 }

@@ -150,7 +150,7 @@ pub enum Kind<'a> {
         leases: usize,
         /// The count at the previous scan.
         before: usize,
-        /// Whether these should have been deleted long before.
+        /// Always false: the audit checks that deletions finish.
         overdue: bool,
     },
     /// Its host's keys do not match the leases.

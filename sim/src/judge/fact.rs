@@ -191,7 +191,7 @@ pub enum Fact<'a> {
     WriteFailed,
     /// A host scanned its keys.
     KeysLeft {
-        /// Whether a deletion is long overdue.
+        /// Always false: the audit checks that deletions finish.
         overdue: bool,
     },
     /// A host's keys do not match the leases.
@@ -265,11 +265,11 @@ pub struct End {
     pub connected: Vec<MemberId>,
     /// Whether a majority runs and is connected, so that liveness is owed.
     pub owed: bool,
-    /// Members of that majority that hang while starting or stopping.
+    /// Always empty: a member that hangs while starting or stopping fails the run before its end.
     pub unsettled: Vec<MemberId>,
-    /// A member of that majority whose host has keys of ended leases, long after it could delete them.
+    /// Always `None`: overdue deletions fail the run before its end.
     pub with_old_keys: Option<MemberId>,
-    /// The time of the last fault, repair, election or slow disk operation, or stall of a clock that the log uses.
+    /// When the last fault of that majority ended, with the operations that it delayed.
     pub stable_since: Duration,
     /// How many proposals were lost on purpose.
     pub losses: u32,

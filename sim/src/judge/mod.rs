@@ -1,9 +1,11 @@
 //! Checks a run against the guarantees of docs/SEMANTICS.md.
 
+pub(crate) mod bound;
 mod checker;
 mod cluster_event;
 mod event;
 mod fact;
+pub(crate) mod health;
 mod invariant;
 pub mod oracle;
 mod property;
@@ -13,10 +15,10 @@ mod violation;
 pub(crate) use self::checker::Registry;
 pub use self::checker::{Check, Checker, PropertyDef};
 #[doc(hidden)]
-pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent, Severity};
+pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
-pub(crate) use self::invariant::registry;
+pub(crate) use self::invariant::{entry_bytes, message_bytes, obligation, registry};
 pub use self::invariant::{Invariant, all};
 pub use self::property::Property;
 pub use self::situation::{Doing, Role, Situation};

@@ -15,7 +15,7 @@ use crate::judge::checker::{Checkers, Input, Registry};
 use crate::judge::fact::FactKind;
 use crate::judge::{
     Broken, ClusterEvent, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property,
-    Scene, Unanswered, Violation,
+    PropertyDef, Scene, Unanswered, Violation,
 };
 use crate::model::text;
 use crate::model::{Difference, State};
@@ -55,6 +55,10 @@ pub struct Oracle {
     violations: Vec<Violation>,
     /// What the log has committed.
     log: Vec<Entry>,
+    /// When each of these entries was.
+    committed_at: Vec<Duration>,
+    /// Whether a user's checker may want [`Fact::After`] for every input.
+    inspects_always: bool,
     /// Whether committed entries cannot be observed.
     logless: bool,
     /// Whether members run on a custom host that has not used the tap so far.
@@ -93,6 +97,8 @@ impl Oracle {
             judged: Judgements::default(),
             violations: Vec::new(),
             log: Vec::new(),
+            committed_at: Vec::new(),
+            inspects_always: false,
             logless: false,
             tapless: false,
             has_queue: true,
@@ -327,11 +333,21 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn report_application(&mut self, now: Duration, broken: Broken) {
+    /// Reports a violation that no event has caused.
+    pub(crate) fn report(&mut self, now: Duration, broken: Broken) {
         self.report_violation(now, NO_MEMBER, broken);
     }
 
+    /// Counts a check that was made outside of the oracle.
+    pub(crate) fn count_check(&mut self, property: PropertyDef) {
+        match Property::of_id(property.id) {
+            Some(released) => self.judged.add_one(released),
+            None => self.judged.add_open(property.id, 1),
+        }
+    }
+
     pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Scenario) {
+        self.inspects_always = registry.has_custom;
         self.invariants.iter_mut().for_each(|invariant| invariant.configure(scenario));
         self.checkers = registry.build(scenario, &mut self.judged);
     }
@@ -394,6 +410,8 @@ impl Oracle {
     fn committed(&mut self, now: Duration, entry: &Entry) {
         // An entry of a local log counts once it is durable, which only the tap shows.
         self.logless |= self.local && self.tapless && entry.proposal.is_some();
+        self.committed_at.truncate(self.log.len());
+        self.committed_at.push(now);
         self.log.push(entry.clone());
         if !self.local {
             self.agreed(now, entry);

@@ -148,6 +148,11 @@ impl Judgements {
         fixed.chain(self.open.iter().map(|(id, count)| (*id, *count)))
     }
 
+    /// The count for one property ID.
+    pub(crate) fn of(&self, id: &str) -> u64 {
+        self.by_id().find(|(other, _)| *other == id).map_or(0, |(_, count)| count)
+    }
+
     pub(super) fn add_open(&mut self, id: &'static str, count: u64) {
         *self.open.entry(id).or_default() += count;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::LeaseId;
 
-use crate::judge::{Judgements, Violation};
+use crate::judge::{Judgements, Property, Violation};
 use crate::record::coverage::MARKS;
 use crate::record::events;
 use crate::record::reach::Reach;
@@ -189,6 +189,13 @@ impl Report {
         }
     }
 
+    /// Whether the run showed that a healthy majority left nothing pending. That takes an `[ending]`, or a long time
+    /// without faults before the end.
+    #[must_use]
+    pub fn is_liveness_checked(&self) -> bool {
+        self.judged.of(LIVENESS_MARKER.id()) > 0
+    }
+
     /// When the first violation or unmet expectation occurred; without one, the end of the run.
     pub(crate) fn failed_at(&self) -> Duration {
         let violation = self.violations.first().map(|violation| violation.at);
@@ -277,6 +284,9 @@ fn with_short_words(sentence: &str) -> String {
     let words = sentence.split(' ').map(|word| shortened(word, LONGEST_WORD));
     words.collect::<Vec<_>>().join(" ")
 }
+
+/// Counted once in each run whose liveness is checked, on any host.
+pub(crate) const LIVENESS_MARKER: Property = Property::L6;
 
 /// In characters.
 const LONGEST_WORD: usize = 100;

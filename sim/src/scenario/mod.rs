@@ -58,7 +58,7 @@ pub struct Scenario {
     pub forwards: bool,
     /// How many members the group has, 1 to 7, named from 1 on.
     pub members: u8,
-    /// When it ends.
+    /// When it ends. With an `ending`, the audit follows.
     pub duration: Duration,
     /// What the members keep their leases in.
     pub store: PartName,
@@ -300,6 +300,11 @@ impl Scenario {
     /// Whether there are commands of the host.
     pub(crate) fn has_host_commands(&self) -> bool {
         self.steps.iter().any(|step| step.action.is_host_command())
+    }
+
+    /// Whether it starts the built-in clients.
+    pub(crate) fn has_recipes(&self) -> bool {
+        self.steps.iter().any(|step| step.action.injects("recipes"))
     }
 
     /// Whether its members carry out commands of the host: only the simulated host knows what they mean.

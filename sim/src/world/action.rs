@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::driver::LogEvent;
-use lessor::{LeaseId, MemberId, Request, RequestError, Response};
+use lessor::{Item, LeaseId, MemberId, Request, RequestError, Response};
 
 /// What the world wants done.
 #[derive(Debug)]
@@ -30,6 +30,12 @@ pub(crate) enum HostAction {
         step: usize,
         /// Whether to drop it.
         leaves: bool,
+    },
+    /// Watch an item at this member until the run ends, for the audit's probe of this number.
+    Watch {
+        number: usize,
+        member: MemberId,
+        item: Item,
     },
     /// Have the leader add a member to the group, or remove it, and tell when that is done.
     ChangeGroup {

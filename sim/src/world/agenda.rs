@@ -39,6 +39,10 @@ pub(super) enum Due {
     Injector(usize),
     Health,
     Ending,
+    /// The audit's probe of this number sends its next request.
+    Probe(usize),
+    /// The audit looks at what is pending.
+    Audit,
     Elect,
     Revive(MemberId),
     Client(ClientDue),

@@ -42,7 +42,7 @@ pub(super) struct Call {
     pub(super) member: MemberId,
     /// Which of its processes is asked.
     process: u64,
-    sent: Duration,
+    pub(super) sent: Duration,
     /// Where on the agenda it is given up, if it ever is.
     given_up: Option<Slot>,
     /// Whether it, or its answer, was lost on the way.
@@ -61,9 +61,22 @@ pub(super) enum Caller {
     Expect(usize),
     /// An application's client, and the number of its request.
     Client(usize, u64),
+    /// A probe of the audit.
+    Probe(usize),
+    /// The audit, to promote a standalone member.
+    Operator,
 }
 
 impl Calls {
+    pub(super) fn len(&self) -> usize {
+        self.on_their_way.len()
+    }
+
+    /// The oldest request that has reached one of these members, and awaits its response.
+    pub(super) fn oldest_at(&self, members: &[MemberId]) -> Option<&Call> {
+        self.on_their_way.values().find(|call| !call.lost && members.contains(&call.member))
+    }
+
     /// What the request of a step was answered last.
     pub(super) fn answer_of(&self, step: usize) -> AnswerKind {
         self.answers.get(&step).copied().unwrap_or(AnswerKind::None)
@@ -106,10 +119,10 @@ impl World {
         let was = match asker {
             Caller::Step(step) => self.calls.errands.get(&step).map(|errand| errand.whom),
             Caller::Lessee(number) => Some(self.herds.lessees[number].whom()),
-            Caller::Expect(_) | Caller::Client(..) => None,
+            Caller::Expect(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => None,
         };
         let counts = match asker {
-            Caller::Step(_) | Caller::Client(..) => served,
+            Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => served,
             Caller::Lessee(_) | Caller::Expect(_) => answer.is_ok(),
         };
         let elsewhere = counts && matches!(was, Some(Whom::After(_)));
@@ -118,7 +131,7 @@ impl World {
                 let lessee = &mut self.herds.lessees[number];
                 Some(lessee.answered(self.now, sent, Some((member, &answer))))
             }
-            Caller::Step(_) | Caller::Expect(_) | Caller::Client(..) => None,
+            Caller::Step(_) | Caller::Expect(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => None,
         };
         let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
         let by = by(&scenario.steps, &clients, asker, next.map_or("", |next| next.label));
@@ -138,6 +151,8 @@ impl World {
                 }
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
+            Caller::Probe(number) => self.probe_answered(number, answer),
+            Caller::Operator => {}
             Caller::Expect(position) => self.judge_remaining(position, answer),
             Caller::Lessee(number) => self.plan_lessee(number, next.and_then(|next| next.at)),
         }
@@ -151,7 +166,7 @@ impl World {
         self.actions.push_back(HostAction::GiveUp(call));
         let next = match asker {
             Caller::Lessee(number) => Some(self.herds.lessees[number].gave_up(self.now, member)),
-            Caller::Step(_) | Caller::Client(..) => None,
+            Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => None,
             Caller::Expect(_) => unreachable!("an expectation waits for ever"),
         };
         let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
@@ -163,7 +178,8 @@ impl World {
                 self.plan_lessee(number, next.and_then(|next| next.at));
             }
             // It has its own timer.
-            Caller::Client(..) => {}
+            Caller::Client(..) | Caller::Operator => {}
+            Caller::Probe(number) => self.probe_answered(number, &Err(RequestError::Unknown)),
             Caller::Step(step) | Caller::Expect(step) => {
                 self.calls.answers.insert(step, AnswerKind::Unknown);
                 if let Some(errand) = self.calls.errands.get_mut(&step) {
@@ -354,7 +370,7 @@ impl World {
     /// and promote or demote callers are local to the member.
     fn goes_by_link(&self, asker: Caller, request: &Request) -> bool {
         match asker {
-            Caller::Step(_) | Caller::Client(..) => {
+            Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => {
                 !matches!(request, Request::Promote | Request::Demote)
             }
             Caller::Lessee(number) => !self.herds.lessees[number].wants_guard(),
@@ -385,8 +401,8 @@ impl World {
                 scenario::Action::Fault(_) => None,
             },
             Caller::Lessee(number) => Some(self.herds.lessees[number].patience()),
-            Caller::Client(..) => Some(self.client_timeout()),
-            Caller::Expect(_) => None,
+            Caller::Client(..) | Caller::Probe(_) => Some(self.client_timeout()),
+            Caller::Expect(_) | Caller::Operator => None,
         }
     }
 }
@@ -421,6 +437,9 @@ fn by<'a>(
         Caller::Client(client, _) => {
             judge::Asker::Step { lessee: Some(&clients[client]), member: None, line: 0 }
         }
+        Caller::Probe(_) | Caller::Operator => {
+ judge::Asker::Step { lessee: Some("audit"), member: None, line: 0 }
+}
         Caller::Expect(_) => judge::Asker::Expectation,
         Caller::Step(step) => match &steps[step].action {
             scenario::Action::Ask { lessee, member, .. } => {

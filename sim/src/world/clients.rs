@@ -11,7 +11,7 @@ use super::agenda::{ClientDue, Due};
 use super::calls::Caller;
 use super::{Phase, World};
 use crate::generate::draw::Draw;
-use crate::judge::{Broken, ClusterEvent, RecipeEvent};
+use crate::judge::{ClusterEvent, RecipeEvent};
 use crate::model::clock::Clock;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
 
@@ -20,6 +20,8 @@ mod faults;
 #[derive(Default)]
 pub(super) struct Clients {
     pub(super) names: std::sync::Arc<[String]>,
+    /// Whether they are a user's, rather than the built-in ones.
+    pub(super) are_of_user: bool,
     /// Empty until they are started.
     all: Vec<ClientState>,
     /// Faults that wait for their window.
@@ -55,7 +57,13 @@ impl World {
         self.clients.names = names.into();
     }
 
-    pub(crate) fn start_clients(&mut self) {
+    /// Starts a user's clients.
+    pub(crate) fn start_application(&mut self) {
+        self.clients.are_of_user = true;
+        self.start_clients();
+    }
+
+    pub(super) fn start_clients(&mut self) {
         if !self.clients.all.is_empty() {
             return;
         }
@@ -148,13 +156,6 @@ impl World {
         );
     }
 
-    /// An invariant of the application does not hold.
-    pub(crate) fn application_fails(&mut self, broken: Broken) {
-        if !self.has_ended() {
-            self.watch.oracle.report_application(self.now, broken);
-            self.watch.write_violations(self.now);
-        }
-    }
 
     pub(crate) fn application_ends(&mut self, state: String) {
         self.watch.recorder.record(self.now, None, "state", state);

@@ -26,12 +26,8 @@ pub(super) struct Deployment {
     pub(super) leaving: BTreeSet<MemberId>,
     /// Each with its end.
     pub(super) conditions: Vec<(MemberId, Condition, Duration)>,
-    /// Whether a fault without a duration has struck since the last health sample.
-    pub(super) is_disturbed: bool,
-    /// As of the last health sample.
-    pub(super) is_unimpaired: bool,
-    /// While a new address may be unreplicated: since when the cluster has been calm.
-    pub(super) new_address: Option<Duration>,
+    /// Whether an address may be unreplicated, because the cluster has not been healthy for long since it changed.
+    pub(super) has_new_address: bool,
 }
 
 /// A store from which a cluster can be bootstrapped.
@@ -58,9 +54,7 @@ impl Deployment {
             changing: Vec::new(),
             leaving: BTreeSet::new(),
             conditions: Vec::new(),
-            is_disturbed: false,
-            is_unimpaired: false,
-            new_address: Some(Duration::ZERO),
+            has_new_address: true,
         }
     }
 }
@@ -77,7 +71,7 @@ impl World {
 
     /// Whether a member that was just removed may stay up for a moment, without changing what the cluster owes.
     pub(crate) fn lets_removed_member_linger(&self) -> bool {
-        self.tuning().linger && self.deployment.is_unimpaired && self.phase == Phase::Faulty
+        self.tuning().linger && self.vitals.is_unimpaired() && self.phase == Phase::Faulty
     }
 
     pub(crate) fn is_running(&self, member: MemberId, process: u64) -> bool {
@@ -91,8 +85,8 @@ impl World {
     /// An operator lists current addresses until the cluster has had time to replicate them. After that a voter lists
     /// only the founders, at their first addresses, and depends on the log.
     pub(crate) fn configured_members(&self, member: MemberId) -> Vec<(MemberId, String)> {
-        let Deployment { founders, voters, new_address, .. } = &self.deployment;
-        let is_current = new_address.is_some() || !voters.contains(&member);
+        let Deployment { founders, voters, has_new_address, .. } = &self.deployment;
+        let is_current = *has_new_address || !voters.contains(&member);
         // A founder's list defines the cluster.
         let lists_all = is_current && !founders.contains(&member);
         let all = self
@@ -177,7 +171,7 @@ impl World {
             Operation::ResetConnections => self.machines.of_mut(member).reset_at = self.now,
             Operation::Move => {
                 self.machines.of_mut(member).moves += 1;
-                self.deployment.new_address = Some(self.now);
+                self.deployment.has_new_address = true;
             }
             Operation::Rebuild { from_backup } => {
                 self.actions.push_back(HostAction::Rebuild { member, from_backup });

@@ -40,8 +40,8 @@ impl World {
             return;
         }
         let mut able: Vec<_> = self.members().filter(|m| self.can_lead(*m)).collect();
+        // Otherwise a member that cannot win could be drawn any number of times, and L7 would have no bound.
         if self.phase != Phase::Faulty
-            && self.now >= self.stable_since + RANDOM_CANDIDATES
             && let Some(raft) = self.log.modelled()
         {
             let longest = able.iter().map(|member| raft.last_of(*member)).max();
@@ -74,6 +74,3 @@ impl World {
 
 /// In the ending, a member is elected after this long without a leader, or up to twice as long.
 const ELECTION: Duration = Duration::from_secs(2);
-/// After this long without a leader in the ending, only the most up-to-date members stand. Otherwise one that cannot
-/// win could be drawn any number of times, and L7 would have no bound.
-const RANDOM_CANDIDATES: Duration = Duration::from_secs(10);

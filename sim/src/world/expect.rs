@@ -3,11 +3,11 @@
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::calls::Caller;
-use super::{Phase, World};
-use crate::judge::{End, Kind};
+use super::World;
+use crate::judge::Kind;
 use crate::model::text;
 use crate::record::report::Unmet;
-use crate::scenario::{self, AtMoment, Expectation, FaultKind};
+use crate::scenario::{self, AtMoment, Expectation};
 
 impl World {
     pub(super) fn expect(&mut self, position: usize) {
@@ -39,8 +39,7 @@ impl World {
             }
             AtMoment::Primary(expected) => {
                 // A deposed one that is cut off does not know; the log does.
-                let leader =
-                    self.log.leader().filter(|leader| self.watch.oracle.is_primary(*leader));
+                let leader = self.primary();
                 let words =
                     leader.map_or("no member".to_owned(), |leader| format!("member {leader}"));
                 (leader == *expected, format!("{words} is primary"))
@@ -130,38 +129,10 @@ impl World {
         self.findings.unmet.push(Unmet { line, at: self.now, lease, words });
     }
 
-    pub(super) fn end(&mut self) {
-        let owed = self.is_owed();
-        self.phase = Phase::Over;
+    /// Checks what the scenario expects of its whole duration.
+    pub(super) fn check_expectations(&mut self) {
         self.judge_answers();
         self.judge_expired();
-        let leads =
-            |leader: &MemberId| self.can_lead(*leader) && self.watch.oracle.is_primary(*leader);
-        let leader = self.log.leader().filter(leads);
-        let core = self.core().into_iter();
-        let connected = leader.map_or(Vec::new(), |leader| {
-            core.filter(|member| self.hears(leader, *member)).collect()
-        });
-        let log = self.scenario.log;
-        let change = log.commit + log.apply + log.confirm + self.scenario.disks.latency;
-        let losses = self.injected.effective(FaultKind::Lose);
-        let limited = self.deployment.conditions.iter().map(|(.., until)| self.now.min(*until));
-        // A slow disk operation outlasts the fault under which it began.
-        let slow = self.core().into_iter().map(|member| self.machines.of(member).slow_until);
-        let limited = limited.chain(slow.map(|until| self.now.min(until)));
-        let end = End {
-            owed,
-            unsettled: self.unsettled(),
-            with_old_keys: self.core().into_iter().find(|member| self.keys_are_overdue(*member)),
-            primary: leader,
-            connected,
-            stable_since: limited.fold(self.stable_since.max(self.clocks_stand_until), Ord::max),
-            clock: leader.map_or(lessor::Instant::ZERO, |leader| self.clock(leader).read(self.now)),
-            losses: u32::try_from(losses).unwrap_or(u32::MAX),
-            unanswered: Vec::new(),
-            latency: 4 * change + self.round_trips(),
-        };
-        self.emit(None, Kind::Ended(&end));
         for (_, machine) in self.machines.iter() {
             if let Some(crashing) = machine.crashing {
                 let location = self.scenario.steps[crashing.step].location();

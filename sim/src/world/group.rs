@@ -65,13 +65,14 @@ impl World {
         self.deployment.voters.remove(&member);
         self.deployment.changing.push(member);
         self.deployment.leaving.extend((!joins).then_some(member));
-        self.deployment.new_address = Some(self.now);
+        self.deployment.has_new_address = true;
+        self.vitals.reconfigured_at = self.now;
         self.actions.push_back(HostAction::ChangeGroup { member, joins, after });
     }
 
     /// The group has taken a member in, or let it go, whose machine is not needed any more then.
     pub(crate) fn group_changed(&mut self, member: MemberId, joins: bool) {
-        self.stable_since = self.now;
+        self.vitals.reconfigured_at = self.now;
         let changing = &mut self.deployment.changing;
         changing
             .remove(changing.iter().position(|other| *other == member).expect("it was requested"));
@@ -87,6 +88,7 @@ impl World {
             self.end_process(member);
             self.machines.of_mut(member).process = Process::Gone;
         }
+        self.update_health();
     }
 }
 

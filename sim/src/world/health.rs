@@ -1,124 +1,182 @@
-//! Decides from the active faults alone which members of a Raft cluster are healthy.
+//! Keeps the [health record](HealthRecord) in step with the faults, and shows it to the checkers of a Raft cluster.
 
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{Entry, MemberId};
 use lessor_raft::Remedy;
 
 use super::World;
 use super::machine::Process;
 use crate::env::active_faults::Link;
 use crate::fault::Condition;
-use crate::judge::{ClusterEvent, Health, Severity};
-use crate::scenario::FaultKind;
+use crate::judge::bound::{Bounds, Promise};
+use crate::judge::health::{HealthRecord, Part, parts_of};
+use crate::judge::{ClusterEvent, Health, entry_bytes, message_bytes};
+use crate::scenario::{FaultKind, Scenario};
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// A disk operation that takes this long is a failure that the cluster must route around.
 pub(super) const HANG: Duration = Duration::from_secs(5);
-/// Covers a handshake timeout at the old address, a round of gossip and a commit.
-const REPLICATION_TIME: Duration = Duration::from_secs(4);
+
+/// The health record, and what was last derived from it.
+pub(super) struct Vitals {
+    pub(super) record: HealthRecord,
+    pub(super) bounds: Bounds,
+    /// When a membership change was last requested or completed.
+    pub(super) reconfigured_at: Duration,
+    committed_bytes: u64,
+    /// The start of the healthy period in which the cluster last settled, with its followers' disks left out.
+    settled_in: Option<Duration>,
+    last: Health,
+}
+
+impl Vitals {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        Self {
+            record: HealthRecord::new(scenario.members),
+            bounds: Bounds::new(scenario),
+            reconfigured_at: Duration::ZERO,
+            committed_bytes: 0,
+            settled_in: None,
+            last: Health::default(),
+        }
+    }
+
+    /// Whether all members were healthy at the last sample.
+    pub(super) fn is_unimpaired(&self) -> bool {
+        self.last.unimpaired_since.is_some()
+    }
+}
 
 impl World {
-    pub(super) fn sample_health(&mut self) {
-        if !self.scenario.runs_raft_host() {
-            return;
+    /// Call it after each change of the active faults.
+    pub(super) fn update_health(&mut self) {
+        let members: Vec<_> = self.members().collect();
+        for part in parts_of(&members) {
+            let is_faulty = self.is_faulty(part);
+            self.vitals.record.set_faulty(self.now, part, is_faulty);
         }
-        let primary = self.log.leader().filter(|leader| self.watch.oracle.is_primary(*leader));
-        let is_disturbed = std::mem::take(&mut self.deployment.is_disturbed);
-        let responsive: Vec<_> =
-            self.members().filter(|member| !is_disturbed && self.is_responsive(*member)).collect();
-        let quorum = self.healthy_quorum(&responsive);
+        if self.scenario.runs_raft_host() {
+            let health = self.cluster_health(&members);
+            self.observe_cluster(None, &ClusterEvent::Health(&health));
+            self.vitals.last = health;
+        }
+    }
+
+    /// A fault without a duration strikes this part, or delays one of its operations.
+    pub(super) fn impair(&mut self, part: Part, delay: Duration) {
+        self.vitals.record.impair(part, self.now.saturating_add(delay));
+        if self.scenario.runs_raft_host() && !self.vitals.last.quorum.is_empty() {
+            self.update_health();
+        }
+    }
+
+    /// A fault strikes the whole cluster.
+    pub(super) fn disturb_cluster(&mut self) {
+        self.vitals.record.disturb(self.now);
+        self.update_health();
+    }
+
+    /// A Raft member that recovers may have to receive the whole log.
+    pub(super) fn count_committed(&mut self, entry: &Entry) {
+        if self.scenario.runs_raft_host() {
+            let message_bytes = message_bytes(self.tuning().max_log_bytes);
+            let Vitals { record, bounds, committed_bytes: bytes, .. } = &mut self.vitals;
+            *bytes += entry_bytes(entry.proposal.as_ref());
+            record.set_catch_up(bounds.of(Promise::Transfer { bytes: *bytes, message_bytes }));
+        }
+    }
+
+    /// From when on these members are healthy and their membership is settled; `None` while a fault is active.
+    pub(super) fn healthy_since(&self, members: &[MemberId]) -> Option<Duration> {
+        Some(self.vitals.record.healthy_since(members)?.max(self.vitals.reconfigured_at))
+    }
+
+    fn is_faulty(&self, part: Part) -> bool {
+        let lasting = &self.injected.lasting;
+        match part {
+            Part::Process(member) => {
+                let machine = self.machines.of(member);
+                // A process that ends without a fault or a request to stop is a violation.
+                !machine.is_started()
+                    || machine.is_failing
+                    || machine.paused
+                    || machine.has_lost_its_log
+                    || !machine.clock_deficit(self.now).is_zero()
+                    || self.refuses_connections(member)
+                    || PROCESS_FAULTS.iter().any(|kind| lasting.has(*kind, member))
+            }
+            Part::Disk(member) => {
+                lasting.has(FaultKind::SlowDisk, member)
+                    || lasting.has(FaultKind::HoldStore, member)
+                    || self.cannot_spool(member)
+                    || self.conditions(member).any(|it| matches!(it, Condition::DiskThroughput(_)))
+            }
+            Part::Bandwidth(member) => {
+                self.conditions(member).any(|it| matches!(it, Condition::Bandwidth(_)))
+            }
+            Part::Link { from, to } => lasting.link(from, to) != Link::default(),
+        }
+    }
+
+    fn cluster_health(&mut self, members: &[MemberId]) -> Health {
+        let now = self.now;
+        let primary = self.primary();
+        let quorum = self.healthy_quorum();
+        let Vitals { record, bounds, last, .. } = &self.vitals;
+        let is_same = !last.quorum.is_empty() && last.quorum.iter().all(|it| quorum.contains(it));
+        let quorum_since = if is_same { last.quorum_since.max(record.disturbed_at()) } else { now };
+
         let is_mixed = self.tuning().legacy.is_some();
-        let is_faulty =
-            is_mixed || responsive.len() < self.machines.len() || !self.are_linked(&responsive);
-        let is_impaired =
-            |member: &MemberId| self.is_throttled(*member) || self.has_slow_disk(*member);
-        let is_unimpaired = !is_faulty && !responsive.iter().any(is_impaired);
-        self.deployment.is_unimpaired = is_unimpaired;
-        let severity = if is_faulty {
-            Severity::Faulty
-        } else if !self.deployment.changing.is_empty()
-            || responsive.iter().any(|member| self.is_throttled(*member))
-            || primary.is_none_or(|primary| self.has_slow_disk(primary))
-        {
-            Severity::Connected
-        } else if responsive.iter().any(|member| self.has_slow_disk(*member)) {
-            Severity::SlowFollowers
-        } else {
-            Severity::Calm
-        };
-        let since = self
-            .deployment
-            .new_address
-            .map(|since| if severity == Severity::Calm { since } else { self.now });
-        self.deployment.new_address = since.filter(|since| self.now < *since + REPLICATION_TIME);
-        let severity = if severity != Severity::Faulty && self.may_dial_old_address() {
-            Severity::Connected
-        } else {
-            severity
-        };
-        let is_alone = |member: &MemberId| {
-            !self.machines.members().any(|other| other != *member && self.hears(*member, other))
-        };
+        let is_whole = !is_mixed && members.iter().all(|member| !self.is_stopping(*member));
+        let so_far = |since: Option<Duration>| since.filter(|since| is_whole && *since <= now);
+        let calm_since =
+            so_far(self.healthy_since(members)).filter(|_| self.deployment.changing.is_empty());
+        let has_lasted = |promise| calm_since.is_some_and(|at| now >= at + bounds.of(promise));
         let voters = &self.deployment.voters;
-        let cut_off = voters.iter().copied().filter(is_alone).collect();
+        let is_settled = voters.len() >= 3 && has_lasted(Promise::Settling);
+        let has_addresses = has_lasted(Promise::Failover);
+
+        let is_of_follower = |part| matches!(part, Part::Disk(member) if Some(member) != primary);
+        let period = so_far(record.healthy_since_except(members, is_of_follower))
+            .map(|since| since.max(self.vitals.reconfigured_at));
+        let settled_in = if is_settled { period } else { self.vitals.settled_in };
+
         // The operator waits before it removes a member that has lost its log.
         let is_leaving = |member| {
             self.deployment.leaving.contains(&member) && !self.machines.of(member).has_lost_its_log
         };
-        let is_removal_due = matches!(self.deployment.changing[..], [member] if is_leaving(member))
-            && quorum.len() + 1 == self.machines.len()
-            && primary.is_some_and(|primary| quorum.contains(&primary));
+        let is_alone = |member: &MemberId| {
+            !members.iter().any(|other| other != member && self.hears(*member, *other))
+        };
         let health = Health {
+            is_removal_due: matches!(self.deployment.changing[..], [member] if is_leaving(member))
+                && quorum.len() + 1 == members.len(),
             quorum,
-            severity,
-            is_disturbed,
+            quorum_since,
             primary,
-            cut_off,
+            disturbed_at: record.disturbed_at(),
+            connected_since: so_far(record.connected_since(members)),
+            unimpaired_since: so_far(record.healthy_since(members)),
+            is_settled,
+            is_stable: period.is_some() && period == settled_in,
+            cut_off: voters.iter().copied().filter(is_alone).collect(),
             voters: voters.len(),
             changing: self.deployment.changing.len(),
+            transfer: record.catch_up(),
             max_log_bytes: self.tuning().max_log_bytes,
-            is_unimpaired,
-            is_removal_due,
-            has_streams: self.has_streams(),
             is_mixed,
         };
-        self.observe_cluster(None, &ClusterEvent::Health(&health));
-    }
-
-    /// A member that has just started tries the configured address of a peer first, even if that peer has moved.
-    fn may_dial_old_address(&self) -> bool {
-        self.machines.iter().any(|(_, machine)| machine.moves > 0)
-            && self.machines.iter().any(|(_, machine)| self.now < machine.since + REPLICATION_TIME)
-    }
-
-    /// A registered fault has struck. The checkers learn of it now, and again with the next sample.
-    pub(super) fn disturb_cluster(&mut self) {
-        if !std::mem::replace(&mut self.deployment.is_disturbed, true) {
-            self.sample_health();
-            self.deployment.is_disturbed = true;
-        }
+        self.vitals.settled_in = settled_in;
+        self.deployment.has_new_address &= !has_addresses;
+        health
     }
 
     /// The largest set of healthy, connected voters, if it is a majority however the changes in progress end.
-    fn healthy_quorum(&self, responsive: &[MemberId]) -> Vec<MemberId> {
+    pub(super) fn healthy_quorum(&self) -> Vec<MemberId> {
         let voters = &self.deployment.voters;
-        let is_healthy = |member: &MemberId| {
-            voters.contains(member) && !self.has_slow_disk(*member) && !self.is_throttled(*member)
-        };
-        let healthy: Vec<_> = responsive.iter().copied().filter(is_healthy).collect();
-        let mut quorum = Vec::new();
-        for mask in (1..1_u32 << healthy.len()).rev() {
-            if mask.count_ones() as usize > quorum.len() {
-                let subset: Vec<_> = (0..healthy.len())
-                    .filter(|at| mask >> at & 1 == 1)
-                    .map(|at| healthy[at])
-                    .collect();
-                if self.are_linked(&subset) {
-                    quorum = subset;
-                }
-            }
-        }
+        let staying: Vec<_> = voters.iter().copied().filter(|it| !self.is_stopping(*it)).collect();
+        let mut quorum = self.vitals.record.largest_healthy_set(self.now, &staying);
         let may_vote = |member: &MemberId| {
             // A new member must not vote before it has the state.
             let has_state = self.deployment.founders.contains(member)
@@ -139,33 +197,8 @@ impl World {
         quorum
     }
 
-    fn is_responsive(&self, member: MemberId) -> bool {
-        let machine = self.machines.of(member);
-        let has = |kind| self.injected.lasting.has(kind, member);
-        machine.process == Process::Up
-            && !(machine.paused || machine.has_lost_its_log || machine.clock_stepped_back)
-            && !(has(FaultKind::Starve)
-                || has(FaultKind::Drift)
-                || has(FaultKind::FullDisk)
-                || self.refuses_connections(member))
-    }
-
-    fn has_slow_disk(&self, member: MemberId) -> bool {
-        let has = |kind| self.injected.lasting.has(kind, member);
-        has(FaultKind::SlowDisk)
-            || has(FaultKind::HoldStore)
-            || self.now < self.machines.of(member).slow_until
-            || self.conditions(member).any(|it| matches!(it, Condition::DiskThroughput(_)))
-            || self.cannot_spool(member)
-    }
-
-    fn is_throttled(&self, member: MemberId) -> bool {
-        self.conditions(member).any(|it| matches!(it, Condition::Bandwidth(_)))
-    }
-
-    fn are_linked(&self, members: &[MemberId]) -> bool {
-        let is_clear = |from, to| self.injected.lasting.link(from, to) == Link::default();
-        members.iter().all(|from| members.iter().all(|to| is_clear(*from, *to)))
+    fn is_stopping(&self, member: MemberId) -> bool {
+        self.machines.of(member).process == Process::Stopping
     }
 
     /// A process of a member is about to end with an error.
@@ -188,3 +221,14 @@ impl World {
         }
     }
 }
+
+/// The lasting faults that impair a member's process, its clock or its host.
+const PROCESS_FAULTS: [FaultKind; 7] = [
+    FaultKind::Starve,
+    FaultKind::Drift,
+    FaultKind::FullDisk,
+    FaultKind::Subscribe,
+    FaultKind::RefuseDeletion,
+    FaultKind::LoseRequests,
+    FaultKind::LoseAnswers,
+];

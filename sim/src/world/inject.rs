@@ -7,11 +7,12 @@ use lessor::MemberId;
 use rand_chacha::rand_core::Rng;
 
 use super::agenda::Due;
-use super::machine::{Crashing, Medium, Process};
+use super::machine::{Crashing, Machine, Medium, Process};
 use super::{HostAction, World};
 use crate::env::creation::create_at_once;
 use crate::env::journal::last_record_offset;
 use crate::env::raft::Raft;
+use crate::judge::health::Part;
 use crate::judge::{Doing, Exchange, Kind, OverBy, Situation};
 use crate::model::text;
 use crate::scenario::{
@@ -164,9 +165,8 @@ impl World {
     /// A fault that lasts has lasted long enough.
     pub(super) fn over(&mut self, step: usize) {
         if let Some(fault) = self.injected.lasting.end(step) {
-            self.stable_since = self.now;
             self.emit(None, Kind::Over { step, fault: &fault, why: OverBy::Time });
-            self.weather_changed();
+            self.faults_changed();
         }
     }
 
@@ -187,15 +187,15 @@ impl World {
             for packet in machine.inbox.drain(..) {
                 self.agenda.plan(self.now + delay, Due::Arrive(packet, process));
             }
-            self.stable_since = self.now;
             self.emit(Some(member), Kind::Resumed);
             self.actions.push_back(HostAction::Resume(member));
             self.order(|raft, now| raft.pause(now, member, false));
+            self.update_health();
         }
     }
 
-    /// Makes of links, disks and clocks what the lasting faults say.
-    pub(super) fn weather_changed(&mut self) {
+    /// Applies the lasting faults to links, disks and clocks.
+    pub(super) fn faults_changed(&mut self) {
         self.order(Raft::reconnected);
         for member in self.members() {
             let full = self.injected.lasting.has(FaultKind::FullDisk, member);
@@ -213,12 +213,14 @@ impl World {
                 self.emit(Some(member), Kind::ClockUnsteady { ahead });
             }
         }
+        self.update_health();
     }
 
     pub(super) fn restart(&mut self, member: MemberId) {
         self.emit(Some(member), Kind::Restarted);
         self.machines.of_mut(member).power_on();
         self.boot(member);
+        self.update_health();
     }
 
     /// A member's machine gets another disk: an empty one, or one with what was copied of its own.
@@ -254,13 +256,14 @@ impl World {
     ) -> HasEffect {
         self.tell(member, fault, words);
         self.injected.lasting.begin(step, fault.clone());
-        self.weather_changed();
+        self.faults_changed();
         HasEffect::Later
     }
 
     // The log.
 
     fn elect(&mut self, member: MemberId) -> HasEffect {
+        self.vitals.record.disturb(self.now);
         self.injected.campaigns(member, true);
         self.order(|raft, now| raft.elect(now, member));
         HasEffect::Later
@@ -270,6 +273,7 @@ impl World {
         if self.log.leader().is_none() {
             return HasEffect::Never;
         }
+        self.vitals.record.disturb(self.now);
         self.order(Raft::depose);
         HasEffect::Now
     }
@@ -338,6 +342,7 @@ impl World {
         let machine = self.machines.of_mut(member);
         machine.since = self.now;
         machine.process = Process::Stopping;
+        self.vitals.record.impair(Part::Process(member), self.now);
         HasEffect::Now
     }
 
@@ -434,7 +439,7 @@ impl World {
             format!("the links of member {member} work")
         });
         self.tell(None, fault, &words);
-        self.weather_changed();
+        self.faults_changed();
         HasEffect::Now
     }
 
@@ -538,14 +543,11 @@ impl World {
         let (step, Signed { span: Span(by), back }) = (Some(by), by);
         let (way, span) = (if back { "back" } else { "ahead" }, text::span(by));
         self.tell(Some(member), fault, &format!("its clock steps {way} by {span}"));
-        self.deployment.is_disturbed = true;
-        self.machines.of_mut(member).clock_stepped_back |= back;
-        let clock = &mut self.machines.of_mut(member).clock;
+        self.impair(Part::Process(member), Duration::ZERO);
+        let Machine { clock, highest_reading, .. } = self.machines.of_mut(member);
+        *highest_reading = clock.read(self.now).max(*highest_reading);
         clock.step(self.now, by, back);
         let ppm = clock.ppm();
-        if back && self.log.modelled().is_none() {
-            self.clocks_stand_until = self.clocks_stand_until.max(self.now) + by;
-        }
         self.emit(Some(member), Kind::ClockSet { ppm, step });
         self.emit(Some(member), Kind::ClockUnsteady { ahead: !back });
         if self.machines.is_up(member) { HasEffect::Now } else { HasEffect::Never }

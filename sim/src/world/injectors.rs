@@ -94,7 +94,6 @@ impl World {
             }
             if has_effect && !is_harmless {
                 self.disturb_cluster();
-                self.stable_since = self.now;
             }
             for action in context.actions {
                 active.actions += 1;

@@ -11,6 +11,7 @@ use super::{HostAction, World};
 use crate::env::active_faults::Link;
 use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
+use crate::judge::health::Part;
 use crate::judge::{Disturbance, Kind};
 use crate::scenario::{Fault, NetworkSettings};
 
@@ -108,10 +109,12 @@ impl World {
         let noise = |fault: &Fault| matches!(fault, Fault::Noise { .. });
         if self.links.loses(link) {
             self.disturb(&packet, Disturbance::Lost);
+            self.impair(Part::Link { from, to }, Duration::ZERO);
             return self.injected.meets(noise);
         }
         if !link.slower.is_zero() {
             self.disturb(&packet, Disturbance::Slowed);
+            self.impair(Part::Link { from, to }, link.slower);
             self.injected.meets(|fault| fault.slows(from, to));
         }
         if self.links.doubles(link) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{Instant, MemberId};
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::packet::Packet;
@@ -39,8 +39,6 @@ pub(super) struct Machine {
     pub(super) committing: u32,
     /// How many of them an aborted engine left to the current one.
     pub(super) inherited: u32,
-    /// Since when there are some.
-    pub(super) busy_since: Duration,
     /// Whether one of them has failed, of which its engine does not know yet.
     pub(super) write_failed: bool,
     pub(super) process: Process,
@@ -56,87 +54,26 @@ pub(super) struct Machine {
     pub(super) since: Duration,
     /// A power cut that waits.
     pub(super) crashing: Option<Crashing>,
-    pub(super) keys: KeysLeft,
+    /// Of how many ended leases its host still has keys.
+    pub(super) undeleted_leases: usize,
     /// How often its address has changed.
     pub(super) moves: u32,
     /// Connections older than this break at their next write.
     pub(super) reset_at: Duration,
-    /// When the slow disk operations in flight end, and those of them that count as a hang.
-    pub(super) slow_until: Duration,
     /// When its engine's last wait for a processor ends.
     pub(super) starved_until: Duration,
+    /// When its disk operation that counts as a hang ends.
     pub(super) hung_until: Duration,
     /// The bytes whose writing was already timed.
     pub(super) bytes_timed: u64,
-    pub(super) clock_stepped_back: bool,
+    /// The most that its clock showed to this process before a step.
+    pub(super) highest_reading: Instant,
+    /// Whether a write has failed, or its log, so that its process is about to end.
+    pub(super) is_failing: bool,
 }
 
-/// The keys of a member's host whose leases have ended, and when the host must be asked again to delete them: a second
-/// after it has refused, then after twice the time for each attempt that deletes nothing.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct KeysLeft {
-    /// Of how many leases there are some.
-    pub(super) leases: usize,
-    in_vain: u32,
-    next: Option<Duration>,
-    /// The next attempt is not planned yet.
-    are_new: bool,
-    /// An attempt is under way.
-    tries: bool,
-    /// How often other work was under way when the attempt was to begin.
-    gave_way: u32,
-}
 
-impl KeysLeft {
-    pub(super) fn are_tried(&mut self) {
-        self.tries = true;
-    }
 
-    /// A commit or an attempt leaves some of so many leases. Its engine learns it when that has ended.
-    pub(super) fn are_of(&mut self, leases: usize) {
-        if leases == 0 {
-            *self = Self::default();
-            return;
-        }
-        if std::mem::take(&mut self.tries) {
-            self.in_vain = if leases < self.leases { 0 } else { self.in_vain + 1 };
-            (self.next, self.gave_way) = (None, 0);
-        }
-        self.leases = leases;
-        self.are_new = self.next.is_none();
-    }
-
-    /// The store has done some work from `began` until now. An attempt that was to begin meanwhile begins now; but it
-    /// must not give way again and again.
-    pub(super) fn work_ends(&mut self, began: Duration, now: Duration) {
-        let was_due = |next: &Duration| began <= *next + A_MOMENT && *next < now;
-        if std::mem::take(&mut self.are_new) {
-            self.next = Some(now + self.wait());
-        } else if self.next.as_ref().is_some_and(was_due) && self.gave_way < MOST_GIVEN_WAY {
-            self.next = Some(now);
-            self.gave_way += 1;
-        }
-    }
-
-    /// The process that knew when to try again is gone.
-    pub(super) fn are_forgotten(&mut self) {
-        *self = Self { leases: self.leases, ..Self::default() };
-    }
-
-    /// By when the next attempt must have begun if nothing goes wrong after `calm`.
-    pub(super) fn due(&self, calm: Duration) -> Option<Duration> {
-        self.next.map(|next| next.max(calm) + self.wait() / 20 + Duration::from_millis(500))
-    }
-
-    fn wait(&self) -> Duration {
-        Duration::from_secs(300.min(1 << self.in_vain.min(9)))
-    }
-}
-
-/// How much later than here an engine may think that it is time for the next attempt.
-const A_MOMENT: Duration = Duration::from_millis(100);
-/// How often one may give way to other work.
-const MOST_GIVEN_WAY: u32 = 3;
 
 /// How far a member's process is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -240,7 +177,6 @@ impl Machine {
             heard_by: BTreeSet::new(),
             committing: 0,
             inherited: 0,
-            busy_since: Duration::ZERO,
             write_failed: false,
             process: Process::Down,
             paused: false,
@@ -249,16 +185,16 @@ impl Machine {
             processes: 0,
             since: Duration::ZERO,
             crashing: None,
-            keys: KeysLeft::default(),
+            undeleted_leases: 0,
             has_lost_its_log: false,
             log_fails: false,
             moves: 0,
             reset_at: Duration::ZERO,
-            slow_until: Duration::ZERO,
             starved_until: Duration::ZERO,
             hung_until: Duration::ZERO,
             bytes_timed: 0,
-            clock_stepped_back: false,
+            highest_reading: Instant::ZERO,
+            is_failing: false,
         }
     }
 
@@ -270,6 +206,11 @@ impl Machine {
     /// Whether its process takes requests.
     pub(super) fn is_up(&self) -> bool {
         matches!(self.process, Process::Up | Process::Stopping)
+    }
+
+    /// For how long its process's time will stand still, because its clock has stepped back.
+    pub(super) fn clock_deficit(&self, now: Duration) -> Duration {
+        self.highest_reading.saturating_since(self.clock.read(now))
     }
 
     /// Whether bits have flipped on its disk.
@@ -303,7 +244,7 @@ impl Machine {
     /// Its process ends at once, and what that had begun does not go on.
     pub(super) fn loses_its_process(&mut self) {
         self.committing = 0;
-        (self.slow_until, self.hung_until) = (Duration::ZERO, Duration::ZERO);
+        self.hung_until = Duration::ZERO;
         self.starved_until = Duration::ZERO;
         self.write_failed = false;
     }

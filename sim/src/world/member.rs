@@ -1,6 +1,6 @@
 //! What goes in and out of a member, as its host shows it.
 
-use lessor::{Instant, Member, MemberId, MemberInput, Output};
+use lessor::{Instant, Member, MemberId, MemberInput, Output, Request};
 
 use super::World;
 use super::report::Unseen;
@@ -20,6 +20,9 @@ impl World {
             self.injected.meets_member(FaultKind::Subscribe, member);
         }
         self.emit_at(clock, member, Kind::Input(input));
+        if let MemberInput::Request { request: Request::Promote | Request::Demote, .. } = input {
+            self.disturb_cluster();
+        }
     }
 
     /// A member has handled an input.

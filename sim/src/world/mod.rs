@@ -16,7 +16,7 @@ use crate::env::disk::FaultyDisk;
 use crate::env::lessee::Lessee;
 use crate::env::packet::Content;
 use crate::env::raft::{Note, Raft};
-use crate::judge::{Event, Kind, OverBy, Registry, Role};
+use crate::judge::{Broken, Event, Kind, OverBy, Registry, Role};
 use crate::model::clock::Clock;
 use crate::record::events::{Detail, EventLog};
 use crate::record::recorder::WithRole;
@@ -24,11 +24,13 @@ use crate::record::trace::Focus;
 use crate::scenario::{self, Expectation, FaultKind, PartName, Scenario};
 
 use self::agenda::{Agenda, Due};
+use self::audit::Audit;
 use self::calls::Calls;
 use self::clients::Clients;
 use self::deployment::Deployment;
 use self::elections::Elections;
 use self::guard::Herds;
+use self::health::Vitals;
 use self::injected::Injected;
 use self::injectors::Injectors;
 use self::links::Links;
@@ -38,6 +40,7 @@ use self::watch::Watch;
 
 mod action;
 mod agenda;
+mod audit;
 mod calls;
 mod clients;
 mod deployment;
@@ -53,6 +56,7 @@ mod injectors;
 mod links;
 mod machine;
 mod member;
+mod obligations;
 mod process;
 mod recorded;
 mod report;
@@ -99,11 +103,8 @@ pub(crate) struct World {
 
     /// Whether the log begins anew where the first store that is opened ends.
     restores: bool,
-    /// Since when nothing has happened to a member, a link or the leadership.
-    stable_since: Duration,
-    /// When the last clock that has stepped back shows what it had shown before. The ticks of a custom log
-    /// are paused until then.
-    clocks_stand_until: Duration,
+    vitals: Vitals,
+    audit: Option<Audit>,
 
     watch: Watch,
     findings: Findings,
@@ -124,6 +125,8 @@ enum Phase {
     Faulty,
     /// The ending has begun: faults are over for its core.
     Healed,
+    /// The scenario's time is up, and its workload has stopped.
+    Audit,
     /// It has ended, or was stopped.
     Over,
 }
@@ -161,8 +164,8 @@ impl World {
             logs: stream(scenario.seed, LOGS),
             stores: stream(scenario.seed, STORES),
             restores: false,
-            stable_since: Duration::ZERO,
-            clocks_stand_until: Duration::ZERO,
+            vitals: Vitals::new(scenario),
+            audit: None,
             watch: Watch::new(scenario),
             findings: Findings::default(),
             scenario: Arc::new(scenario.clone()),
@@ -229,7 +232,8 @@ impl World {
 
     /// Has it stop at a moment, before its end if that is later. Nothing of the end is judged then.
     pub(crate) fn stop_at(&mut self, until: Duration) {
-        self.until = Some(until).filter(|until| *until < self.scenario.duration);
+        let duration = self.scenario.duration;
+        self.until = Some(until).filter(|at| *at < duration || *at > duration && self.has_audit());
     }
 
     /// Reseeds the RNGs after a given time.
@@ -262,6 +266,7 @@ impl World {
             match due {
                 Due::Step(step) => self.step(step),
                 Due::Expect(position) => self.expect(position),
+                Due::Lessee(_) | Due::AskAgain(_) if self.phase == Phase::Audit => {}
                 Due::Lessee(number) => self.act(number),
                 Due::AskAgain(step) => self.ask_of_step(step, true),
                 Due::GiveUp(call) => self.give_up(call),
@@ -271,11 +276,13 @@ impl World {
                 Due::Arrive(packet, process) => self.arrive(packet, process),
                 Due::Injector(step) => self.wake_injector(step),
                 Due::Health => {
-                    self.sample_health();
+                    self.update_health();
                     self.agenda.plan(self.now + health::SAMPLE_INTERVAL, Due::Health);
                 }
                 Due::Client(due) => self.client_due(due),
                 Due::Ending => self.begin_ending(),
+                Due::Probe(number) => self.send_probe(number),
+                Due::Audit => self.continue_audit(),
                 Due::Elect => self.hold_election(),
                 Due::Revive(member) => self.revive(member),
             }
@@ -287,8 +294,8 @@ impl World {
             self.watch.oracle.tell_deviation();
             self.watch.recorder.finish(self.now);
         }
-        if self.now >= self.scenario.duration && !self.has_ended() {
-            self.end();
+        if self.now >= self.scenario.duration && self.phase != Phase::Audit && !self.has_ended() {
+            self.time_is_up();
         }
     }
 
@@ -305,7 +312,8 @@ impl World {
 
     fn poll_timeout(&self) -> Duration {
         let next = self.agenda.poll_timeout().into_iter().chain(self.log.poll_timeout());
-        next.chain([self.scenario.duration]).chain(self.until).min().unwrap_or_default()
+        let end = (self.phase != Phase::Audit).then_some(self.scenario.duration);
+        next.chain(end).chain(self.until).min().unwrap_or_default()
     }
 
     /// Ends a run that was cancelled, so that its tasks end too.
@@ -387,6 +395,14 @@ impl World {
         });
     }
 
+    /// Ends the run with a violation that no event has caused.
+    pub(crate) fn report_violation(&mut self, broken: Broken) {
+        if !self.has_ended() {
+            self.watch.oracle.report(self.now, broken);
+            self.watch.write_violations(self.now);
+        }
+    }
+
     /// A member, with the letter of its role.
     fn with_role(&self, member: MemberId) -> WithRole {
         let letter = match self.role(member) {
@@ -422,9 +438,8 @@ impl World {
         match self.scenario.steps[step].action.clone() {
             scenario::Action::Ask { .. } => self.ask_of_step(step, false),
             scenario::Action::Fault(fault) => {
-                self.stable_since = self.now;
                 self.fault(step, &fault);
-                self.sample_health();
+                self.update_health();
             }
         }
         self.settle();
@@ -436,10 +451,9 @@ impl World {
         machine.process = Process::Opening;
         machine.processes += 1;
         machine.inherited = machine.committing;
-        (machine.resigned, machine.log_fails) = (false, false);
+        (machine.resigned, machine.log_fails, machine.is_failing) = (false, false, false);
         machine.heard_by.clear();
-        machine.clock_stepped_back = false;
-        machine.keys.are_forgotten();
+        machine.highest_reading = Instant::ZERO;
         self.actions.push_back(HostAction::Boot(member));
     }
 
@@ -450,11 +464,10 @@ impl World {
         machine.inbox.clear();
         let ended = self.injected.lasting.process_ended(member);
         self.are_over(&ended, OverBy::Process);
-        self.stable_since = self.now;
         let all_down = self.machines.iter().all(|(_, machine)| !machine.is_started());
         self.emit(Some(member), Kind::Down { all: all_down && self.machines.len() > 1 });
         self.log.crash(self.now, member);
-        self.sample_health();
+        self.update_health();
         if self.phase != Phase::Faulty {
             self.agenda.plan(self.now + REVIVAL, Due::Revive(member));
         }
@@ -491,15 +504,12 @@ impl World {
         let member = match note {
             Note::Elected { leader, .. } => {
                 self.injected.election_ends(*leader, true);
-                self.stable_since = self.now;
                 None
             }
-            Note::Deposed { .. } => {
-                self.stable_since = self.now;
-                None
-            }
+            Note::Deposed { .. } => None,
             Note::Lost { member, .. } => {
                 self.injected.has_effect(FaultKind::Lose);
+                self.vitals.record.disturb(self.now);
                 Some(*member)
             }
             Note::Repeated => {
@@ -515,6 +525,12 @@ impl World {
             | Note::Fenced { member, .. } => Some(*member),
         };
         self.emit(member, Kind::Log(note));
+        if let Note::Elected { leader, .. } = note {
+            self.check_election(*leader);
+        }
+        if let Note::Elected { .. } | Note::Deposed { .. } = note {
+            self.update_health();
+        }
     }
 
     /// Whether a member's machine or process is gone, while its driver does not know yet.

@@ -18,6 +18,7 @@ use crate::env::disk::{Counters, DiskFailures};
 use crate::env::packet::Content;
 use crate::env::raft::Note;
 use crate::judge::Kind;
+use crate::judge::health::Part;
 use crate::model::{HostData, Metrics, State};
 use crate::scenario::{CrashWhen, Fault, FaultKind, Unsynced};
 
@@ -30,11 +31,10 @@ impl World {
             slower = slower.max(self.machines.of(member).hung_until.saturating_sub(self.now));
         }
         if !slower.is_zero() {
-            let machine = self.machines.of_mut(member);
-            machine.slow_until = machine.slow_until.max(self.now + slower);
             if slower >= super::health::HANG {
-                machine.hung_until = machine.slow_until;
+                self.machines.of_mut(member).hung_until = self.now + slower;
             }
+            self.impair(Part::Disk(member), slower);
             self.emit(Some(member), Kind::SlowDisk(slower));
             self.injected.meets_member(FaultKind::SlowDisk, member);
         }
@@ -46,6 +46,7 @@ impl World {
         let wait = self.injected.lasting.starved(member);
         if !wait.is_zero() {
             self.machines.of_mut(member).starved_until = self.now + wait;
+            self.vitals.record.impair(Part::Process(member), self.now + wait);
             self.injected.meets_member(FaultKind::Starve, member);
         }
         wait
@@ -113,6 +114,7 @@ impl World {
         self.order(|raft, _| term = raft.begin_anew(*applied));
         self.agenda.forget_messages();
         self.elections.all_were_up = false;
+        self.vitals.record.disturb(self.now);
         let entries = &bridge(&State::default(), term, *applied, snapshot, data);
         let config = &self.scenario.config.clone();
         self.emit(None, Kind::BeganAnew { config, entries });
@@ -171,7 +173,15 @@ impl World {
         if log_fails {
             self.injected.has_effect(FaultKind::FailLog);
         }
+        let machine = self.machines.of(member);
+        let has_reason = machine.process == Process::Stopping
+            || machine.is_failing
+            || machine.is_rotten()
+            || self.deployment.leaving.contains(&member);
         match outcome {
+            Ok(()) if !has_reason => {
+                self.emit(Some(member), Kind::EndsWrongly("it ended without being asked to"));
+            }
             Ok(()) => self.emit(Some(member), Kind::Stopped),
             // The others have told it not to go on.
             Err(_) if log_fails || self.machines.of(member).has_lost_its_log => {}
@@ -253,6 +263,7 @@ impl World {
     fn handed_entry(&mut self, member: MemberId, entry: &Entry) {
         let gap = self.log.hands(member, entry.index);
         if !gap && entry.index == self.watch.oracle.last_committed().next() {
+            self.count_committed(entry);
             self.emit(None, Kind::Committed(entry));
         } else {
             self.emit(Some(member), Kind::Handed { entry, gap });
@@ -322,18 +333,13 @@ impl World {
             // An engine that is about to be killed with its process, and does not know it yet.
             return;
         }
-        let now = self.now;
         let machine = self.machines.of_mut(member);
         if begins {
-            if machine.committing == 0 {
-                machine.busy_since = now;
-            }
             machine.committing += 1;
         } else {
             machine.committing = machine.committing.saturating_sub(1);
             machine.inherited =
                 machine.inherited.saturating_sub(u32::from(process != machine.processes));
-            machine.keys.work_ends(machine.busy_since, now);
         }
     }
 
@@ -342,8 +348,11 @@ impl World {
         std::mem::take(&mut self.machines.of_mut(member).write_failed)
     }
 
+    /// A write to a member's store or log has failed, and the member may not go on.
     pub(crate) fn write_failed(&mut self, member: MemberId) {
+        self.machines.of_mut(member).is_failing = true;
         self.emit(Some(member), Kind::WriteFailed);
+        self.update_health();
     }
 
     /// The log of a member fails, which may not go on without it.
@@ -352,16 +361,12 @@ impl World {
         if !machine.is_up() || machine.paused {
             return HasEffect::Never;
         }
-        machine.log_fails = true;
+        (machine.log_fails, machine.is_failing) = (true, true);
         self.tell(Some(member), fault, "its log fails");
         self.actions.push_back(HostAction::EndLog(member));
         HasEffect::Later
     }
 
-    /// A custom log has ended at a member, which may not go on without it.
-    pub(crate) fn log_failed(&mut self, member: MemberId) {
-        self.emit(Some(member), Kind::WriteFailed);
-    }
 
     /// A member's store could not be opened, and must be as it was.
     pub(crate) fn store_is_refused(&mut self, member: MemberId, before: Counters) {
@@ -400,18 +405,11 @@ impl World {
         refuses
     }
 
-    /// The host of a member is about to be asked again to delete keys.
-    pub(crate) fn keys_are_tried(&mut self, member: MemberId) {
-        self.machines.of_mut(member).keys.are_tried();
-    }
 
     /// The host of a member has looked through its keys: those of so many leases are to be deleted later.
     pub(crate) fn keys_are_left(&mut self, member: MemberId, leases: usize) {
-        let overdue = self.keys_are_overdue(member);
-        let keys = &mut self.machines.of_mut(member).keys;
-        let before = keys.leases;
-        keys.are_of(leases);
-        self.emit(Some(member), Kind::KeysLeft { leases, before, overdue });
+        let before = std::mem::replace(&mut self.machines.of_mut(member).undeleted_leases, leases);
+        self.emit(Some(member), Kind::KeysLeft { leases, before, overdue: false });
     }
 
     /// The host of a member has other keys than it should have.

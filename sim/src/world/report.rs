@@ -1,10 +1,13 @@
 //! How a run went: what its judges found, what was not as the scenario expects, and what was not checkable.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use strum::VariantArray as _;
 
 use super::World;
+use crate::compat;
+use crate::judge::obligation::WAKE_UP;
 use crate::judge::{Property, Violation};
 use crate::record::coverage::MARKS;
 use crate::record::report::{Panic, Report, Unmet};
@@ -16,6 +19,8 @@ pub(super) struct Findings {
     pub(super) unmet: Vec<Unmet>,
     pub(super) without_effect: Vec<String>,
     pub(super) panic: Option<Panic>,
+    /// When the audit ended.
+    pub(super) audited_until: Option<Duration>,
     /// What the hosts of the members do not show.
     pub(super) unseen: BTreeSet<Unseen>,
 }
@@ -38,6 +43,7 @@ impl Default for Findings {
             unmet: Vec::new(),
             without_effect: Vec::new(),
             panic: None,
+            audited_until: None,
             // Until a host shows it.
             unseen: BTreeSet::from([Unseen::Inside, Unseen::Log]),
         }
@@ -55,7 +61,7 @@ impl World {
             seed: self.scenario.seed,
             may_miss: self.scenario.may_miss,
             stopped_at: self.until.filter(|_| violations.is_empty()),
-            virtual_time: first.or(self.until).unwrap_or(self.scenario.duration),
+            virtual_time: first.or(self.until).or(self.findings.audited_until).unwrap_or(self.scenario.duration),
             violations: violations.iter().map(|violation| self.with_lessee(violation)).collect(),
             deviation: self.watch.oracle.deviation().map(|deviation| self.with_lessee(&deviation)),
             unmet: self.findings.unmet.clone(),
@@ -100,6 +106,7 @@ impl World {
             .chain(["commit-gone"].into_iter().filter(|_| !self.scenario.log_is_in_store()))
             .chain(["blocked", "doubled", "lost"].into_iter().filter(|_| self.has_streams()))
             .chain(NEEDS_RAFT.into_iter().filter(|_| self.scenario.log_name != PartName::RAFT))
+            .chain([WAKE_UP.id].into_iter().filter(|_| !self.scenario.has_recipes()))
             .chain(NEEDS_OTHERS.into_iter().filter(|_| self.machines.len() == 1))
             .collect()
     }
@@ -115,11 +122,11 @@ impl World {
             .chain(marks)
             .chain(faults)
             .chain(registered)
-            .filter(|(_, count)| *count == 0)
+            .filter(|(name, count)| *count == 0 && compat::successor(name).is_none())
             .map(|(name, _)| name)
     }
 
-    /// A violation, with the name of the lessee whose lease it is about.
+    /// A violation, with the name of the client whose lease it is about, unless several use that lease.
     fn with_lessee(&self, violation: &Violation) -> Violation {
         let of_herd =
             |herd: &scenario::Herd, id| herd.has(id).then(|| format!("{}/{id}", herd.name));
@@ -131,7 +138,8 @@ impl World {
         };
         let lessee = violation.lease.and_then(|id| {
             let herds = self.scenario.herds.iter().find_map(|herd| of_herd(herd, id));
-            herds.or_else(|| self.scenario.steps.iter().find_map(|step| of_step(step, id)))
+            let names: BTreeSet<_> = self.scenario.steps.iter().filter_map(|step| of_step(step, id)).collect();
+            herds.or_else(|| names.first().filter(|_| names.len() == 1).cloned())
         });
         Violation { lessee, ..violation.clone() }
     }

@@ -8,6 +8,7 @@ use lessor::MemberId;
 
 use super::World;
 use crate::env::packet::{Content, Packet};
+use crate::judge::health::Part;
 use crate::judge::{Disturbance, Kind};
 use crate::scenario::Fault;
 
@@ -120,6 +121,7 @@ impl World {
         }
         if !delay.is_zero() {
             self.disturb(&packet, Disturbance::Slowed);
+            self.impair(Part::Link { from, to }, delay);
         }
         self.injected.meets(|fault| {
             fault.blocks(from, to)

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
-use super::machine::KeysLeft;
 use super::report::NEEDS_HANDLE;
 use super::{HostAction, World};
 use crate::env::packet::Content;
@@ -45,9 +44,10 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
     let scenario = Scenario { members: 3, store: PartName::REDB_KEYS, ..scenario() };
     let mut world = World::new(&scenario);
     let of_other_parts =
-        ["commit-gone", "group-grew", "group-shrank", "host-command", "host-command-refused"];
+        ["L19", "commit-gone", "group-grew", "group-shrank", "host-command", "host-command-refused"];
     let hidden = world.report().hidden;
-    assert!(Property::ALL.iter().all(|property| hidden.contains(property.id())));
+    let ids = Property::ALL.map(Property::id);
+    assert!(ids.iter().all(|id| hidden.contains(id) || crate::compat::successor(id).is_some()));
     assert!(MARKS.iter().all(|(_, mark, _)| hidden.contains(mark)));
     world.findings.unseen.clear();
     assert_eq!(world.report().hidden, BTreeSet::from(of_other_parts));
@@ -63,23 +63,6 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
     }
 }
 
-/// Seed 77120122: the disk had become slow for a while, and a commit that had begun then took 15 s.
-#[test]
-fn old_keys_are_deleted_after_what_the_store_was_doing_but_not_after_all_that_it_does() {
-    let secs = Duration::from_secs;
-    let mut keys = KeysLeft::default();
-    let late = |keys: &KeysLeft, now| keys.due(Duration::ZERO).is_some_and(|due| due < now);
-    // Seed 880934: an attempt took 11 s, and the next one is counted from its end.
-    keys.are_of(1);
-    keys.work_ends(secs(0), secs(11));
-    assert!(!late(&keys, secs(12)) && late(&keys, secs(25)));
-    keys.work_ends(secs(12), secs(25));
-    assert!(!late(&keys, secs(25)));
-    for began in 25..40 {
-        keys.work_ends(secs(began), secs(began + 1));
-    }
-    assert!(late(&keys, secs(40)));
-}
 
 #[test]
 fn a_message_that_is_slowed_down_comes_later_and_whole() {

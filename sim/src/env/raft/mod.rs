@@ -89,6 +89,11 @@ impl Raft {
         self.random = random;
     }
 
+    /// Applies to what begins from now on.
+    pub(crate) fn set_delays(&mut self, delays: Delays) {
+        self.delays = delays;
+    }
+
     /// A log of `members` members, named from 1 on, all down, which compact their logs after so many
     /// entries.
     #[must_use]

@@ -154,7 +154,7 @@ impl<S: Debug> RunState<S> {
                 invariant.is_final,
                 &message,
             );
-            shared.tell(|world| world.application_fails(broken));
+            shared.tell(|world| world.report_violation(broken));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Comparisons that the oracle or the host has already made.
 //!
-//! - S12, determinism: members with equal inputs produce equal outputs. Needs `twins`.
+//! - S12, determinism: members with equal inputs produce equal outputs. Needs `twins`. Nor does
+//!   an idle timer spin.
 //! - S15, no panic: no input causes a panic.
 //! - S21, flight recording: replaying a recording reproduces the outputs. Needs `twins`.
 //! - S23, metrics: an idle engine's metrics match its history. Its gauges are zero once it ends.
@@ -16,7 +17,7 @@ use crate::model::{Metric, Metrics};
 pub(super) struct Conformance;
 
 impl Invariant for Conformance {
-    wants!(Deviated Panicked Recorded Shows Stands Twin);
+    wants!(Deviated Panicked Recorded Shows Stands Timer Twin);
 
     fn observe(
         &mut self,
@@ -28,6 +29,10 @@ impl Invariant for Conformance {
             Fact::Twin { differs: None, .. } => checks.hold(&[Property::S12]),
             Fact::Twin { differs: Some(what), lease } => {
                 Err(Broken::new(Property::S12, what.clone()).about(*lease))
+            }
+            Fact::Timer { idle: true } => {
+                let what = "expected an idle timer to advance, but it is due again immediately";
+                Err(Broken::new(Property::S12, what.to_owned()))
             }
             Fact::Stands { .. } => checks.hold(&[Property::S15]),
             Fact::Panicked { what } => Err(Broken::new(Property::S15, (*what).to_owned())),
@@ -133,5 +138,12 @@ mod tests {
         assert_eq!(see(2.0), Ok(Checked::Holds));
         assert_eq!(see(1.0), wrong("at least 2, got 1"));
         assert_eq!(see(4.0), wrong("at most 3, got 4"));
+    }
+
+    #[test]
+    fn canary_a_timer_spins() {
+        let mut history = History::<Conformance>::default();
+        history.holds(Fact::Timer { idle: false });
+        assert_eq!(history.see(Fact::Timer { idle: true }).unwrap_err().property, Property::S12);
     }
 }

@@ -131,6 +131,38 @@ impl<I: Invariant> History<I> {
     }
 }
 
+/// A synthetic history for the canary of a [`Checker`] of facts.
+pub(crate) struct Observed<C> {
+    checker: C,
+    pub(crate) state: State,
+}
+
+impl<C: Checker> Observed<C> {
+    pub(crate) fn new(checker: C) -> Self {
+        Self { checker, state: State::default() }
+    }
+
+    /// Returns whether the checker fails.
+    pub(crate) fn fact(&mut self, fact: &Fact<'_>) -> bool {
+        let scene = Scene {
+            now: Duration::ZERO,
+            lessees: Duration::ZERO,
+            clocks_hold: true,
+            clocks_steady: true,
+            healed: None,
+            bound_ppm: 0,
+            member: MemberId(1),
+            clock: Instant::ZERO,
+            has_queue: true,
+            latest: Instant::ZERO,
+            renewed_and_gone: &BTreeSet::new(),
+            state: &self.state,
+            config: &Config::default(),
+        };
+        fails::<C>(&self.checker.on_fact(&scene, fact))
+    }
+}
+
 pub(crate) fn promoted() -> Fact<'static> {
     Fact::Promoted { again: false, barrier: LogIndex(0) }
 }
@@ -181,7 +213,7 @@ pub(crate) fn transaction(after: u64, applied: u64) -> Transaction {
 
 /// Whether this property's violations are ignored, to prove that its canaries notice.
 #[expect(clippy::disallowed_methods, reason = "a test asks for it, and decides what no run does")]
-fn is_blind(id: &str) -> bool {
+pub(crate) fn is_blind(id: &str) -> bool {
     std::env::var(BLIND).is_ok_and(|blind| blind == id)
 }
 

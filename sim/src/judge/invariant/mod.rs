@@ -13,7 +13,7 @@ use lessor::{LeaseId, Request, Response, Ttl};
 
 use super::checker::Registry;
 use super::event::GuardNews;
-use super::fact::{End, Fact, Scene, Unanswered};
+use super::fact::{End, Fact, Scene};
 use super::property::Property;
 use super::violation::{Broken, Judgements};
 use crate::model::State;
@@ -37,6 +37,9 @@ mod recipes;
 mod replication;
 mod storage;
 mod waiting;
+
+pub(crate) use self::cluster::{entry_bytes, message_bytes};
+pub(crate) use self::liveness::obligation;
 
 /// A checker of one or more [`Property`] variants. For a new property, implement
 /// [`Checker`](super::Checker).
@@ -83,15 +86,13 @@ pub(crate) fn registry() -> Registry {
         .with(driver::role_change::RoleChange::new)
         .with(cluster::status::TruthfulStatus::new)
         .with(cluster::administration::Administration::new)
-        .with(cluster::traffic::Traffic::new)
+        .with(client::denied_write::DeniedWrite::new)
         .with(cluster::availability::Availability::new)
         .with(cluster::availability::Service::new)
         .with(cluster::handover::Handover::new)
         .with(cluster::stability::Stability::new)
         .with(cluster::catch_up::CatchUp::new)
         .with(cluster::redirect::Redirect::new)
-        .with(recipes::Recipe::<recipes::wake_up::WakeUp>::new)
-        .with(cluster::latency::Latency::new)
         .with(cluster::administration::MembershipProgress::new)
         .with(cluster::eviction::Eviction::new)
 }
@@ -108,11 +109,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<replication::agreement::Agreement>::default(),
         Box::<replication::primary::Primary>::default(),
         Box::<replication::resurrection::Resurrection>::default(),
-        Box::<expiry::unique_deadline::UniqueDeadline>::default(),
         Box::<driver::single_response::SingleResponse>::default(),
         Box::<driver::timeout::Timeout>::default(),
         Box::<driver::admission::Admission>::default(),
-        Box::<driver::cancellation::Cancellation>::default(),
         Box::<replication::stale_leader::StaleLeader>::default(),
         Box::<driver::forwarding::Forwarding>::default(),
         Box::<client::keep_alive::KeepAlive>::default(),
@@ -124,18 +123,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<replication::fencing::Fencing>::default(),
         Box::<client::linearizability::Linearizability>::default(),
         Box::<client::claim::Claims>::default(),
-        Box::<expiry::monotonicity::Monotonicity>::default(),
-        Box::<expiry::expiry_order::ExpiryOrder>::default(),
-        Box::<liveness::prompt_expiry::PromptExpiry>::default(),
         Box::<liveness::bounded_lifetime::BoundedLifetime>::default(),
         Box::<expiry::smoothing::Smoothing>::default(),
-        Box::<replication::log_state::LogState>::default(),
         Box::<storage::commit_order::CommitOrder>::default(),
-        Box::<replication::no_op::NoOp>::default(),
-        Box::<liveness::revocation::Revocation>::default(),
-        Box::<liveness::convergence::Convergence>::default(),
-        Box::<liveness::progress::Progress>::default(),
-        Box::<liveness::timer_storm::TimerStorm>::default(),
         Box::<client::display_text::DisplayText>::default(),
     ]
 }
@@ -184,7 +174,8 @@ mod tests {
     #[test]
     fn every_property_has_a_canary() {
         assert!(canaries_are_green(""), "all are green with all checks");
-        for PropertyDef { id, title, .. } in registry().properties() {
+        let is_checked = |property: &PropertyDef| crate::compat::successor(property.id).is_none();
+        for PropertyDef { id, title, .. } in registry().properties().filter(is_checked) {
             assert!(!canaries_are_green(id), "{id}, {title}, has no canary");
             println!("{id:<4} {title}: green with its check, red without");
         }

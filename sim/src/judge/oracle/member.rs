@@ -106,12 +106,16 @@ impl Oracle {
             }
             MemberInput::Request { ticket, request } => {
                 watched.asked.insert(*ticket, (now, clock, request.clone()));
+                if let Request::Renew { id } = request {
+                    watched.refresh(*id);
+                }
                 let barrier = watched.barrier;
                 self.judge(now, member, clock, &Fact::Came { ticket: *ticket, request });
                 let watched = self.watched(member);
                 if *request == Request::Promote && watched.primary {
                     // The clock has advanced since the request was sent.
                     let clock = watched.latest;
+                    watched.promoted_at = clock;
                     self.judge(now, member, clock, &Fact::Promoted { again: true, barrier });
                 }
             }
@@ -216,7 +220,9 @@ impl Oracle {
         watched.queued = watched.taken + decided(member).count();
         let quiet = decided(member).count() == seen;
         if !was && member.is_primary() {
-            let barrier = self.watched(id).barrier;
+            let watched = self.watched(id);
+            watched.promoted_at = watched.latest;
+            let barrier = watched.barrier;
             self.judge(now, id, clock, &Fact::Promoted { again: false, barrier });
         }
         for output in decided(member).skip(seen) {
@@ -237,6 +243,9 @@ impl Oracle {
                     let asked = watched.asked.get(ticket).cloned();
                     if let Some((came, asked, request)) = asked {
                         let request = &request;
+                        if let Request::Renew { id } = request {
+                            watched.refresh(*id);
+                        }
                         let speaks_of = watched.undurable.of(request, response, applied);
                         watched.decided.insert(*ticket, speaks_of);
                         let served = Fact::Served { request, asked, came, response };
@@ -274,7 +283,7 @@ impl Oracle {
             self.describe_difference(before, id, &member.lessor().snapshot());
         }
         self.check_timer(now, id, clock, member, quiet);
-        let few = member.lessor().len() <= SEEN_LEASES;
+        let few = self.inspects_always && member.lessor().len() <= SEEN_LEASES;
         if !in_between && (few || (!was && member.is_primary())) {
             self.inspect(now, id, clock, member);
         }
@@ -320,7 +329,7 @@ impl Oracle {
             watched.undurable.note(&watched.state, entry);
             let applied = watched.state.apply(entry);
             let watched = self.watched(member);
-            watched.note_resets(entry, &applied);
+            watched.note_applied(entry, &applied);
             watched.counted.applied(entry, &applied);
             self.judge(now, member, clock, &Fact::Applied { entry, applied: &applied });
         }
@@ -464,5 +473,5 @@ const RECENT_RESPONSES: usize = 256;
 /// `Lessor::check` runs after each input up to this many leases, and proportionally less often
 /// above.
 const CHECKED_LEASES: usize = 8;
-/// Up to this many leases, all are inspected after each input.
+/// Up to this many leases, users' checkers see all of them after each input.
 const SEEN_LEASES: usize = 16;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use lessor::{LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
+use lessor::{Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
 
 use super::Oracle;
 use crate::judge::{Judgements, Property, Violation};
@@ -77,6 +77,28 @@ impl Oracle {
     #[must_use]
     pub fn last_committed(&self) -> LogIndex {
         self.log.last().map_or(LogIndex(0), |entry| entry.index)
+    }
+
+    /// The first committed entry that a member has not stored, and when it was committed.
+    pub(crate) fn first_unstored(&self, member: MemberId) -> Option<(LogIndex, Duration)> {
+        let stored = self.persisted(member).unwrap_or_default();
+        let position = self.log.partition_point(|entry| entry.index <= stored);
+        Some((self.log.get(position)?.index, self.committed_at[position]))
+    }
+
+    /// Each lease with the latest time at which it can be due, on a primary's clock and before smoothing.
+    pub(crate) fn latest_deadlines(
+        &self,
+        primary: MemberId,
+    ) -> impl Iterator<Item = (LeaseId, Instant)> {
+        let extend = self.config.of(primary).extend;
+        self.members.get(&primary).into_iter().flat_map(move |watched| {
+            let promoted = watched.promoted_at.saturating_add(extend);
+            watched.state.leases.iter().map(move |(id, lease)| {
+                let refreshed = watched.refreshed_at.get(id).copied().unwrap_or_default();
+                (*id, promoted.max(refreshed).saturating_add(lease.ttl.as_duration()))
+            })
+        })
     }
 
     /// Whether a member was promoted and not demoted since.

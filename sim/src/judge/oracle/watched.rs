@@ -38,6 +38,10 @@ pub(super) struct Watched {
     pub(super) durable: State,
     pub(super) store: Store,
     pub(super) primary: bool,
+    /// When it was last promoted, on its clock.
+    pub(super) promoted_at: Instant,
+    /// When it last granted each lease, or worked on a renew of it.
+    pub(super) refreshed_at: BTreeMap<LeaseId, Instant>,
     pub(super) is_stopped: bool,
     pub(super) asked: BTreeMap<Ticket, (Duration, Instant, Request)>,
     /// Recently completed requests, to describe a duplicate response.
@@ -171,17 +175,30 @@ impl Watched {
         self.latest = self.latest.max(clock);
     }
 
-    pub(super) fn note_resets(&mut self, entry: &Entry, applied: &Applied) {
-        if let Some(proposal) = &entry.proposal
-            && let Command::Checkpoint { checkpoints } = &proposal.command
-        {
-            let resets = checkpoints.iter().filter(|checkpoint| checkpoint.remaining.is_none());
-            self.resets.extend(resets.map(|checkpoint| checkpoint.id));
+    /// Notes that a lease's TTL may start anew now.
+    pub(super) fn refresh(&mut self, id: LeaseId) {
+        if self.primary && self.state.leases.contains_key(&id) {
+            self.refreshed_at.insert(id, self.latest);
         }
-        if let Some((id, _)) = &applied.revoked
-            && self.resets.contains(id)
-        {
-            self.renewed_and_gone.insert(*id);
+    }
+
+    /// Notes what the entry that was just applied means for renews and deadlines.
+    pub(super) fn note_applied(&mut self, entry: &Entry, applied: &Applied) {
+        match entry.proposal.as_ref().map(|proposal| &proposal.command) {
+            Some(Command::Checkpoint { checkpoints }) => {
+                for reset in checkpoints.iter().filter(|checkpoint| checkpoint.remaining.is_none()) {
+                    self.resets.insert(reset.id);
+                    self.refresh(reset.id);
+                }
+            }
+            Some(Command::Grant { id, .. }) if applied.leases.contains(id) => self.refresh(*id),
+            _ => {}
+        }
+        if let Some((id, _)) = &applied.revoked {
+            self.refreshed_at.remove(id);
+            if self.resets.contains(id) {
+                self.renewed_and_gone.insert(*id);
+            }
         }
     }
 }

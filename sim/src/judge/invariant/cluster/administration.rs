@@ -9,7 +9,9 @@ use std::time::Duration;
 use lessor::MemberId;
 use lessor_raft::GroupError;
 
-use super::{SETTLE_TIME, entry_bytes, hop, is_fast_cluster, requests_role_change, transfer_time};
+use super::is_fast_cluster;
+use crate::judge::bound::{Bounds, Promise};
+use crate::judge::obligation::MEMBERSHIP_PROGRESS;
 use crate::judge::{AdminCall, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
@@ -18,14 +20,14 @@ pub(crate) struct Administration {
     applies: bool,
     is_fast: bool,
     health: Health,
-    /// Calls from then on have a known result.
-    stable_from: Duration,
+    settling: Duration,
 }
 
 impl Administration {
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
-        Self { applies, is_fast, stable_from: SETTLE_TIME, ..Self::default() }
+        let settling = Bounds::new(scenario).of(Promise::Settling);
+        Self { applies, is_fast, settling, ..Self::default() }
     }
 
     fn expected(
@@ -34,7 +36,8 @@ impl Administration {
         at: MemberId,
         sent: Duration,
     ) -> Option<Result<(), Option<GroupError>>> {
-        let is_stable = self.is_fast && sent >= self.stable_from;
+        let has_settled = |since| sent >= since + self.settling;
+        let is_stable = self.is_fast && self.health.unimpaired_since.is_some_and(has_settled);
         let leader = self.health.primary;
         let refusal = match call {
             AdminCall::WrongGroup | AdminCall::WrongMember | AdminCall::WrongProtocol => None,
@@ -58,19 +61,10 @@ impl Checker for Administration {
         self.applies
     }
 
-    fn on_event(&mut self, event: &Event<'_>) -> Check {
-        if requests_role_change(&event.kind) || matches!(event.kind, Kind::Log(_)) {
-            self.stable_from = self.stable_from.max(event.now + ELECTION_NEWS);
-        }
-        Check::skip()
-    }
 
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
+    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         match *event {
             ClusterEvent::Health(health) => {
-                if !health.is_unimpaired {
-                    self.stable_from = now + SETTLE_TIME;
-                }
                 self.health.clone_from(health);
                 Check::skip()
             }
@@ -97,49 +91,44 @@ fn in_words(result: Result<(), Option<GroupError>>) -> String {
     }
 }
 
-/// By then all members know the outcome of a handover or an election.
-const ELECTION_NEWS: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct MembershipProgress {
     applies: bool,
-    hop: Duration,
-    committed_bytes: u64,
+    bounds: Bounds,
     /// Since when a change has been unobstructed.
     since: Duration,
 }
 
 impl MembershipProgress {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        Self { applies: is_fast_cluster(scenario), hop: hop(scenario), ..Self::default() }
+        Self { applies: is_fast_cluster(scenario), bounds: Bounds::new(scenario), ..Self::default() }
     }
 }
 
 impl Checker for MembershipProgress {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L21", "membership progress");
+    const PROPERTY: PropertyDef = MEMBERSHIP_PROGRESS;
 
     fn applies(&self) -> bool {
         self.applies
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        match &event.kind {
-            Kind::Committed(entry) => self.committed_bytes += entry_bytes(entry.proposal.as_ref()),
-            Kind::GroupChanged { .. } => self.since = event.now,
-            kind if requests_role_change(kind) => self.since = event.now,
-            _ => {}
-        }
+        if let Kind::GroupChanged { .. } = event.kind {
+ self.since = event.now;
+}
         Check::skip()
     }
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
-        if health.changing == 0 || !(health.is_unimpaired || health.is_removal_due) {
+        if health.changing == 0 || !(health.unimpaired_since.is_some() || health.is_removal_due) {
             self.since = now;
             return Check::skip();
         }
-        let bytes = if health.is_removal_due { 0 } else { self.committed_bytes };
-        let limit = CHANGE_TIME + transfer_time(bytes, health.max_log_bytes, self.hop);
+        self.since = self.since.max(health.disturbed_at);
+        let transfer = if health.is_removal_due { Duration::ZERO } else { health.transfer };
+        let limit = self.bounds.of(Promise::MembershipChange { transfer });
         if now - self.since <= limit {
             return Check::pass();
         }
@@ -147,5 +136,3 @@ impl Checker for MembershipProgress {
     }
 }
 
-/// Two calls of the operator may time out first.
-const CHANGE_TIME: Duration = Duration::from_secs(12);

@@ -1,45 +1,57 @@
-//! L13, availability: once the same majority has been healthy and connected for 10 s, one of its
-//! members is primary, whatever happens to the others. The bound grows with latency, and with the
-//! data that a member of the majority has yet to receive. It starts over if the leader is deposed
-//! just after another member's disk recovers from a hang, since that member may have won a pre-vote
-//! before the hang.
+//! L13, availability: while one majority stays healthy and connected, no gap in service outlasts
+//! the failover time, whatever happens to the other members. In a gap, none of that majority is
+//! primary.
 //!
-//! L14, service: from then on, its members complete each request that they may serve, so a client
-//! that renews in time keeps its lease. Needs a fast network and no overload.
+//! L14, service: outside such gaps, each member of the majority completes each request that it may
+//! serve, so a client that renews in time keeps its lease. Needs a fast network and no overload.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Output, Request, RequestError};
 
-use super::{entry_bytes, hop, is_fast_cluster, requests_role_change, transfer_time};
-use crate::env::raft::Note;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use super::is_fast_cluster;
+use crate::judge::bound::{Bounds, Promise};
+use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Scenario;
+
+/// The latest gap in the service of a healthy majority. A new majority starts with one.
+#[derive(Default)]
+struct Gap {
+    began: Duration,
+    is_open: bool,
+    /// Who served before it, or serves since.
+    primary: Option<MemberId>,
+}
+
+impl Gap {
+    fn update(&mut self, now: Duration, health: &Health) {
+        let primary = health.primary.filter(|primary| health.quorum.contains(primary));
+        if health.quorum.is_empty() || !self.is_open && primary != self.primary {
+            self.began = now;
+        }
+        self.began = self.began.max(health.quorum_since);
+        (self.primary, self.is_open) = (primary, primary.is_none());
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Availability {
     applies: bool,
-    hop: Duration,
-    quorum: Vec<MemberId>,
-    since: Duration,
-    /// When the majority must serve.
-    deadline: Duration,
-    committed_bytes: u64,
-    /// When each hung disk operation ends, and whose it is.
-    recoveries: Vec<(Duration, Option<MemberId>)>,
+    bound: Duration,
+    gap: Gap,
 }
 
 impl Availability {
     pub(crate) fn new(scenario: &Scenario) -> Self {
+        let bounds = Bounds::new(scenario);
         Self {
             applies: scenario.runs_raft_host()
-                && hop(scenario) <= Duration::from_millis(200)
-                && scenario.network.loss_ppm <= 1_000
+                && bounds.allows_elections()
                 && scenario.clocks.bound_ppm <= 20_000,
-            hop: hop(scenario),
-            ..Self::default()
+            bound: bounds.of(Promise::Failover),
+            gap: Gap::default(),
         }
     }
 }
@@ -51,57 +63,34 @@ impl Checker for Availability {
         self.applies
     }
 
-    fn on_event(&mut self, event: &Event<'_>) -> Check {
-        match &event.kind {
-            Kind::Committed(entry) => self.committed_bytes += entry_bytes(entry.proposal.as_ref()),
-            Kind::SlowDisk(by) if *by >= FAILOVER_TIME / 2 => {
-                self.recoveries.push((event.now.saturating_add(*by), event.member));
-            }
-            Kind::Log(Note::Deposed { leader, .. }) if self.quorum.contains(leader) => {
-                self.recoveries.retain(|(at, _)| event.now.saturating_sub(*at) <= ANNOUNCE_TIME);
-                if self.recoveries.iter().any(|(at, of)| *at <= event.now && *of != Some(*leader)) {
-                    self.quorum.clear();
-                }
-            }
-            kind if requests_role_change(kind) => self.quorum.clear(),
-            _ => {}
-        }
-        Check::skip()
-    }
-
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
-        if health.quorum != self.quorum {
-            self.quorum.clone_from(&health.quorum);
-            let catch_up = transfer_time(self.committed_bytes, health.max_log_bytes, self.hop);
-            (self.since, self.deadline) = (now, now + FAILOVER_TIME + self.hop * 20 + catch_up);
-        }
-        if self.quorum.is_empty() || now < self.deadline {
+        self.gap.update(now, health);
+        if now < self.gap.began + self.bound {
             return Check::skip();
         }
-        if health.primary.is_some_and(|primary| self.quorum.contains(&primary)) {
+        if !self.gap.is_open {
             return Check::pass();
         }
-        let (members, since) = (text::list(&self.quorum, "none"), text::moment(self.since));
+        let members = text::list(&health.quorum, "none");
         Check::fail(
-            format_args!("a primary among members {members}, healthy since {since}"),
-            "none",
+            format_args!("a primary among the healthy members {members} within {:?}", self.bound),
+            format_args!("none since {}", text::moment(self.gap.began)),
         )
     }
 }
 
-/// An idle timeout, a handshake timeout and several election timeouts.
-const FAILOVER_TIME: Duration = Duration::from_secs(10);
-/// Covers an fsync, a heartbeat and its response.
-const ANNOUNCE_TIME: Duration = Duration::from_secs(1);
-
 #[derive(Default)]
 pub(crate) struct Service {
     applies: bool,
-    availability: Availability,
+    bounds: Bounds,
     forwards: bool,
+    quorum: Vec<MemberId>,
+    gap: Gap,
     /// A renew of one of these may wait for its revoke without a timeout.
     expired: BTreeSet<LeaseId>,
+    /// A failed request, and when it failed. A member may notice a gap before the old primary does.
+    suspect: Option<(Duration, Check)>,
 }
 
 impl Service {
@@ -112,10 +101,14 @@ impl Service {
                 && scenario.config.own.values().chain([&scenario.config.all]).all(|config| {
                     config.queue.get() >= 200 && config.request_timeout.as_secs() >= 5
                 }),
-            availability: Availability::new(scenario),
+            bounds: Bounds::new(scenario),
             forwards: scenario.forwards,
             ..Self::default()
         }
+    }
+
+    fn is_owed(&self, member: MemberId, sent: Duration) -> bool {
+        self.quorum.contains(&member) && sent >= self.gap.began + self.bounds.of(Promise::Failover)
     }
 }
 
@@ -127,29 +120,30 @@ impl Checker for Service {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        let _ = self.availability.on_event(event);
-        let Availability { quorum, deadline, .. } = &self.availability;
-        let is_healthy =
-            |member: Option<MemberId>| member.is_some_and(|member| quorum.contains(&member));
+        let Some(member) = event.member else { return Check::skip() };
         match &event.kind {
             Kind::Output(Output::Expired(batch)) => self.expired.extend(&batch.leases),
             Kind::Answered { request: Request::Renew { id }, .. } if self.expired.contains(id) => {}
-            Kind::Answered { request, sent, answer, .. }
-                if sent >= deadline && is_healthy(event.member) =>
-            {
-                return match answer {
-                    Ok(_) | Err(RequestError::Refused(_)) => Check::pass(),
+            Kind::Answered { request, sent, answer, by, .. } if self.is_owed(member, *sent) => {
+                let error = match answer {
+                    Ok(_) | Err(RequestError::Refused(_)) => return Check::pass(),
                     Err(RequestError::NotPrimary { leader })
-                        if !self.forwards && is_healthy(*leader) =>
+                        if !self.forwards && *leader == self.gap.primary =>
                     {
-                        Check::pass()
+                        return Check::pass();
                     }
-                    Err(error) => Check::fail(
-                        format_args!("a healthy majority to serve {request}"),
-                        format_args!("\"{error}\""),
-                    )
-                    .with_lease(request.lease()),
+                    Err(error) => error,
                 };
+                let of = match by {
+                    Asker::Step { lessee: Some(client), .. } => format!(" of {client}"),
+                    _ => String::new(),
+                };
+                let failure = Check::fail(
+                    format_args!("a healthy majority to serve {request}{of}"),
+                    format_args!("\"{error}\" at {}", text::moment(event.now)),
+                );
+                let failure = failure.with_member(member).with_lease(request.lease());
+                self.suspect.get_or_insert((event.now, failure));
             }
             _ => {}
         }
@@ -157,7 +151,12 @@ impl Checker for Service {
     }
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let _ = self.availability.on_cluster_event(now, event);
-        Check::skip()
+        let ClusterEvent::Health(health) = event else { return Check::skip() };
+        self.gap.update(now, health);
+        self.quorum.clone_from(&health.quorum);
+        self.suspect.take_if(|(failed, _)| self.gap.began >= *failed);
+        let delay = self.bounds.of(Promise::Propagation);
+        let confirmed = self.suspect.take_if(|(failed, _)| now >= *failed + delay);
+        confirmed.map_or(Check::skip(), |(_, failure)| failure)
     }
 }

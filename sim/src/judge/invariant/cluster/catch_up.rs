@@ -8,14 +8,14 @@ use lessor::{LogIndex, MemberId};
 
 use super::{entry_bytes, is_fast_cluster};
 use crate::env::raft::Note;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
 #[derive(Default)]
 pub(crate) struct CatchUp {
     applies: bool,
     max_log_bytes: u64,
-    is_connected: bool,
+    connected_since: Option<Duration>,
     /// The size of the log up to each entry.
     offsets: BTreeMap<LogIndex, u64>,
     proposed_bytes: u64,
@@ -48,7 +48,7 @@ impl Checker for CatchUp {
                 self.proposed_bytes = self.proposed_bytes.max(offset);
             }
             Kind::Log(Note::Installed { member, index })
-                if self.is_connected && *index > self.barrier =>
+                if self.connected_since.is_some() && *index > self.barrier =>
             {
                 let offset = self.offsets.get(index).copied().unwrap_or(0);
                 return match self
@@ -76,9 +76,8 @@ impl Checker for CatchUp {
 
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         if let ClusterEvent::Health(health) = event {
-            (self.max_log_bytes, self.is_connected) =
-                (health.max_log_bytes, health.severity <= Severity::Connected);
-            if !self.is_connected {
+            self.max_log_bytes = health.max_log_bytes;
+            if std::mem::replace(&mut self.connected_since, health.connected_since) != health.connected_since {
                 self.installed.clear();
             }
         }

@@ -7,14 +7,15 @@ use std::time::Duration;
 use lessor::MemberId;
 
 use super::is_fast_cluster;
-use super::stability::Settled;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::judge::bound::{Bounds, Promise};
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::{Fault, Scenario};
 
 #[derive(Default)]
 pub(crate) struct Eviction {
     applies: bool,
-    settled: Settled,
+    bound: Duration,
+    is_settled: bool,
     voters: Vec<MemberId>,
     has_changed_members: bool,
     /// The members whose last backup lists the current voters.
@@ -25,7 +26,8 @@ pub(crate) struct Eviction {
 
 impl Eviction {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        Self { applies: is_fast_cluster(scenario), ..Self::default() }
+        let bound = Bounds::new(scenario).of(Promise::Settling);
+        Self { applies: is_fast_cluster(scenario), bound, ..Self::default() }
     }
 }
 
@@ -37,7 +39,6 @@ impl Checker for Eviction {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        self.settled.on_event(event);
         match (&event.kind, &mut self.victim) {
             (
                 Kind::Ordered {
@@ -47,7 +48,7 @@ impl Checker for Eviction {
             ) => {
                 let is_outvoted =
                     !gets_copy || self.has_current_copy.contains(member) && self.voters.len() > 2;
-                let is_owed = self.settled.is_settled && self.voters.contains(member);
+                let is_owed = self.is_settled && self.voters.contains(member);
                 *victim = (is_owed && is_outvoted).then_some((*member, None));
             }
             (Kind::Ordered { .. } | Kind::WriteFailed | Kind::PowerLost { .. }, victim)
@@ -65,7 +66,7 @@ impl Checker for Eviction {
         match event.kind {
             Kind::Ordered { fault: Fault::CopyDisk { member }, .. } => {
                 self.has_current_copy.retain(|other| other != member);
-                if self.settled.is_settled || !self.has_changed_members {
+                if self.is_settled || !self.has_changed_members {
                     self.has_current_copy.push(*member);
                 }
             }
@@ -79,12 +80,12 @@ impl Checker for Eviction {
     }
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        self.settled.on_cluster_event(now, event, Severity::Calm);
         let ClusterEvent::Health(health) = event else { return Check::skip() };
+        self.is_settled = health.is_settled;
         self.voters.clone_from(&health.quorum);
         match self.victim {
-            Some(_) if health.is_disturbed => self.victim = None,
-            Some((member, Some(since))) if now > since + LIMIT => {
+            Some((_, Some(since))) if health.disturbed_at > since => self.victim = None,
+            Some((member, Some(since))) if now > since + self.bound => {
                 return Check::fail("a member that lost its store to end", "one that runs")
                     .with_member(member);
             }
@@ -94,4 +95,3 @@ impl Checker for Eviction {
     }
 }
 
-const LIMIT: Duration = Duration::from_secs(5);

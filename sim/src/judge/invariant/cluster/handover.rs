@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use lessor::{MemberId, MemberInput, Request};
 
-use super::stability::Settled;
-use super::{is_fast_cluster, requests_role_change};
+use super::is_fast_cluster;
 use crate::env::raft::Note;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::judge::bound::{Bounds, Promise};
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::{Fault, Scenario};
 
 #[derive(Default)]
 pub(crate) struct Handover {
     applies: bool,
-    settled: Settled,
+    bound: Duration,
+    /// The primary of a settled cluster.
     primary: Option<MemberId>,
     /// The member that hands over, and since when.
     pending: Option<(MemberId, Duration)>,
@@ -22,14 +23,16 @@ pub(crate) struct Handover {
 
 impl Handover {
     pub(crate) fn new(scenario: &Scenario) -> Self {
+        let bound = Bounds::new(scenario).of(Promise::Handover);
         Self {
+            bound,
             applies: is_fast_cluster(scenario)
                 && scenario
                     .config
                     .own
                     .values()
                     .chain([&scenario.config.all])
-                    .all(|config| config.request_timeout >= 2 * LIMIT),
+                    .all(|config| config.request_timeout >= 2 * bound),
             ..Self::default()
         }
     }
@@ -43,8 +46,6 @@ impl Checker for Handover {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        let was_settled = self.settled.is_settled;
-        self.settled.on_event(event);
         let leaving = match &event.kind {
             Kind::Struck { fault: Fault::Stop { member }, .. } => Some(*member),
             Kind::Input(MemberInput::Request { request: Request::Demote, .. }) => event.member,
@@ -57,23 +58,21 @@ impl Checker for Handover {
                 return Check::fail("a successor before `demote` returns", "none");
             }
             Kind::Struck { .. } | Kind::WriteFailed | Kind::PowerLost { .. } => None,
-            kind if requests_role_change(kind) => None,
             _ => return Check::skip(),
         };
         self.pending = leaving
-            .filter(|_| was_settled && leaving == self.primary)
+            .filter(|_| leaving == self.primary)
             .map(|member| (member, event.now));
         Check::skip()
     }
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        self.settled.on_cluster_event(now, event, Severity::Calm);
         let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.primary = health.primary;
+        self.primary = health.primary.filter(|_| health.is_settled);
         match self.pending {
-            Some(_) if health.is_disturbed => self.pending = None,
-            Some((member, since)) if now > since + LIMIT => {
-                return Check::fail(format_args!("a successor within {LIMIT:?}"), "none")
+            Some((_, since)) if health.disturbed_at > since => self.pending = None,
+            Some((member, since)) if now > since + self.bound => {
+                return Check::fail(format_args!("a successor within {:?}", self.bound), "none")
                     .with_member(member);
             }
             _ => {}
@@ -82,4 +81,3 @@ impl Checker for Handover {
     }
 }
 
-const LIMIT: Duration = Duration::from_millis(800);

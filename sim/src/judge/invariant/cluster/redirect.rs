@@ -6,19 +6,22 @@ use std::time::Duration;
 
 use lessor::{MemberId, MemberInput, Role};
 
+use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
 #[derive(Default)]
 pub(crate) struct Redirect {
     applies: bool,
+    bound: Duration,
     /// The last leader that each member was told of, and when.
     told: BTreeMap<MemberId, (Option<MemberId>, Duration)>,
 }
 
 impl Redirect {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        Self { applies: scenario.runs_raft_host() && scenario.forwards, ..Self::default() }
+        let bound = Bounds::new(scenario).of(Promise::Release);
+        Self { applies: scenario.runs_raft_host() && scenario.forwards, bound, ..Self::default() }
     }
 }
 
@@ -50,7 +53,7 @@ impl Checker for Redirect {
         };
         match self.told.get(member).filter(|(other, at)| *other != Some(*leader) && at > sent) {
             None => Check::skip(),
-            Some((_, at)) if now - *at <= Duration::from_millis(100) => Check::pass(),
+            Some((_, at)) if now - *at <= self.bound => Check::pass(),
             Some((_, at)) => Check::fail(
                 format_args!("a request to return when member {leader} stopped leading"),
                 format_args!("a wait of {:?}", now - *at),

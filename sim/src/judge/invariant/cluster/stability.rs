@@ -3,20 +3,19 @@
 
 use std::time::Duration;
 
-use super::{SETTLE_TIME, is_fast_cluster, requests_role_change};
+use super::is_fast_cluster;
 use crate::env::raft::Note;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Severity};
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Scenario;
 
-#[derive(Default)]
 pub(crate) struct Stability {
     applies: bool,
-    settled: Settled,
+    is_stable: bool,
 }
 
 impl Stability {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        Self { applies: is_fast_cluster(scenario), ..Self::default() }
+        Self { applies: is_fast_cluster(scenario), is_stable: false }
     }
 }
 
@@ -28,49 +27,17 @@ impl Checker for Stability {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        let was_settled = self.settled.is_settled;
-        self.settled.on_event(event);
         match event.kind {
-            Kind::Log(Note::Deposed { leader, .. }) if was_settled => {
+            Kind::Log(Note::Deposed { leader, .. }) if self.is_stable => {
                 Check::fail("a healthy leader to stay", "a step-down").with_member(*leader)
             }
             _ => Check::skip(),
         }
     }
 
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        self.settled.on_cluster_event(now, event, Severity::SlowFollowers);
-        if self.settled.is_settled { Check::pass() } else { Check::skip() }
-    }
-}
-
-/// Whether a cluster has been calm under one leader for a while, and nothing much has happened since.
-#[derive(Default)]
-pub(super) struct Settled {
-    pub(super) is_settled: bool,
-    calm_since: Duration,
-}
-
-impl Settled {
-    pub(super) fn on_event(&mut self, event: &Event<'_>) {
-        if requests_role_change(&event.kind)
-            || matches!(event.kind, Kind::Log(_) | Kind::WriteFailed)
-        {
-            *self = Self { is_settled: false, calm_since: event.now };
-        }
-    }
-
-    pub(super) fn on_cluster_event(
-        &mut self,
-        now: Duration,
-        event: &ClusterEvent<'_>,
-        tolerated: Severity,
-    ) {
-        let ClusterEvent::Health(health) = event else { return };
-        if health.severity != Severity::Calm {
-            self.calm_since = now;
-        }
-        self.is_settled |= now >= self.calm_since + SETTLE_TIME;
-        self.is_settled &= health.severity <= tolerated && health.voters >= 3;
+    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
+        let ClusterEvent::Health(health) = event else { return Check::skip() };
+        self.is_stable = health.is_stable;
+        if self.is_stable { Check::pass() } else { Check::skip() }
     }
 }

@@ -9,10 +9,10 @@ use lessor::{LogIndex, MemberId, Term};
 use lessor_raft::{MemberState, Remedy, Status};
 
 use super::is_fast_cluster;
-use super::stability::Settled;
 use crate::env::raft::Note;
+use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{
-    Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef, Severity,
+    Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef,
 };
 use crate::scenario::{Fault, Scenario};
 
@@ -20,10 +20,10 @@ use crate::scenario::{Fault, Scenario};
 pub(crate) struct TruthfulStatus {
     applies: bool,
     is_fast: bool,
-    settled: Settled,
+    bounds: Bounds,
     health: Health,
     term: Term,
-    /// The last entry that was committed `LAG` ago, and the later ones with their times.
+    /// The last entry that all must know to be committed, and the later ones with their times.
     old_commit: LogIndex,
     new_commits: VecDeque<(Duration, LogIndex)>,
     /// Since when each member is down, or in the healthy majority.
@@ -37,16 +37,17 @@ pub(crate) struct TruthfulStatus {
 impl TruthfulStatus {
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
-        Self { applies, is_fast, ..Self::default() }
+        Self { applies, is_fast, bounds: Bounds::new(scenario), ..Self::default() }
     }
 
     /// The first expectation that the status does not meet.
     fn unmet(&self, now: Duration, member: MemberId, status: &Status) -> Option<&'static str> {
         let Status { leader, members, committed, applied, .. } = status;
         let (leads, voters) = (*leader == Some(member), &self.health.quorum);
-        let is_settled = self.is_fast && self.settled.is_settled;
+        let is_settled = self.is_fast && self.health.is_settled;
         let is_voter = voters.contains(&member);
-        let is_old = |since: Option<&Duration>| since.is_some_and(|since| now >= *since + SILENCE);
+        let silence = self.bounds.of(Promise::FailureDetection);
+        let is_old = |since: Option<&Duration>| since.is_some_and(|since| now >= *since + silence);
         let knows_who_is_down =
             self.is_fast && !self.has_late_messages && is_old(self.healthy.get(&member));
         let state = if is_voter { MemberState::Voter } else { MemberState::Joining };
@@ -88,7 +89,6 @@ impl Checker for TruthfulStatus {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        self.settled.on_event(event);
         match (&event.kind, event.member) {
             (Kind::Log(Note::Elected { term, .. }), _) => self.term = *term,
             (Kind::Committed(entry), _) => self.new_commits.push_back((event.now, entry.index)),
@@ -106,14 +106,14 @@ impl Checker for TruthfulStatus {
     }
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        self.settled.on_cluster_event(now, event, Severity::Calm);
         match *event {
             ClusterEvent::Health(health) => {
                 self.healthy.retain(|member, _| health.quorum.contains(member));
                 for member in &health.quorum {
                     self.healthy.entry(*member).or_insert(now);
                 }
-                while let Some((_, index)) = self.new_commits.pop_front_if(|it| it.0 + LAG <= now) {
+                let lag = self.bounds.of(Promise::Propagation);
+                while let Some((_, index)) = self.new_commits.pop_front_if(|it| it.0 + lag <= now) {
                     self.old_commit = index;
                 }
                 self.health.clone_from(health);
@@ -135,7 +135,3 @@ impl Checker for TruthfulStatus {
     }
 }
 
-/// How far a member of a settled cluster may trail.
-const LAG: Duration = Duration::from_secs(1);
-/// An election timeout, with a margin for clock drift and messages in flight.
-const SILENCE: Duration = Duration::from_millis(1_500);

@@ -1,7 +1,6 @@
 //! Request handling and subscriptions.
 
 pub(super) mod admission;
-pub(super) mod cancellation;
 pub(super) mod forwarding;
 pub(super) mod role_change;
 pub(super) mod single_response;

@@ -2,9 +2,6 @@
 
 mod earliest;
 pub(super) mod early_expiry;
-pub(super) mod expiry_order;
-pub(super) mod monotonicity;
 pub(super) mod rate_limit;
 pub(super) mod renew_race;
 pub(super) mod smoothing;
-pub(super) mod unique_deadline;

@@ -1,5 +1,5 @@
 //! L5, bounded lifetime: an unrenewed lease is revoked within `ttl + n * (extend +
-//! checkpoint_interval + slack)` under `n` leaders. A failover never adds the whole TTL again.
+//! checkpoint_interval + bound)` under `n` leaders. A failover never adds the whole TTL again.
 //!
 //! Time counts only between entries of one term that are at most a second apart, which shows that
 //! the leader could commit, and not during subscriber backpressure, or while a starved primary
@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use lessor::{Command, LeaseId, MemberId, Request, Response, Term, Ttl};
 
-use super::revocation::{slack, smoothing};
+use crate::judge::bound::{Bounds, Promise};
 use crate::judge::invariant::client::ttl_guarantee::guaranteed_part;
 use crate::judge::invariant::{Broken, End, Fact, Invariant, Judgements, Property, Scene};
+use crate::scenario::Scenario;
 
 /// The total time under a leader, and its value at each lease's last grant or renew.
 #[derive(Debug, Default)]
 pub(crate) struct BoundedLifetime {
+    bounds: Bounds,
     last: Option<(Term, Duration)>,
     total: Led,
     since: BTreeMap<LeaseId, (Ttl, Led)>,
@@ -38,7 +40,15 @@ struct Led {
 }
 
 impl Invariant for BoundedLifetime {
-    wants!(Agreed Demoted Ended Held Opened Promoted Scheduled Served);
+    wants!(Agreed BeganAnew Demoted Ended Held Opened Promoted Scheduled Served);
+
+    fn configure(&mut self, scenario: &Scenario) {
+        self.bounds = Bounds::new(scenario);
+    }
+
+    fn outlives_the_log(&self) -> bool {
+        true
+    }
 
     fn observe(
         &mut self,
@@ -47,6 +57,7 @@ impl Invariant for BoundedLifetime {
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
         match fact {
+            Fact::BeganAnew => *self = Self { bounds: self.bounds, ..Self::default() },
             Fact::Promoted { .. } => {
                 self.total.leaderships += 1;
                 self.primary = Some(scene.member);
@@ -99,10 +110,8 @@ impl BoundedLifetime {
         let Some((ttl, since)) = self.since.get(&id) else { return };
         let leaderships = self.total.leaderships - since.leaderships + 1;
         let config = scene.config;
-        let slack = smoothing(config, self.peak_leases)
-            + slack(config, self.peak_leases, &End::default())
-            + LATENCY;
-        let per_leader = config.checkpoint_interval.saturating_add(config.extend + slack);
+        let bound = self.bounds.of(Promise::Revoke { leases: self.peak_leases });
+        let per_leader = config.checkpoint_interval.saturating_add(config.extend + bound);
         let most = ttl.as_duration().saturating_add(per_leader.saturating_mul(leaderships));
         let led = guaranteed_part(self.total.time.saturating_sub(since.time), scene.bound_ppm);
         self.checks += u64::from(leaderships > 1);
@@ -130,8 +139,6 @@ impl BoundedLifetime {
     }
 }
 
-/// Covers a commit on a slow disk.
-const LATENCY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,6 @@ use crate::scenario::Scenario;
 pub(super) mod locks;
 #[cfg(test)]
 mod tests;
-pub(super) mod wake_up;
 pub(super) mod watch;
 
 /// One property. It starts afresh when the cluster is restored.

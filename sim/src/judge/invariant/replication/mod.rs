@@ -2,8 +2,6 @@
 
 pub(super) mod agreement;
 pub(super) mod fencing;
-pub(super) mod log_state;
-pub(super) mod no_op;
 pub(super) mod primary;
 pub(super) mod resurrection;
 pub(super) mod stale_leader;

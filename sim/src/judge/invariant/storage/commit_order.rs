@@ -1,12 +1,10 @@
 //! S12a, duplicate commit: a store rejects a repeated transaction.
 //!
-//! S12b, fail-stop: after a failed commit the process neither commits nor responds. It may
-//! finish the outputs of an earlier input, and the turn in which a starved engine learns of it.
+//! S12b, fail-stop: after a failed commit the process commits nothing more. S4a covers its responses.
 //!
 //! S12c, commit order: each transaction follows the previous one.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::{LogIndex, MemberId};
 
@@ -16,19 +14,12 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 #[derive(Debug, Default)]
 pub(crate) struct CommitOrder {
     applied_index: BTreeMap<MemberId, LogIndex>,
-    failed: BTreeMap<MemberId, SinceFailure>,
+    failed: BTreeSet<MemberId>,
 }
 
-/// What a member has done since a write failed.
-#[derive(Clone, Copy, Debug, Default)]
-struct SinceFailure {
-    had_input: bool,
-    /// Its first turn, if it was starved.
-    turn: Option<Duration>,
-}
 
 impl Invariant for CommitOrder {
-    wants!(Commit Opened Repeated Scheduled Stands Told WriteFailed);
+    wants!(Commit Opened Repeated WriteFailed);
 
     fn observe(
         &mut self,
@@ -36,38 +27,18 @@ impl Invariant for CommitOrder {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
-        let failed = self.failed.get(&scene.member).copied();
-        let continues = match fact {
-            Fact::Commit { .. } => failed.is_some(),
-            Fact::Told { .. } => {
-                failed.is_some_and(|since| since.had_input && since.turn != Some(scene.now))
-            }
-            _ => false,
-        };
-        if continues {
+        if matches!(fact, Fact::Commit { .. }) && self.failed.contains(&scene.member) {
             let what = "expected a failed commit to stop the member, but it continues".to_owned();
             return Err(Broken::new(Property::S12b, what));
         }
         match fact {
             Fact::Opened { stored, .. } => {
                 self.applied_index.insert(scene.member, stored.applied);
-                if self.failed.remove(&scene.member).is_some() {
+                if self.failed.remove(&scene.member) {
                     return checks.hold(&[Property::S12b]);
                 }
             }
-            Fact::WriteFailed => {
-                self.failed.insert(scene.member, SinceFailure::default());
-            }
-            Fact::Scheduled => {
-                if let Some(since) = self.failed.get_mut(&scene.member) {
-                    since.turn.get_or_insert(scene.now);
-                }
-            }
-            Fact::Stands { .. } => {
-                if let Some(since) = self.failed.get_mut(&scene.member) {
-                    since.had_input = true;
-                }
-            }
+            Fact::WriteFailed => drop(self.failed.insert(scene.member)),
             Fact::Commit { transaction, .. } => {
                 let applied_index = self.applied_index.insert(scene.member, transaction.applied);
                 let applied_index = applied_index.unwrap_or_default();

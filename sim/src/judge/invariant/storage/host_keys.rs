@@ -1,27 +1,18 @@
 //! S20, host keys: the host has a key for each held item, and otherwise only keys whose deletion
 //! failed. At each start, its data matches the host commands and revokes up to the stored index.
-//!
-//! L11, deletion retry: failed deletions eventually succeed. Needs a healthy majority, and steady
-//! clocks because a backward step delays the retry.
-//!
-//! Both need the store `redb-keys`; for S20, host commands suffice.
-
-use std::collections::BTreeSet;
-
-use lessor::MemberId;
+//! Needs the store `redb-keys`, or host commands.
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
-/// The members whose host has keys.
 #[derive(Debug, Default)]
-pub(crate) struct HostKeys(BTreeSet<MemberId>);
+pub(crate) struct HostKeys;
 
 impl Invariant for HostKeys {
-    wants!(DataCompared Ended KeysLeft KeysWrong);
+    wants!(DataCompared KeysLeft KeysWrong);
 
     fn observe(
         &mut self,
-        scene: &Scene<'_>,
+        _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
@@ -35,34 +26,18 @@ impl Invariant for HostKeys {
                     "expected the host's data to match its commands and revokes, but it differs";
                 Err(Broken::new(Property::S20, what.to_owned()))
             }
-            Fact::DataCompared { differs: false } => checks.hold(&[Property::S20]),
-            Fact::KeysLeft { overdue } => {
-                self.0.insert(scene.member);
-                if *overdue && scene.clocks_steady {
-                    return Err(stay(scene.member));
-                }
-                checks.hold(&[Property::S20])
-            }
-            Fact::Ended { end } if end.owed && scene.clocks_steady && !self.0.is_empty() => {
-                match end.with_old_keys {
-                    Some(member) => Err(stay(member)),
-                    None => checks.hold(&[Property::L11]),
-                }
-            }
+            Fact::DataCompared { differs: false } | Fact::KeysLeft { .. } => {
+ checks.hold(&[Property::S20])
+}
             _ => Ok(()),
         }
     }
 }
 
-fn stay(member: MemberId) -> Broken {
-    let what = "expected a retry to delete the keys of revoked leases, but they remain";
-    Broken::new(Property::L11, what.to_owned()).of(member)
-}
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::End;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
     #[test]
@@ -82,19 +57,4 @@ mod tests {
         assert_eq!((broken.property, broken.lease), (Property::S20, Some(lease(7))));
     }
 
-    #[test]
-    fn canary_keys_that_stay_for_ever_are_found() {
-        for (with_old_keys, property) in [(None, None), (Some(MemberId(2)), Some(Property::L11))] {
-            let mut history = History::<HostKeys>::default();
-            history.holds(Fact::KeysLeft { overdue: false });
-            let end = &End { owed: true, with_old_keys, ..End::default() };
-            assert_eq!(history.see(Fact::Ended { end }).err().map(|b| b.property), property);
-            let left = history.see(Fact::KeysLeft { overdue: with_old_keys.is_some() });
-            assert_eq!(left.err().map(|b| b.property), property);
-        }
-        // A backward clock step delays the retry by as much.
-        let mut history = History::<HostKeys>::default();
-        history.clocks_hold = false;
-        assert_eq!(history.see(Fact::KeysLeft { overdue: true }), Ok(Checked::Holds));
-    }
 }

@@ -1,0 +1,155 @@
+//! How long each promise may take once the [health record](super::health) says that it is owed.
+//!
+//! These are the only durations that liveness checks know. If a correct run exceeds one, correct it here, or record the
+//! fault that delayed the run. Exact timing belongs to the specification.
+
+use std::time::Duration;
+
+use crate::scenario::{PartName, Scenario};
+
+/// What the cluster owes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Promise {
+    /// A forwarded request returns once its member knows of a new leader.
+    Release,
+    /// A successor leads after `stop` or `demote`.
+    Handover,
+    /// All members learn of an election or a commit.
+    Propagation,
+    /// A leader notices that a member is down.
+    FailureDetection,
+    /// A healthy majority of Raft members serves again (docs/CLUSTER.md).
+    Failover,
+    /// A failover is over, and all members know its outcome.
+    Settling,
+    /// A Raft member receives so much of the log, in messages of the given size.
+    Transfer { bytes: u64, message_bytes: u64 },
+    /// A member is added or removed, after this long for its transfer.
+    MembershipChange { transfer: Duration },
+    /// Any log, a user's too, has found its lasting leader.
+    Election,
+    /// The last of so many expired leases is revoked.
+    Revoke { leases: usize },
+    /// Nothing is pending any more.
+    Recovery(Backlog),
+}
+
+/// The work that the faults have left.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Backlog {
+    pub(crate) leases: usize,
+    pub(crate) requests: usize,
+    /// For the whole log.
+    pub(crate) transfer: Duration,
+}
+
+/// The settings of a scenario on which its bounds depend.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Bounds {
+    /// One message and one fsync.
+    hop: Duration,
+    /// What the modelled log adds to a request.
+    log_delay: Duration,
+    /// Of the modelled log.
+    election_timeout: Duration,
+    request_timeout: Duration,
+    retry_interval: Duration,
+    revoke_rate: u32,
+    queue: u32,
+    has_host_keys: bool,
+}
+
+impl Bounds {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        let (config, log) = (scenario.config.slowest(), scenario.log);
+        let configs = scenario.config.own.values().chain([&scenario.config.all]);
+        Self {
+            hop: scenario.network.latency + scenario.network.jitter + scenario.disks.latency,
+            log_delay: log.commit + log.apply + log.confirm,
+            election_timeout: scenario.upkeep.election_timeout.unwrap_or_default(),
+            request_timeout: config.request_timeout,
+            retry_interval: config.retry_interval,
+            revoke_rate: config.revoke_rate.get(),
+            queue: configs.map(|config| config.queue.get()).min().unwrap_or(1),
+            has_host_keys: scenario.store == PartName::REDB_KEYS,
+        }
+    }
+
+    /// The longest that it may take.
+    pub(crate) fn of(&self, promise: Promise) -> Duration {
+        let secs = Duration::from_secs;
+        let times = |span: Duration, count: u64| {
+            span.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
+        };
+        let request = 4 * self.log_delay + 12 * self.hop;
+        match promise {
+            Promise::Release => Duration::from_millis(100),
+            Promise::Handover => Duration::from_millis(800),
+            Promise::Propagation => secs(1),
+            Promise::FailureDetection => Duration::from_millis(1_500),
+            Promise::Failover => secs(4) + 60 * self.hop.saturating_sub(FAST_HOP),
+            Promise::Settling => self.of(Promise::Failover) + self.of(Promise::Propagation),
+            Promise::Transfer { bytes, message_bytes } => times(self.hop, bytes / message_bytes),
+            // Two calls of the operator may time out first.
+            Promise::MembershipChange { transfer } => secs(12).saturating_add(transfer),
+            Promise::Election => secs(30) + 8 * self.election_timeout + request,
+            // Smoothing and the rate limit each pass at least half the rate a second.
+            Promise::Revoke { leases } => {
+                let backlog = secs(4 * leases as u64 / u64::from(self.revoke_rate.max(1)));
+                (secs(10) + backlog + request).saturating_add(self.retry_interval)
+            }
+            Promise::Recovery(Backlog { leases, requests, transfer }) => [
+                self.of(Promise::Election),
+                self.of(Promise::Revoke { leases }),
+                self.of(Promise::MembershipChange { transfer }),
+                times(request, requests as u64 / u64::from(self.queue.max(1))),
+                self.request_timeout,
+                // The longest backoff of a failed deletion.
+                secs(if self.has_host_keys { 300 } else { 0 }),
+            ]
+            .into_iter()
+            .fold(Duration::ZERO, Duration::saturating_add),
+        }
+    }
+
+    /// Whether round trips are well below a tick of Raft, as its tighter promises assume.
+    pub(crate) fn is_fast(&self) -> bool {
+        self.hop <= FAST_HOP
+    }
+
+    /// Whether an election of Raft fits into its timeout.
+    pub(crate) fn allows_elections(&self) -> bool {
+        self.hop <= 8 * FAST_HOP
+    }
+
+    /// Whether a request can complete within its timeout, given the network and the disks.
+    pub(crate) fn allows_requests(&self, timeout: Duration) -> bool {
+        8 * self.hop <= timeout
+    }
+}
+
+const FAST_HOP: Duration = Duration::from_millis(25);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bounds(settings: &str) -> Bounds {
+        let text = format!("schema = 2\nmembers = 3\nduration = '9s'\n{settings}");
+        Bounds::new(&Scenario::parse("x", &text).unwrap())
+    }
+
+    #[test]
+    fn failover_is_the_documented_time_on_a_fast_network() {
+        assert_eq!(bounds("").of(Promise::Failover), Duration::from_secs(4));
+        let slow = bounds("network.latency = '100ms'");
+        assert!(!slow.is_fast() && slow.of(Promise::Failover) > Duration::from_secs(4));
+    }
+
+    #[test]
+    fn recovery_grows_with_the_backlog() {
+        let bounds = bounds("config.revoke_rate = 1");
+        let of = |leases| bounds.of(Promise::Recovery(Backlog { leases, ..Backlog::default() }));
+        assert!(of(1_000) >= of(0) + Duration::from_secs(1_000));
+    }
+}

@@ -1,0 +1,101 @@
+//! Says what is still pending.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor::driver::simulation::QUEUES;
+
+use super::World;
+use super::machine::Process;
+use super::report::Unseen;
+use crate::judge::Property;
+use crate::judge::obligation::{MEMBERSHIP_PROGRESS, Obligation, WAKE_UP};
+use crate::model::text;
+
+impl World {
+    /// What these members owe, causes before their effects. Of the requests, entries and leases, it lists the oldest.
+    pub(super) fn obligations(&self, members: &[MemberId]) -> Vec<Obligation> {
+        let mut pending = Vec::new();
+        pending.extend(members.iter().filter_map(|member| self.unfinished_transition(*member)));
+        let primary = self.primary().filter(|primary| members.contains(primary));
+        let shows_inside = !self.findings.unseen.contains(&Unseen::Inside);
+        if primary.is_none() && shows_inside {
+            let expected = format!("a primary among members {}", text::list(members, "none"));
+            pending.push(Obligation::new(Property::L7, Duration::ZERO, expected));
+        }
+        pending.extend(self.deployment.changing.first().map(|member| {
+            let expected = format!("the addition or removal of member {member} to complete");
+            Obligation::new(MEMBERSHIP_PROGRESS, Duration::ZERO, expected).at(*member)
+        }));
+        pending.extend(self.calls.oldest_at(members).map(|call| {
+            let expected = format!("a response to {}", call.request);
+            Obligation::new(Property::L6, call.sent, expected)
+                .at(call.member)
+                .about(call.request.lease())
+        }));
+        pending.extend(self.unfinished_probes());
+        if shows_inside {
+            pending.extend(members.iter().filter_map(|member| self.missing_entry(*member)));
+            pending.extend(primary.and_then(|primary| self.next_expiry(primary)));
+        }
+        pending.extend(members.iter().filter_map(|member| self.undeleted_keys(*member)));
+        pending.extend(primary.and_then(|primary| self.queued_item(primary)));
+        pending
+    }
+
+    /// The leader of the newest term, once it is promoted.
+    pub(super) fn primary(&self) -> Option<MemberId> {
+        self.log.leader().filter(|leader| self.watch.oracle.is_primary(*leader))
+    }
+
+    fn unfinished_transition(&self, member: MemberId) -> Option<Obligation> {
+        let machine = self.machines.of(member);
+        let verb = match machine.process {
+            Process::Down | Process::Opening => "start",
+            Process::Stopping => "stop",
+            Process::Up | Process::Gone => return None,
+        };
+        let expected = format!("member {member} to {verb}");
+        Some(Obligation::new(Property::L10, machine.since, expected).at(member))
+    }
+
+    fn missing_entry(&self, member: MemberId) -> Option<Obligation> {
+        let (index, committed_at) = self.watch.oracle.first_unstored(member)?;
+        let expected = format!("member {member} to store entry {index}");
+        Some(Obligation::new(Property::L3, committed_at, expected).at(member))
+    }
+
+    fn next_expiry(&self, primary: MemberId) -> Option<Obligation> {
+        let deadlines = self.watch.oracle.latest_deadlines(primary);
+        let (lease, deadline) = deadlines.min_by_key(|(_, deadline)| *deadline)?;
+        let expected = format!("the expired lease {lease} to be revoked");
+        let since = self.true_time(primary, deadline);
+        Some(Obligation::new(Property::L1, since, expected).at(primary).about(lease))
+    }
+
+    fn undeleted_keys(&self, member: MemberId) -> Option<Obligation> {
+        (self.machines.of(member).undeleted_leases > 0).then(|| {
+            let expected = format!("the host of member {member} to delete keys of ended leases");
+            Obligation::new(Property::L11, Duration::ZERO, expected).at(member)
+        })
+    }
+
+    /// Only the built-in clients are known to leave the queues. One that has died blocks them until its lease expires.
+    fn queued_item(&self, primary: MemberId) -> Option<Obligation> {
+        let state = self.watch.oracle.agreed_state();
+        let mut queued = state.holders.iter().filter(|(item, _)| item.key().starts_with(QUEUES));
+        let (item, lease) = queued.next().filter(|_| self.scenario.has_recipes())?;
+        let holders = queued.map(|(_, lease)| lease).chain([lease]);
+        let ttl = holders.map(|lease| state.leases[lease].ttl.as_duration()).max()?;
+        let since = self.config(primary).extend.saturating_add(ttl + self.scenario.duration);
+        let expected = format!("the item {item} of lease {lease} to leave its queue");
+        Some(Obligation::new(WAKE_UP, since, expected).about(*lease))
+    }
+
+    /// When a member's clock showed this, or will, at its present rate.
+    fn true_time(&self, member: MemberId, reading: lessor::Instant) -> Duration {
+        let shown = self.clock(member).read(self.now);
+        let ahead = self.now.saturating_add(reading.saturating_since(shown));
+        ahead.saturating_sub(shown.saturating_since(reading))
+    }
+}
