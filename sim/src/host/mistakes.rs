@@ -92,7 +92,7 @@ impl Operator {
     /// Succeeds if the member still takes a call, having closed the oldest of too many silent connections.
     async fn flood(&self, at: MemberId) -> CallResult {
         let mut oldest = self.connect(at).await.ok_or(None)?;
-        let _others = join_all((0..MAX_CONNECTIONS).map(|_| self.connect(at))).await;
+        let _others = join_all((0..FLOOD_CONNECTIONS).map(|_| self.connect(at))).await;
         self.ask_status(at, GROUP, at).await?;
         tokio::select! {
             biased;
@@ -109,6 +109,6 @@ impl Operator {
 
 /// No scenario has so many members.
 const UNKNOWN: MemberId = MemberId(1_000);
-/// The limit of a member.
-const MAX_CONNECTIONS: usize = 256;
+/// Twice as many as a member lets stay silent.
+const FLOOD_CONNECTIONS: usize = 256;
 const GOSSIP_TIME: Duration = Duration::from_secs(1);

@@ -1,20 +1,20 @@
-//! Accepts connections, up to a limit, and reads their messages or serves their calls.
+//! Accepts connections, and reads their messages or serves their calls.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use lessor::MemberId;
 use tokio::sync::mpsc;
+use tokio::task::yield_now;
 use tracing::warn;
 
+use super::admission::{Admission, Class, Slot};
 use super::frame::Connection;
 use super::handshake::{Endpoint, Hello};
 use super::platform::{Listener, Stream, Task};
 use super::rpc::server::{self, Service};
 
-const MAX_CONNECTIONS: usize = 256;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Acceptor {
@@ -31,46 +31,38 @@ pub(super) enum Inbound {
 }
 
 impl Acceptor {
-    /// At the limit, the oldest connection without a completed handshake is dropped. Members complete theirs quickly.
     pub(super) async fn run(self: Arc<Self>, mut listener: Listener) {
-        let platform = &*self.endpoint.platform;
-        let mut connections: Vec<(Task, Arc<AtomicBool>)> = Vec::new();
-        let mut has_warned = false;
+        let (platform, admission) = (&*self.endpoint.platform, Admission::default());
         while let Some(accepted) = listener.next().await {
-            let Ok(stream) =
-                accepted.inspect_err(|error| warn!(%error, "cannot accept a connection"))
-            else {
-                platform.sleep(ACCEPT_RETRY_DELAY).await;
-                continue;
-            };
-            connections.retain(|(task, _)| !task.is_finished());
-            has_warned &= connections.len() > MAX_CONNECTIONS / 2;
-            if connections.len() >= MAX_CONNECTIONS {
-                if !std::mem::replace(&mut has_warned, true) {
-                    warn!(
-                        limit = MAX_CONNECTIONS,
-                        "connection limit reached; dropping those without a handshake"
-                    );
+            let has_evicted = match accepted {
+                Ok(stream) => {
+                    admission.admit(|slot| Task::spawn(platform, self.clone().serve(stream, slot)))
                 }
-                let oldest =
-                    connections.iter().position(|(_, is_known)| !is_known.load(Ordering::Relaxed));
-                let Some(oldest) = oldest else { continue };
-                connections.remove(oldest);
+                Err(error) => {
+                    warn!(%error, "cannot accept a connection");
+                    // The process may be out of descriptors before a limit is reached.
+                    let has_evicted = admission.shed_pending();
+                    if !has_evicted {
+                        platform.sleep(ACCEPT_RETRY_DELAY).await;
+                    }
+                    has_evicted
+                }
+            };
+            if has_evicted {
+                // Lets the evicted close, and the others read what has arrived before they are the oldest.
+                yield_now().await;
             }
-            let is_known = Arc::<AtomicBool>::default();
-            connections.push((
-                Task::spawn(platform, self.clone().serve(stream, is_known.clone())),
-                is_known,
-            ));
         }
     }
 
-    async fn serve(self: Arc<Self>, stream: Stream, is_known: Arc<AtomicBool>) {
-        let Ok((connection, hello)) = self.endpoint.accept(stream, &self.own).await else { return };
-        is_known.store(true, Ordering::Relaxed);
+    async fn serve(self: Arc<Self>, stream: Stream, slot: Slot) {
+        let accept = self.endpoint.accept(stream, &self.own, || slot.set_class(Class::Handshaking));
+        let Ok((connection, hello)) = accept.await else { return };
         if hello.is_rpc {
-            return server::serve(connection, &self.service).await;
+            slot.set_class(if hello.is_admin() { Class::Admin } else { Class::Forwarding });
+            return server::serve(connection, &self.service, &slot).await;
         }
+        slot.set_class(Class::Lane);
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
             let mut next = Ok(Inbound::Address(hello.address));
@@ -78,6 +70,7 @@ impl Acceptor {
                 && self.inbox.send((hello.from, inbound)).await.is_ok()
             {
                 next = reader.next().await.map(Inbound::Message);
+                slot.record_use(false);
             }
         };
         tokio::select! {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tracing::warn;
 
 use super::frame::Connection;
@@ -14,7 +15,9 @@ use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
 
 const MAGIC: &[u8] = b"lessor-raft\0";
 const MAX_HANDSHAKE_BYTES: u32 = 1_024;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The waits before each repetition of a handshake that the peer cut off.
+const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
 
 /// Who may act as a member of a group, or administer it.
 #[derive(Clone, Default, Debug)]
@@ -50,6 +53,10 @@ impl Hello {
 
     pub(crate) fn of_admin(protocol: u16, group: &str, to: MemberId) -> Self {
         Self { protocol, ..Self::of_member(group, MemberId(0), "").to(to, true) }
+    }
+
+    pub(super) fn is_admin(&self) -> bool {
+        self.from == MemberId(0)
     }
 
     pub(super) fn to(&self, to: MemberId, is_rpc: bool) -> Self {
@@ -100,7 +107,19 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Repeats a handshake that ends without a reply: until its first byte arrives, a peer that is flooded cannot tell
+    /// it from the silent connections that it evicts. No call has been sent yet, so this is safe.
     pub(crate) async fn connect(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
+        for delay in RETRY_DELAYS_MS.map(Duration::from_millis) {
+            match self.connect_once(address, hello).await {
+                Err(error) if is_hang_up(&error) => self.platform.sleep(delay).await,
+                result => return result,
+            }
+        }
+        self.connect_once(address, hello).await
+    }
+
+    async fn connect_once(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
         let handshake = async {
             let stream = self.platform.connect(address).await?;
             let stream = match &self.security {
@@ -130,8 +149,16 @@ impl Endpoint {
         &self,
         stream: Stream,
         own: &Hello,
+        on_first_byte: impl FnOnce(),
     ) -> io::Result<(Connection, Hello)> {
         let handshake = async {
+            // Later reads bypass so small a buffer.
+            let mut stream = BufReader::with_capacity(1, stream);
+            if stream.fill_buf().await?.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            on_first_byte();
+            let stream: Stream = Box::new(stream);
             let stream = match &self.security {
                 Security::None => stream,
                 #[cfg(feature = "tls")]
@@ -148,4 +175,9 @@ impl Endpoint {
         };
         timeout(&*self.platform, HANDSHAKE_TIMEOUT, handshake).await?
     }
+}
+
+fn is_hang_up(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }

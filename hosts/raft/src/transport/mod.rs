@@ -3,6 +3,7 @@
 use lessor::MemberId;
 
 mod acceptor;
+mod admission;
 mod dialer;
 pub(crate) mod frame;
 pub(crate) mod handshake;
@@ -10,6 +11,8 @@ mod outbound;
 pub(crate) mod platform;
 pub(crate) mod rpc;
 pub(crate) mod tcp;
+#[cfg(test)]
+mod tests;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 

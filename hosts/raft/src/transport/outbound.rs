@@ -1,4 +1,4 @@
-//! A queue of messages to one member, over a connection that is reopened whenever it fails.
+//! A queue of messages to one member, over a connection that is reopened whenever it fails or stalls.
 
 use std::convert::identity;
 use std::io;
@@ -12,10 +12,12 @@ use tracing::{info, warn};
 
 use super::QUEUE;
 use super::dialer::Dialer;
-use super::frame::Connection;
+use super::frame::{Connection, FrameReader};
 use super::platform::Task;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// A keepalive is overdue by half of its interval.
+const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Lane {
     queue: mpsc::Sender<Queued>,
@@ -83,18 +85,23 @@ async fn run_outbound(
     mut queue: mpsc::Receiver<Queued>,
     health: Arc<Health>,
 ) {
-    let mut logged = None;
+    let (mut logged, mut replacement) = (None, None);
     loop {
         let ended: io::Result<()> = async {
-            let Connection { mut reader, mut writer } = dialer.connect(to, false).await?;
+            let Connection { mut reader, mut writer } = match replacement.take() {
+                Some(connection) => connection,
+                None => dialer.connect(to, false).await?,
+            };
             info!(member = to.0, lane, "connected");
             logged = None;
             health.is_failing.store(false, Ordering::Relaxed);
             tokio::select! {
                 biased;
                 ended = writer.send_loop(&mut queue, identity) => ended,
-                // The peer sends only keepalives.
-                frame = reader.next() => frame.and(Err(io::ErrorKind::InvalidData.into())),
+                connection = replace_when_stalled(&mut reader, &dialer, to) => {
+                    replacement = Some(connection?);
+                    Err(io::Error::other("the connection has stalled"))
+                }
             }
         }
         .await;
@@ -103,9 +110,37 @@ async fn run_outbound(
             warn!(member = to.0, lane, error, "cannot reach a member; retrying");
             logged = Some(error);
         }
-        health.is_failing.store(true, Ordering::Relaxed);
         while queue.try_recv().is_ok() {}
         health.has_lost.store(true, Ordering::Relaxed);
-        dialer.endpoint.platform.sleep(RECONNECT_DELAY).await;
+        if replacement.is_none() {
+            health.is_failing.store(true, Ordering::Relaxed);
+            dialer.endpoint.platform.sleep(RECONNECT_DELAY).await;
+        }
+    }
+}
+
+/// Reads keepalives, and dials while one is overdue. A handshake that overtakes it shows that the connection is
+/// half-open or in retransmission backoff. On a link that is merely slow the keepalive comes first.
+async fn replace_when_stalled(
+    reader: &mut FrameReader,
+    dialer: &Dialer,
+    to: MemberId,
+) -> io::Result<Connection> {
+    let platform = &*dialer.endpoint.platform;
+    loop {
+        let redial = async {
+            platform.sleep(STALL_TIMEOUT).await;
+            loop {
+                if let Ok(connection) = dialer.connect(to, false).await {
+                    return connection;
+                }
+                platform.sleep(RECONNECT_DELAY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            keepalive = reader.read(0) => drop(keepalive?),
+            connection = redial => return Ok(connection),
+        }
     }
 }

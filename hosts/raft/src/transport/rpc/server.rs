@@ -18,6 +18,7 @@ use crate::codec::Checksummed;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::QUEUE;
+use crate::transport::admission::Slot;
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, run_blocking};
 
@@ -33,9 +34,10 @@ pub(crate) struct Service {
 }
 
 /// Returns when the connection ends, which cancels its calls.
-pub(crate) async fn serve(
+pub(in crate::transport) async fn serve(
     Connection { reader, mut writer }: Connection,
     service: &OnceLock<Service>,
+    slot: &Slot,
 ) {
     let (replies, mut queued) = mpsc::channel(QUEUE);
     let backup = &OnceCell::new();
@@ -63,6 +65,7 @@ pub(crate) async fn serve(
                     }
                 },
             }
+            slot.record_use(!cancels.is_empty());
         }
     };
     tokio::select! {

@@ -1,0 +1,5 @@
+//! The transport on an in-memory network, in tokio's paused time.
+
+mod flood;
+mod network;
+mod reconnect;
