@@ -30,6 +30,8 @@ pub struct Recorder {
     herds: Vec<Herd>,
     /// Whether to skip the text of frequent events.
     pub(crate) hash_only: bool,
+    /// The text of the next message that is heard, if its bytes were decoded.
+    pub(crate) decoded: Option<String>,
 }
 
 /// A member, with the letter of its role.
@@ -44,12 +46,18 @@ impl Recorder {
             focus: Focus::default(),
             herds: herds.to_vec(),
             hash_only: false,
+            decoded: None,
         }
     }
 
     /// Has it show more than what is always shown.
     pub fn look_at(&mut self, focus: &Focus) {
         self.focus.clone_from(focus);
+    }
+
+    /// Whether a message to this member can get a line.
+    pub(crate) fn may_show_messages(&self, to: MemberId) -> bool {
+        self.focus.all || self.focus.text.is_some() || self.focus.members.contains(&to)
     }
 
     /// What it has written.
@@ -90,7 +98,11 @@ impl Recorder {
                         self.trace.absorb(at, member, "bytes", &(from, Hasher::oneshot(bytes)));
                     }
                 }
-                self.record_in_focus(at, member, "hears", BTreeSet::new, |_| packet.in_words());
+                let decoded = self.decoded.take();
+                self.record_in_focus(at, member, "hears", BTreeSet::new, |_| match decoded {
+                    Some(text) => format!("from member {}: {text}", packet.from()),
+                    None => packet.in_words(),
+                });
             }
             Kind::Input(input) => self.input(at, member, input, oracle),
             Kind::Handled { member: handled, was_primary, .. } => {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lessor::MemberId;
+use lessor_raft::simulation::describe_message;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
@@ -13,7 +14,7 @@ use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
 use crate::judge::health::Part;
 use crate::judge::{Disturbance, Kind};
-use crate::scenario::{Fault, NetworkSettings};
+use crate::scenario::{Fault, NetworkSettings, PartName};
 
 /// The links between members.
 pub(super) struct Links {
@@ -69,7 +70,8 @@ impl World {
         if machine.paused {
             return machine.inbox.push(packet);
         }
-        self.emit(Some(packet.to()), Kind::Heard(&packet));
+        let is_raft = self.scenario.log_name == PartName::RAFT;
+        self.hear(&packet, |bytes| is_raft.then(|| describe_message(bytes)));
         match (&mut self.log, packet.content) {
             (Consensus::Modelled(raft), Content::Raft(envelope)) => {
                 raft.received(self.now, envelope);
@@ -81,6 +83,16 @@ impl World {
             (Consensus::Own(_), Content::Raft(_)) => unreachable!("no model sends anything"),
         }
         self.settle();
+    }
+
+    /// A member receives a message. Its bytes are decoded only if the trace may show them.
+    pub(super) fn hear(&mut self, packet: &Packet, decode: impl FnOnce(&[u8]) -> Option<String>) {
+        if let Content::Bytes { to, bytes, .. } = &packet.content
+            && self.watch.recorder.may_show_messages(*to)
+        {
+            self.watch.recorder.decoded = decode(bytes);
+        }
+        self.emit(Some(packet.to()), Kind::Heard(packet));
     }
 
     /// Numbers a message, and finds the state of its link.

@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use lessor::MemberId;
+use lessor_raft::simulation::StreamDescriber;
 
 use super::World;
 use crate::env::packet::{Content, Packet};
 use crate::judge::health::Part;
-use crate::judge::{Disturbance, Kind};
+use crate::judge::Disturbance;
 use crate::scenario::Fault;
 
 /// One direction of a connection.
@@ -26,6 +27,8 @@ pub(crate) struct Pipe {
     /// Only the side that dials sends Raft messages, after its handshake.
     is_from_dialer: bool,
     has_handshake: bool,
+    /// Gets bytes only if the trace may show them.
+    describer: StreamDescriber,
     /// When the end of the stream arrives.
     closes_at: Option<Duration>,
 }
@@ -56,6 +59,7 @@ impl Pipe {
             opened: now,
             is_from_dialer,
             has_handshake: false,
+            describer: StreamDescriber::new(is_from_dialer),
             closes_at: None,
         }
     }
@@ -145,7 +149,7 @@ impl World {
             }
             let Some((_, packet)) = pipe.in_flight.pop_front() else { return Readable::Closed };
             if pipe.from != pipe.to {
-                self.emit(Some(pipe.to), Kind::Heard(&packet));
+                self.hear(&packet, |bytes| Some(pipe.describer.describe(bytes)));
             }
             let Content::Bytes { bytes, .. } = packet.content else {
                 unreachable!("a stream has bytes")

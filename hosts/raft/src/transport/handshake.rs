@@ -1,8 +1,8 @@
 //! Opens a connection: TLS if configured, a [`Hello`], and in reply an empty frame or the reason for a refusal.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use lessor::MemberId;
 use serde::{Deserialize, Serialize};
@@ -67,6 +67,10 @@ impl Hello {
         [MAGIC, &to_postcard(self)].concat()
     }
 
+    pub(super) fn decode(frame: &[u8]) -> Option<Self> {
+        postcard::from_bytes(frame.strip_prefix(MAGIC)?).ok()
+    }
+
     /// Decodes the hello of a caller of this member, or says why it is refused.
     pub(crate) fn check(&self, frame: &[u8]) -> Result<Self, String> {
         let Some(bytes) = frame.strip_prefix(MAGIC) else {
@@ -96,6 +100,18 @@ impl Hello {
             return Err(format!("this is member {own} too; give each member its own ID"));
         }
         Ok(hello)
+    }
+}
+
+impl fmt::Display for Hello {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { protocol, group, from, to, address, is_rpc } = self;
+        write!(f, "handshake for {} of ", if *is_rpc { "RPCs" } else { "Raft messages" })?;
+        match from {
+            MemberId(0) => f.write_str("an admin client"),
+            member => write!(f, "member {member} at {address}"),
+        }?;
+        write!(f, " to member {to}, group {group:?}, protocol {protocol}")
     }
 }
 

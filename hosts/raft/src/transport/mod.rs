@@ -4,6 +4,7 @@ use lessor::MemberId;
 
 mod acceptor;
 mod admission;
+pub(crate) mod describe;
 mod dialer;
 pub(crate) mod frame;
 pub(crate) mod handshake;

@@ -1,0 +1,188 @@
+//! What members send each other, as text for the simulator's traces.
+
+use raft::eraftpb::{self, ConfChange, EntryType, Message, MessageType};
+
+use super::handshake::Hello;
+use super::rpc::{Call, Reply};
+use crate::codec::{self, Chunk, ChunkAck, Control, Envelope};
+
+/// Describes one direction of a connection. It must get every byte, in order.
+#[derive(Debug)]
+pub struct StreamDescriber {
+    next: Frame,
+    /// The start of an incomplete frame.
+    buffer: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Frame {
+    Hello,
+    HelloReply,
+    Message,
+    Call,
+    Reply,
+}
+
+impl StreamDescriber {
+    /// For the bytes from the side that dialled, or else for those to it.
+    #[must_use]
+    pub fn new(is_from_dialer: bool) -> Self {
+        let next = if is_from_dialer { Frame::Hello } else { Frame::HelloReply };
+        Self { next, buffer: Vec::new() }
+    }
+
+    /// Describes the frames that these bytes complete, and how much of the next has arrived.
+    pub fn describe(&mut self, bytes: &[u8]) -> String {
+        self.buffer.extend_from_slice(bytes);
+        let mut parts = Vec::new();
+        while let Some((len, rest)) = self.buffer.split_first_chunk() {
+            let len = u32::from_le_bytes(*len) as usize;
+            let Some(frame) = rest.get(..len) else {
+                parts.push(format!("{} of the {len} bytes of a frame", rest.len()));
+                return parts.join("; ");
+            };
+            parts.push(self.next.describe(frame));
+            self.buffer.drain(..size_of::<u32>() + len);
+        }
+        parts.extend((!self.buffer.is_empty()).then(|| "the start of a frame".to_owned()));
+        parts.join("; ")
+    }
+}
+
+impl Frame {
+    /// Also moves on to the kind of frame that follows.
+    fn describe(&mut self, frame: &[u8]) -> String {
+        let text = match self {
+            Self::Hello => Hello::decode(frame).map(|hello| {
+                *self = if hello.is_rpc { Self::Call } else { Self::Message };
+                hello.to_string()
+            }),
+            Self::HelloReply => {
+                *self = Self::Reply;
+                Some(match frame {
+                    [] => "handshake accepted".to_owned(),
+                    why => format!("handshake refused: {}", String::from_utf8_lossy(why)),
+                })
+            }
+            Self::Message | Self::Call | Self::Reply if frame.is_empty() => {
+                Some("keepalive".to_owned())
+            }
+            Self::Message => Some(describe_message(frame)),
+            Self::Call => Call::decode(frame).map(|(id, call)| {
+                let Call::Request(request) = call else { return format!("RPC {id}: {call:?}") };
+                format!("RPC {id}: {request}")
+            }),
+            Self::Reply => Reply::decode(frame).map(|(id, reply)| {
+                let text = if let Reply::Response(Ok(response)) = &reply {
+                    format!("{response:?}")
+                } else if let Reply::Response(Err(error)) = &reply {
+                    error.to_string()
+                } else if let Reply::Backup(Ok(chunk)) = &reply {
+                    format!("{} bytes of a backup", chunk.len())
+                } else {
+                    format!("{reply:?}")
+                };
+                format!("reply to RPC {id}: {text}")
+            }),
+        };
+        text.unwrap_or_else(|| malformed(frame))
+    }
+}
+
+/// Describes a message that a member gave to its [`Transport`](super::Transport).
+#[must_use]
+pub fn describe_message(bytes: &[u8]) -> String {
+    let Some(Envelope { control, message, .. }) = codec::decode(bytes) else {
+        return malformed(bytes);
+    };
+    match (message.as_ref().map(raft_message), control.as_ref().map(control_message)) {
+        (Some(message), Some(control)) => format!("{message}, with {control}"),
+        (Some(text), None) | (None, Some(text)) => text,
+        (None, None) => "store identities".to_owned(),
+    }
+}
+
+fn raft_message(message: &Message) -> String {
+    let Message { msg_type, term, index, log_term, commit, reject, reject_hint, .. } = message;
+    let details = match msg_type {
+        MessageType::MsgAppend => {
+            format!(", after #{index} of term {log_term}, commit #{commit}, {}", entries(message))
+        }
+        MessageType::MsgAppendResponse if *reject => {
+            format!(", rejects #{index}, hint #{reject_hint}")
+        }
+        MessageType::MsgAppendResponse => format!(", has #{index}, commit #{commit}"),
+        MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => {
+            let read_index = if message.context.is_empty() { "" } else { ", for a ReadIndex" };
+            format!(", commit #{commit}{read_index}")
+        }
+        MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+            format!(", last entry #{index} of term {log_term}")
+        }
+        MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
+            if *reject { ", rejected" } else { ", granted" }.to_owned()
+        }
+        MessageType::MsgSnapshot => {
+            let snapshot = message.get_snapshot();
+            format!(", at #{}, {} bytes", snapshot.get_metadata().index, snapshot.data.len())
+        }
+        MessageType::MsgHup
+        | MessageType::MsgBeat
+        | MessageType::MsgPropose
+        | MessageType::MsgUnreachable
+        | MessageType::MsgSnapStatus
+        | MessageType::MsgCheckQuorum
+        | MessageType::MsgTransferLeader
+        | MessageType::MsgTimeoutNow
+        | MessageType::MsgReadIndex
+        | MessageType::MsgReadIndexResp => String::new(),
+    };
+    format!("{msg_type:?} term {term}{details}")
+}
+
+fn entries(message: &Message) -> String {
+    match message.get_entries() {
+        [] => "no entries".to_owned(),
+        [only] => format!("entry {}", entry(only)),
+        [first, .., last] => {
+            format!("{} entries from {} to {}", message.entries.len(), entry(first), entry(last))
+        }
+    }
+}
+
+fn entry(entry: &eraftpb::Entry) -> String {
+    let text = match codec::decode_entry(entry).map(|entry| entry.proposal) {
+        Ok(Some(proposal)) => Some(proposal.command.to_string()),
+        Ok(None) if entry.entry_type == EntryType::EntryConfChange => {
+            let change: Option<ConfChange> = protobuf::Message::parse_from_bytes(&entry.data).ok();
+            change.map(|change| format!("{:?} of member {}", change.change_type, change.node_id))
+        }
+        Ok(None) => Some(match codec::decode_address(entry) {
+            Some((member, address)) => format!("member {member} is at {address}"),
+            None => "no-op".to_owned(),
+        }),
+        Err(_) => None,
+    };
+    format!("#{} {}", entry.index, text.unwrap_or_else(|| malformed(&entry.data)))
+}
+
+fn control_message(control: &Control) -> String {
+    match control {
+        Control::Gossip { .. } => "address gossip".to_owned(),
+        Control::Chunk(Chunk { header, offset, data, .. }) => format!(
+            "snapshot at #{} of term {}, bytes {offset} to {} of {}",
+            header.index,
+            header.term,
+            offset.saturating_add(data.len()),
+            header.len
+        ),
+        Control::ChunkAck(ChunkAck { offset, gap_in, .. }) => {
+            let gap = if gap_in.is_some() { ", then a gap" } else { "" };
+            format!("snapshot received up to byte {offset}{gap}")
+        }
+    }
+}
+
+fn malformed(bytes: &[u8]) -> String {
+    format!("{} malformed bytes", bytes.len())
+}
