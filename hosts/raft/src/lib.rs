@@ -69,6 +69,7 @@ pub mod simulation {
     pub use crate::startup::{Server, Startup};
     pub use crate::storage::backend::StreamingBackend;
     pub use crate::storage::snapshot::Spools;
+    pub use crate::transport::activity::Activity;
     pub use crate::transport::describe::{StreamDescriber, describe_message};
     pub use crate::transport::platform::{ByteStream, Callback, Listener, Platform, Stream};
 }

@@ -22,7 +22,9 @@ use crate::scenario::Herd;
 use super::input::{draw_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::log::{self, Level};
-use super::output::{BAD_INPUT, Target, complain, liveness_caveat, next_steps, painted, print, to_paste};
+use super::output::{
+    BAD_INPUT, Target, complain, liveness_caveat, next_steps, painted, print, to_paste,
+};
 use super::pager::print_paged;
 use super::progress::Progress;
 use super::recording;

@@ -1,7 +1,7 @@
 //! A cheap store for most seeds: a journal of transactions, one write and one sync a commit, on the
 //! same disk that loses power as redb has.
 //!
-//! A record is its length, a checksum and the transaction as JSON. What follows the last whole record
+//! A record is its length, a checksum and the transaction in postcard. What follows the last whole record
 //! may be torn, and is cut off; a record that is whole behind one that is not means damage.
 
 use std::io;
@@ -147,8 +147,8 @@ pub(crate) fn last_record_offset(file: &[u8]) -> usize {
 }
 
 fn bytes_of(transaction: &Transaction) -> Vec<u8> {
-    let mut bytes = vec![0; HEAD];
-    serde_json::to_writer(&mut bytes, transaction).expect("a transaction has only text as keys");
+    let mut bytes =
+        postcard::to_extend(transaction, vec![0; HEAD]).expect("it has no unsized sequence");
     let length = (bytes.len() - HEAD) as u64;
     bytes[..8].copy_from_slice(&length.to_le_bytes());
     let checksum = checksum(&bytes[HEAD..]);
@@ -165,7 +165,7 @@ fn record(bytes: &[u8]) -> Option<(Transaction, &[u8])> {
     if checksum(body) != u64::from_le_bytes(*sum) {
         return None;
     }
-    Some((serde_json::from_slice(body).ok()?, behind))
+    Some((postcard::from_bytes(body).ok()?, behind))
 }
 
 /// FNV-1a, over eight bytes at a time.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use lessor::MemberId;
+use lessor_raft::simulation::Activity;
 
 use super::raft::Envelope;
 
@@ -31,6 +32,14 @@ pub enum Content {
 }
 
 impl Packet {
+    /// What it shows its sender to be doing, if it is a message of `lessor-raft`.
+    pub(crate) fn activity(&self) -> Option<Activity> {
+        match &self.content {
+            Content::Raft(_) => None,
+            Content::Bytes { bytes, .. } => Activity::of(bytes),
+        }
+    }
+
     /// Who sent it.
     #[must_use]
     pub fn from(&self) -> MemberId {

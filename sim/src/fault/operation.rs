@@ -17,8 +17,12 @@ pub(crate) enum Operation {
     Impose(Condition),
     ResetConnections,
     Move,
-    Rebuild { from_backup: bool },
+    Rebuild {
+        from_backup: bool,
+    },
     SendOversized,
+    /// The modelled log delivers its next entries to this follower as a snapshot.
+    SendSnapshot(MemberId),
     MakeMistakes,
 }
 

@@ -1,15 +1,18 @@
 //! Requests and faults that an event sets off, to reach windows that are too short for the clock to hit.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few events open a window")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::driver::simulation::QUEUES;
 use lessor::{
-    Change, Command, Item, LeaseId, LeaseOrder, MemberId, MemberInput, Output, Request, Role, Ttl,
+    Change, Command, Item, LeaseId, LeaseOrder, MemberId, MemberInput, Output, Request, Role, Term,
+    Ttl,
 };
+use lessor_raft::simulation::Activity;
 use serde::{Deserialize, Serialize};
 
+use super::Operation;
 use super::injector::{Context, Injector};
 use crate::judge::{Event, Kind};
 use crate::model::text;
@@ -34,6 +37,8 @@ struct State {
     items: Vec<Item>,
     leaders: BTreeSet<MemberId>,
     primaries: BTreeSet<MemberId>,
+    /// Of the last entry that each member has applied.
+    terms: BTreeMap<MemberId, Term>,
 }
 
 impl Injector for Trigger {
@@ -41,11 +46,13 @@ impl Injector for Trigger {
         let is_spent = self.state.fired >= self.spec.times.unwrap_or(1);
         let Some(member) = event.member.filter(|_| !is_spent) else { return };
         self.state.track_role(member, &event.kind);
+        let is_reconfiguration = self.state.track_term(member, &event.kind);
         if self.state.burst.is_some() {
             return;
         }
         self.state.track_subject(&event.kind);
-        if opens(self.spec.on, &event.kind)
+        if (opens(self.spec.on, &event.kind)
+            || self.spec.on == Window::Reconfiguration && is_reconfiguration)
             && self
                 .spec
                 .role
@@ -57,6 +64,11 @@ impl Injector for Trigger {
                 hold(self.spec.on, member, span, context);
             }
             self.on_wake(context);
+            if self.spec.snapshot {
+                context.operation = Some(Operation::SendSnapshot(member));
+                // So that there is a next entry.
+                context.request_at(None, self.state.request(Related::GrantNew));
+            }
         }
     }
 
@@ -103,6 +115,14 @@ fn opens(window: Window, kind: &Kind<'_>) -> bool {
         (Window::Deletion, Kind::Output(Output::Commit(transaction))) => {
             transaction.changes.iter().any(|change| matches!(change, Change::RangeDelete(_)))
         }
+        (Window::Vote, Kind::Posted(packet)) => {
+            matches!(packet.activity(), Some(Activity::Vote { .. }))
+        }
+        (Window::Handover, Kind::Posted(packet)) => packet.activity() == Some(Activity::Handover),
+        (Window::SnapshotSend, Kind::Posted(packet))
+        | (Window::SnapshotReceive, Kind::Heard(packet)) => {
+            packet.activity() == Some(Activity::SnapshotTransfer)
+        }
         (Window::Open, Kind::Restarted)
         | (Window::Election, Kind::Input(MemberInput::Role(Role::Leader { .. })))
         | (Window::Request, Kind::Input(MemberInput::Request { .. }))
@@ -126,7 +146,14 @@ fn opens(window: Window, kind: &Kind<'_>) -> bool {
 fn hold(window: Window, member: MemberId, by: Span, context: &mut Context) {
     let span = Some(by);
     match window {
-        Window::Open | Window::Commit | Window::Deletion | Window::Snapshot | Window::Stop => {
+        Window::Open
+        | Window::Commit
+        | Window::Deletion
+        | Window::Snapshot
+        | Window::Stop
+        | Window::SnapshotSend
+        | Window::SnapshotReceive
+        | Window::Reconfiguration => {
             context.inject(Fault::SlowDisk { member, by, span });
         }
         Window::ChunkedApply | Window::Listing => {
@@ -163,6 +190,17 @@ impl State {
                 set.remove(&id)
             };
         }
+    }
+
+    /// Returns whether the member gets an entry without a proposal that does not open its term.
+    fn track_term(&mut self, member: MemberId, kind: &Kind<'_>) -> bool {
+        let Kind::Input(MemberInput::Committed(entries)) = kind else { return false };
+        let mut is_within_term = false;
+        for entry in entries {
+            let previous = self.terms.insert(member, entry.term);
+            is_within_term |= entry.proposal.is_none() && previous == Some(entry.term);
+        }
+        is_within_term
     }
 
     fn has_role(&self, member: MemberId, role: RoleFilter) -> bool {

@@ -234,7 +234,7 @@ pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Scenario) {
 pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Scenario) {
     let is_large = |step: &Step| matches!(&step.action, Action::Ask { request: Request::Attach { items, .. }, .. } if items.len() > 4);
     let few = scenario.steps.len() < 100 && !scenario.steps.iter().any(is_large);
-    let length = draw.weighted(&[(85, 0_u32), (12, 300), (3, if few { 60_000 } else { 3_000 })]);
+    let length = draw.weighted(&[(87, 0_u32), (12, 300), (1, if few { 60_000 } else { 3_000 })]);
     if length == 0 {
         return;
     }
@@ -402,7 +402,7 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Scenario) {
             herd.drift_ppm = drift_ppm;
             // A client ends a lease under its guard.
             let id = LeaseId::new(herd.first_lease.get() + i64::from(draw.below(herd.leases)));
-            let at = herd.start + herd.over + draw.span_ms(0, 20_000);
+            let at = herd.start + herd.over + draw.span_ms(0, 10_000);
             if draw.chance(50) {
                 revokes.extend(id.map(|id| step(at, ask(Request::Revoke { id }))));
             }

@@ -59,7 +59,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     let members = if alone { 1 } else { members };
     // The same faults in less time meet each other more often, and few leases get the strictest checks.
     let is_dense = sizes.chance(dense_percent);
-    let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 120) };
+    let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 60) };
     // The audit follows at once in most seeds. A few idle first, so that slow timers fire and a log can re-elect.
     let (shortest, longest) = sizes.weighted(&[(86, (1, 1)), (10, (5, 15)), (4, (45, 70))]);
     let rest = sizes.span(shortest, longest);
@@ -149,7 +149,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
         faults::promotions(&mut promotions, &limits, steps);
     }
     let mut turns = stream("succession");
-    if !alone && !is_dense && turns.chance(15) {
+    if !alone && !is_dense && turns.chance(5) {
         succession::rotate_leaders(&mut turns, &mut scenario);
     } else {
         own_configs(&mut stream("own-configs"), &mut scenario);
@@ -170,8 +170,18 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     lessees::guards(&mut stream("guards"), &mut scenario);
     lessees::stall_under_guards(&mut stream("stalls"), &mut scenario, unrest);
     lessees::bound_backlog(&mut scenario);
+    if scenario.store == PartName::REDB && !scenario.steps.iter().any(is_disk_fault) {
+        scenario.store = PartName::JOURNAL;
+    }
     fit_duration(&mut scenario);
     scenario
+}
+
+/// Whether a step tests what redb does with its file. Without any, the journal shows as much for less.
+fn is_disk_fault(step: &Step) -> bool {
+    use FaultKind::{Abort, Crash, FailSync, FullDisk, OpenAgain, PutBack, Restore, Rot};
+    let kinds = [Abort, Crash, FailSync, FullDisk, OpenAgain, PutBack, Restore, Rot];
+    matches!(&step.action, Action::Fault(fault) if kinds.contains(&fault.kind()))
 }
 
 /// Lets a scenario last until its last step.

@@ -7,14 +7,19 @@ use lessor::{Config, LeaseId, MemberId, Request, Ttl};
 use toml::{Table, toml};
 
 use super::draw::Draw;
+use super::faults::Limits;
+use super::triggers::aim_at;
 use super::{ask, ask_of, faults, inject, lessees, step};
+use crate::scenario::trigger::Window;
 use crate::scenario::{
     Action, Ending, Fault, Injection, NetworkSettings, PartName, Scenario, Span, Step,
 };
 
 /// Whether a campaign without `--log` runs this scenario on Raft.
 pub(crate) fn is_raft_seed(scenario: &Scenario) -> bool {
-    scenario.members > 1 && Draw::stream(scenario.seed, "raft").chance(20)
+    // A long scenario costs Raft a heartbeat for each tick, and shows nothing new.
+    let is_short = scenario.ending.as_ref().is_some_and(|ending| ending.at.as_secs() <= 60);
+    scenario.members > 1 && is_short && Draw::stream(scenario.seed, "raft").chance(20)
 }
 
 pub(crate) fn on_raft(scenario: Scenario) -> Scenario {
@@ -34,6 +39,15 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
     let Some(Ending { at: until, core }) = scenario.ending.clone() else { return };
     if core.is_empty() && draw.chance(50) {
         faults::change_group(draw, scenario.members, until, &mut scenario.steps);
+    }
+    if scenario.store == PartName::REDB && draw.chance(25) {
+        // The log gets a disk of its own, so either can lose what the other keeps.
+        scenario.store = PartName::JOURNAL;
+    }
+    if !scenario.is_calm() && draw.chance(40) {
+        // While the cluster bootstraps.
+        let (on, limits) = (draw.pick(&[Window::Commit, Window::Vote]), limits(scenario.members));
+        scenario.steps.push(step(Duration::ZERO, aim_at(draw, on, &limits)));
     }
     let datagrams = draw.chance(30) || !scenario.runs_raft_host();
     let transport = if datagrams { custom_transport(draw, scenario.members) } else { Table::new() };
@@ -57,16 +71,17 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
     let datagrams = draw.chance(12);
     let transport = if datagrams { custom_transport(draw, members) } else { Table::new() };
     let steps = vec![tune(max_log_bytes, draw.pick(&[5, 20, 10_000]), transport)];
-    let mut plan = Plan { draw, members, max_log_bytes, start: Duration::from_secs(4), steps };
+    let start = draw.span_ms(500, 2_500);
+    let mut plan = Plan { draw, members, max_log_bytes, start, steps };
     match plan.draw.below(10) {
-        0..3 => plan.incident(),
-        3..6 => plan.routine(),
+        0 => plan.incident(),
+        1..4 => plan.routine(),
         _ => {}
     }
     match plan.draw.below(10) {
         _ if datagrams => plan.catch_up(),
         0..4 => plan.incident(),
-        4..6 => plan.catch_up(),
+        4 | 5 => plan.catch_up(),
         _ => plan.procedure(),
     }
     let Plan { start: until, mut steps, .. } = plan;
@@ -91,6 +106,10 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
         jitter: draw.span_ms(0, 5),
         ..NetworkSettings::default()
     };
+    // An idle cluster hides what only an entry would reveal.
+    if draw.chance(20) {
+        return scenario.herds.clear();
+    }
     scenario.herds = lessees::herds(draw, until);
     for herd in &mut scenario.herds {
         (herd.leases, herd.until) = (1 + herd.leases % 3, Some(until));
@@ -116,7 +135,7 @@ impl Plan<'_> {
     fn settle(&mut self) -> (MemberId, MemberId) {
         let leader = self.draw.member(self.members);
         self.add(0, ask_of(Some(leader), Request::Promote));
-        self.start += self.draw.span_ms(6_000, 7_000);
+        self.start += self.draw.span_ms(5_300, 5_800);
         (leader, self.draw.other(leader, self.members))
     }
 
@@ -163,7 +182,9 @@ impl Plan<'_> {
                 }
             }
         }
-        self.start += EPISODE + Duration::from_secs(1);
+        let on = self.draw.pick(&[Window::SnapshotSend, Window::SnapshotReceive, Window::Snapshot]);
+        self.maybe_aim_at(on, 40);
+        self.end_episode();
     }
 
     /// Something fails for longer than a failover may take.
@@ -215,8 +236,8 @@ impl Plan<'_> {
                 for (turn, member) in (0..)
                     .zip([leader].into_iter().chain(self.all().filter(|member| *member != leader)))
                 {
-                    self.fault(turn * 3_000, Fault::Stop { member });
-                    self.fault(turn * 3_000 + 1_500, Fault::Restart { member });
+                    self.fault(turn * 2_000, Fault::Stop { member });
+                    self.fault(turn * 2_000 + 1_200, Fault::Restart { member });
                 }
             }
             8 => {
@@ -229,24 +250,26 @@ impl Plan<'_> {
                 self.load(0);
             }
         }
-        self.start += EPISODE + Duration::from_secs(1);
+        let on = self.draw.pick(&[Window::Vote, Window::Vote, Window::Handover]);
+        self.maybe_aim_at(on, 25);
+        self.end_episode();
     }
 
     /// An operator changes the cluster for good. Member 1 stays, at its address.
     fn procedure(&mut self) {
         let (second, last) = (MemberId(2), MemberId(self.members.into()));
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
-        match self.draw.below(6) {
+        match self.draw.weighted(&[(2, 0), (2, 1), (2, 2), (3, 3), (3, 4), (3, 5)]) {
             5 => {
                 // A member returns with an empty disk, or with a copy from before its last restart.
-                let gets_copy = self.draw.chance(50);
+                let gets_copy = self.draw.chance(70);
                 if gets_copy {
                     self.fault(0, Fault::CopyDisk { member: second });
                     self.fault(200, Fault::Kill { member: second });
                     self.fault(400, Fault::Restart { member: second });
                 }
-                self.fault(9_000, Fault::Leave { member: second, loses_disk: true, gets_copy });
-                self.start += Duration::from_secs(5);
+                self.fault(6_000, Fault::Leave { member: second, loses_disk: true, gets_copy });
+                self.start += Duration::from_secs(3);
             }
             4 => {
                 // A healthy member is replaced or retired.
@@ -257,6 +280,18 @@ impl Plan<'_> {
                     self.fault(1_000, Fault::Join { member: last });
                 }
                 self.fault(3_000, leave(second));
+                if self.draw.chance(50) {
+                    // So that the change waits behind another save.
+                    self.load(0);
+                    let (by, span) = (Span(self.draw.span_ms(100, 400)), Some(Span(EPISODE)));
+                    for member in self.all() {
+                        self.fault(0, Fault::SlowDisk { member, by, span });
+                    }
+                    self.start += Duration::from_secs(1);
+                    self.maybe_aim_at(Window::Reconfiguration, 100);
+                    // Long enough for the status of a settled cluster.
+                    self.start += Duration::from_secs(6);
+                }
             }
             0 => {
                 self.load(0);
@@ -274,27 +309,39 @@ impl Plan<'_> {
             }
             2 => {
                 self.add(0, inject("move", second, None, Table::new()));
-                self.add(8_000, inject("move", last, None, Table::new()));
-                self.add(14_000, ask_of(Some(last), Request::Promote));
+                self.add(5_000, inject("move", last, None, Table::new()));
+                self.add(10_000, ask_of(Some(last), Request::Promote));
                 if self.draw.chance(60) {
                     // Restarted together, the two know each other's addresses only from the log.
-                    self.start += EPISODE;
+                    self.start += Duration::from_secs(15);
                     for member in [second, last] {
                         self.fault(0, Fault::Kill { member });
                         self.fault(100, Fault::Restart { member });
                     }
-                    self.fault(5_000, Fault::Kill { member: MemberId(1) });
+                    self.fault(2_000, Fault::Kill { member: MemberId(1) });
                 }
             }
             _ => {
-                let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(60));
+                let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(50));
                 self.add(
                     6_000,
                     inject("rebuild", member, None, toml! { from_backup = from_backup }),
                 );
             }
         }
-        self.start += EPISODE + Duration::from_secs(1);
+        self.end_episode();
+    }
+
+    fn maybe_aim_at(&mut self, on: Window, percent: u32) {
+        if self.draw.chance(percent) {
+            let trigger = aim_at(self.draw, on, &limits(self.members));
+            self.add(0, trigger);
+        }
+    }
+
+    fn end_episode(&mut self) {
+        let last = self.steps.iter().map(|step| step.at).max().unwrap_or_default();
+        self.start = (self.start + EPISODE).max(last + Duration::from_secs(1));
     }
 
     /// Writes that fill the log several times over, or hardly at all.
@@ -307,7 +354,7 @@ impl Plan<'_> {
             keys = keys
             key_bytes = key_bytes
         };
-        self.add(at_ms, inject("load", MemberId(1), Some(Duration::from_secs(10)), parameters));
+        self.add(at_ms, inject("load", MemberId(1), Some(Duration::from_secs(7)), parameters));
     }
 
     fn throttle(&mut self, member: MemberId) {
@@ -326,6 +373,10 @@ impl Plan<'_> {
     fn add(&mut self, at_ms: u64, action: Action) {
         self.steps.push(step(self.start + Duration::from_millis(at_ms), action));
     }
+}
+
+fn limits(members: u8) -> Limits {
+    Limits { members, until: EPISODE, operations: 24 }
 }
 
 fn tune(max_log_bytes: u32, keep: u32, transport: Table) -> Step {
@@ -353,4 +404,5 @@ fn rate(bytes_per_second: u32) -> Table {
 }
 
 const NEED_STREAMS: [&str; 4] = ["mistakes", "oversized", "reset", "throttle"];
-const EPISODE: Duration = Duration::from_secs(16);
+/// Twice as long as a failover may take.
+const EPISODE: Duration = Duration::from_secs(8);

@@ -28,7 +28,10 @@ pub(crate) fn add_triggers(scenario: &mut Scenario) {
     let none = if scenario.log_name == PartName::RAFT { 8 } else { 1 };
     let count = draw.weighted(&[(none, 0), (3, 3), (5, 8)]);
     for _ in 0..count {
-        let mut spec = trigger(draw, &limits);
+        let on = window(draw, &scenario.log_name);
+        let mut spec = trigger(draw, on, &limits);
+        spec.snapshot =
+            scenario.log_name == PartName::MODELLED && limits.members > 1 && draw.chance(12);
         spec.faults.retain(|fault| fault.is_possible_on(&scenario.log_name));
         let parameters = toml::Table::try_from(spec).expect("it is a struct");
         let at = if draw.chance(30) { Duration::ZERO } else { draw.moment(until) };
@@ -40,12 +43,35 @@ pub(crate) fn add_triggers(scenario: &mut Scenario) {
     scenario.steps.sort_by_key(|step| step.at);
 }
 
-fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
-    let on = if draw.chance(35) {
-        draw.pick(&[Window::Commit, Window::Deletion, Window::Idle])
-    } else {
-        draw.pick(Window::VARIANTS)
+/// A trigger that hits a member in this window of a Raft cluster with a fault.
+pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Action {
+    let member = MemberId(1);
+    let crash = Crash {
+        member,
+        when: draw.pick(&[CrashWhen::Now, CrashWhen::Now, CrashWhen::AfterCommit]),
+        disk_operation: 1,
+        unsynced: draw.pick(&[Unsynced::Drop, Unsynced::Keep, Unsynced::Tear]),
     };
+    let mut spec = trigger(draw, on, limits);
+    let ends =
+        [Fault::Crash(crash), Fault::Stop { member }, Fault::Abort { member, by_handle: false }];
+    if spec.faults.is_empty() || draw.chance(60) {
+        spec.faults = vec![draw.pick(&ends)];
+        (spec.gap, spec.restart_after) = (None, Some(Span(draw.span_ms(50, 1_500))));
+    }
+    spec.faults.retain(|fault| fault.is_possible_on(&PartName::RAFT));
+    inject("trigger", member, None, toml::Table::try_from(spec).expect("it is a struct"))
+}
+
+fn window(draw: &mut Draw, log: &PartName) -> Window {
+    if draw.chance(35) {
+        return draw.pick(&[Window::Commit, Window::Deletion, Window::Idle]);
+    }
+    let exists = |window: &Window| *log == PartName::RAFT || !window.needs_raft();
+    draw.pick(&Window::VARIANTS.iter().copied().filter(exists).collect::<Vec<_>>())
+}
+
+fn trigger(draw: &mut Draw, on: Window, limits: &Limits) -> TriggerSpec {
     let role = match on {
         Window::Request | Window::ChunkedApply | Window::Commit | Window::Deletion => draw
             .weighted(&[
@@ -70,6 +96,7 @@ fn trigger(draw: &mut Draw, limits: &Limits) -> TriggerSpec {
     TriggerSpec {
         on,
         role: Some(role),
+        snapshot: false,
         hold: draw.chance(70).then(|| Span(draw.span_ms(20, 1_200))),
         gap: draw.chance(50).then(|| Span(draw.span_ms(1, 100))),
         restart_after: (!faults.is_empty()).then(|| Span(draw.span_ms(50, 2_000))),
@@ -92,6 +119,7 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [Step; 2] {
     let spec = TriggerSpec {
         on: Window::Commit,
         role: None,
+        snapshot: false,
         hold: None,
         gap: None,
         restart_after: Some(Span(draw.span_ms(200, 1_000))),

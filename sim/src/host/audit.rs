@@ -7,7 +7,13 @@ use super::seat::{Service, Services};
 use super::{Shared, TRY_AGAIN, lock};
 
 /// Reports the holder of an item at a member until the run ends, across restarts of that member.
-pub(super) async fn watch(shared: Shared, services: Services, probe: usize, member: MemberId, item: Item) {
+pub(super) async fn watch(
+    shared: Shared,
+    services: Services,
+    probe: usize,
+    member: MemberId,
+    item: Item,
+) {
     while !shared.world().has_ended() {
         let service = lock(&services).get(&member).cloned();
         if let Some(Service::Handle(handle)) = service

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lessor::backend::Stored;
 use lessor::driver::WatchEvent;
-use lessor::{LeaseId, LogIndex, MemberId};
+use lessor::{LeaseId, LogIndex, MemberId, Term};
 use lessor_raft::simulation::Stats;
 use lessor_raft::{GroupError, Remedy, Status};
 
@@ -33,6 +33,12 @@ pub enum ClusterEvent<'a> {
         sent: Duration,
         result: Result<(), Option<GroupError>>,
     },
+    /// A member has sent its vote. Not every vote is reported.
+    Voted {
+        member: MemberId,
+        term: Term,
+        candidate: MemberId,
+    },
     /// The forwarding RPC of `member` has returned.
     ForwardReturned {
         member: MemberId,
@@ -50,6 +56,8 @@ pub enum ClusterEvent<'a> {
     LeftGroup {
         applied: LogIndex,
         persisted: LogIndex,
+        /// How it differs from the log, unless it has the log's state at some index from `persisted` on.
+        difference: Option<&'a str>,
     },
     /// From the built-in client of this name.
     Recipe(&'a str, &'a RecipeEvent<'a>),

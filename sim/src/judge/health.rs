@@ -13,7 +13,10 @@ pub(crate) enum Part {
     Disk(MemberId),
     /// The bandwidth of its connections.
     Bandwidth(MemberId),
-    Link { from: MemberId, to: MemberId },
+    Link {
+        from: MemberId,
+        to: MemberId,
+    },
 }
 
 #[derive(Debug)]

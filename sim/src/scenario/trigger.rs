@@ -13,6 +13,9 @@ pub(crate) struct TriggerSpec {
     /// Fires at whichever member has this role, which then takes the place of the step's member in `faults`.
     pub(crate) role: Option<RoleFilter>,
     pub(crate) hold: Option<Span>,
+    /// Whether the modelled log delivers the member's next entries as a snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) snapshot: bool,
     /// The pause after each action of the burst.
     pub(crate) gap: Option<Span>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,6 +51,29 @@ pub(crate) enum Window {
     Idle,
     Pause,
     Stop,
+    /// A Raft member sends its vote.
+    Vote,
+    /// A Raft leader tells its successor to take over.
+    Handover,
+    /// A Raft leader sends part of a snapshot.
+    SnapshotSend,
+    /// A Raft member receives part of a snapshot.
+    SnapshotReceive,
+    /// A Raft member applies an entry of the log's own within a term, such as a membership change.
+    Reconfiguration,
+}
+
+impl Window {
+    pub(crate) fn needs_raft(self) -> bool {
+        matches!(
+            self,
+            Self::Vote
+                | Self::Handover
+                | Self::SnapshotSend
+                | Self::SnapshotReceive
+                | Self::Reconfiguration
+        )
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -71,7 +71,8 @@ impl World {
             return self.end_unchecked("network and disks are too slow for the request timeout");
         }
         let has_watch = !self.findings.unseen.contains(&Unseen::Handle);
-        let awaits_expiry = self.scenario.config.slowest().min_ttl.as_duration() <= LONGEST_AWAITED_TTL;
+        let awaits_expiry =
+            self.scenario.config.slowest().min_ttl.as_duration() <= LONGEST_AWAITED_TTL;
         let probe = |member| Probe::new(member, awaits_expiry && member == members[0], has_watch);
         let probes: Vec<_> = members.iter().copied().map(probe).collect();
         for (number, probe) in probes.iter().enumerate() {

@@ -131,7 +131,11 @@ impl World {
                 let lessee = &mut self.herds.lessees[number];
                 Some(lessee.answered(self.now, sent, Some((member, &answer))))
             }
-            Caller::Step(_) | Caller::Expect(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => None,
+            Caller::Step(_)
+            | Caller::Expect(_)
+            | Caller::Client(..)
+            | Caller::Probe(_)
+            | Caller::Operator => None,
         };
         let (scenario, clients) = (self.scenario.clone(), self.clients.names.clone());
         let by = by(&scenario.steps, &clients, asker, next.map_or("", |next| next.label));
@@ -438,8 +442,8 @@ fn by<'a>(
             judge::Asker::Step { lessee: Some(&clients[client]), member: None, line: 0 }
         }
         Caller::Probe(_) | Caller::Operator => {
- judge::Asker::Step { lessee: Some("audit"), member: None, line: 0 }
-}
+            judge::Asker::Step { lessee: Some("audit"), member: None, line: 0 }
+        }
         Caller::Expect(_) => judge::Asker::Expectation,
         Caller::Step(step) => match &steps[step].action {
             scenario::Action::Ask { lessee, member, .. } => {

@@ -156,7 +156,6 @@ impl World {
         );
     }
 
-
     pub(crate) fn application_ends(&mut self, state: String) {
         self.watch.recorder.record(self.now, None, "state", state);
     }

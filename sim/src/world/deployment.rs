@@ -167,6 +167,9 @@ impl World {
                 self.deployment.conditions.push((member, condition, until));
             }
             Operation::Impose(_) => return false,
+            Operation::SendSnapshot(to) => {
+                return self.log.modelled().map(|raft| raft.send_snapshot_next(to)).is_some();
+            }
             _ if !self.has_streams() => return false,
             Operation::ResetConnections => self.machines.of_mut(member).reset_at = self.now,
             Operation::Move => {
@@ -191,6 +194,24 @@ impl World {
         LogIndex(self.watch.oracle.last_committed().0 + 1_000)
     }
 
+    /// How a store differs from the log, unless it has the log's state at some index from `least` up to its own. The
+    /// entries beyond that may be no-ops that were never committed.
+    fn difference_from_log(
+        &self,
+        stored: &Stored,
+        data: Option<&HostData>,
+        least: LogIndex,
+    ) -> Option<String> {
+        let mut last = None;
+        for index in least.0..=stored.applied.min(self.watch.oracle.last_committed()).0 {
+            let state = self.watch.oracle.state_at(LogIndex(index));
+            let of_host =
+                data.filter(|data| **data != state.host).map(|_| "other host data".to_owned());
+            last = Some(state.difference(&stored.snapshot).map(|it| it.to_string()).or(of_host)?);
+        }
+        last
+    }
+
     /// Ends all members. `founder` bootstraps a new cluster from the store, and the others join with empty disks.
     pub(crate) fn rebuild(&mut self, founder: MemberId, restored: Result<Restored, String>) {
         if self.phase != Phase::Faulty
@@ -212,7 +233,9 @@ impl World {
                 &ClusterEvent::Restored { stored, expected, persisted },
             );
         } else {
-            let left = ClusterEvent::LeftGroup { applied: stored.applied, persisted };
+            let difference = self.difference_from_log(&stored, data.as_ref(), persisted);
+            let (applied, difference) = (stored.applied, difference.as_deref());
+            let left = ClusterEvent::LeftGroup { applied, persisted, difference };
             self.observe_cluster(Some(founder), &left);
         }
         self.machines.of_mut(founder).copy = Some((file, Medium::Sound));

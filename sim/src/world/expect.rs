@@ -2,8 +2,8 @@
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
-use super::calls::Caller;
 use super::World;
+use super::calls::Caller;
 use crate::judge::Kind;
 use crate::model::text;
 use crate::record::report::Unmet;

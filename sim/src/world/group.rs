@@ -93,4 +93,4 @@ impl World {
 }
 
 /// How long the operator takes to replace a member that lost its disk.
-const UNTIL_REPLACED: Duration = Duration::from_secs(10);
+const UNTIL_REPLACED: Duration = Duration::from_secs(6);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::simulation::describe_message;
+use lessor_raft::simulation::{Activity, describe_message};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
@@ -13,7 +13,7 @@ use crate::env::active_faults::Link;
 use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
 use crate::judge::health::Part;
-use crate::judge::{Disturbance, Kind};
+use crate::judge::{ClusterEvent, Disturbance, Kind};
 use crate::scenario::{Fault, NetworkSettings, PartName};
 
 /// The links between members.
@@ -107,6 +107,16 @@ impl World {
             link != before
         });
         self.emit(Some(from), Kind::Posted(&packet));
+        // Decoding every message would be slow.
+        if self.scenario.log_name == PartName::RAFT
+            && self.log.leader().is_none()
+            && let Some(Activity::Vote { term, candidate }) = packet.activity()
+        {
+            self.observe_cluster(
+                Some(from),
+                &ClusterEvent::Voted { member: from, term, candidate },
+            );
+        }
         (packet, link)
     }
 

@@ -72,9 +72,6 @@ pub(super) struct Machine {
     pub(super) is_failing: bool,
 }
 
-
-
-
 /// How far a member's process is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Process {

@@ -367,7 +367,6 @@ impl World {
         HasEffect::Later
     }
 
-
     /// A member's store could not be opened, and must be as it was.
     pub(crate) fn store_is_refused(&mut self, member: MemberId, before: Counters) {
         let after = self.machines.of(member).disk.counters();
@@ -404,7 +403,6 @@ impl World {
         }
         refuses
     }
-
 
     /// The host of a member has looked through its keys: those of so many leases are to be deleted later.
     pub(crate) fn keys_are_left(&mut self, member: MemberId, leases: usize) {

@@ -61,7 +61,10 @@ impl World {
             seed: self.scenario.seed,
             may_miss: self.scenario.may_miss,
             stopped_at: self.until.filter(|_| violations.is_empty()),
-            virtual_time: first.or(self.until).or(self.findings.audited_until).unwrap_or(self.scenario.duration),
+            virtual_time: first
+                .or(self.until)
+                .or(self.findings.audited_until)
+                .unwrap_or(self.scenario.duration),
             violations: violations.iter().map(|violation| self.with_lessee(violation)).collect(),
             deviation: self.watch.oracle.deviation().map(|deviation| self.with_lessee(&deviation)),
             unmet: self.findings.unmet.clone(),
@@ -138,7 +141,8 @@ impl World {
         };
         let lessee = violation.lease.and_then(|id| {
             let herds = self.scenario.herds.iter().find_map(|herd| of_herd(herd, id));
-            let names: BTreeSet<_> = self.scenario.steps.iter().filter_map(|step| of_step(step, id)).collect();
+            let names: BTreeSet<_> =
+                self.scenario.steps.iter().filter_map(|step| of_step(step, id)).collect();
             herds.or_else(|| names.first().filter(|_| names.len() == 1).cloned())
         });
         Violation { lessee, ..violation.clone() }

@@ -9,8 +9,8 @@ use lessor_raft::simulation::StreamDescriber;
 
 use super::World;
 use crate::env::packet::{Content, Packet};
-use crate::judge::health::Part;
 use crate::judge::Disturbance;
+use crate::judge::health::Part;
 use crate::scenario::Fault;
 
 /// One direction of a connection.

@@ -43,8 +43,14 @@ fn what_is_shown_of_a_failure_ends_where_the_lease_was_last_heard_of() {
 fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
     let scenario = Scenario { members: 3, store: PartName::REDB_KEYS, ..scenario() };
     let mut world = World::new(&scenario);
-    let of_other_parts =
-        ["L19", "commit-gone", "group-grew", "group-shrank", "host-command", "host-command-refused"];
+    let of_other_parts = [
+        "L19",
+        "commit-gone",
+        "group-grew",
+        "group-shrank",
+        "host-command",
+        "host-command-refused",
+    ];
     let hidden = world.report().hidden;
     let ids = Property::ALL.map(Property::id);
     assert!(ids.iter().all(|id| hidden.contains(id) || crate::compat::successor(id).is_some()));
@@ -62,7 +68,6 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
         );
     }
 }
-
 
 #[test]
 fn a_message_that_is_slowed_down_comes_later_and_whole() {

@@ -3,6 +3,7 @@
 use lessor::MemberId;
 
 mod acceptor;
+pub(crate) mod activity;
 mod admission;
 pub(crate) mod describe;
 mod dialer;

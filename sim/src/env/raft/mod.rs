@@ -211,6 +211,11 @@ impl Raft {
         self.peer_mut(member).repeats = count;
     }
 
+    /// Hands a member its next committed entries as a snapshot, once it follows.
+    pub(crate) fn send_snapshot_next(&mut self, member: MemberId) {
+        self.peer_mut(member).wants_snapshot = true;
+    }
+
     /// Takes back what was ordered by [`lose`](Self::lose) and [`repeat`](Self::repeat).
     pub fn lose_nothing(&mut self, member: MemberId) {
         let peer = self.peer_mut(member);

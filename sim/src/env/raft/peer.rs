@@ -30,6 +30,7 @@ pub(super) struct Peer {
     // Orders of the scenario.
     pub(super) loss: Option<(Loss, u64)>,
     pub(super) repeats: u64,
+    pub(super) wants_snapshot: bool,
 }
 
 /// What it takes itself for.

@@ -448,7 +448,12 @@ impl Raft {
         {
             peer.compact(handed, term);
         }
-        if !entries.is_empty() {
+        if entries.is_empty() {
+            return;
+        }
+        if matches!(peer.part, Part::Follower { .. }) && std::mem::take(&mut peer.wants_snapshot) {
+            self.install(member, handed);
+        } else {
             self.events.push_back((member, LogEvent::Committed(entries)));
         }
     }

@@ -6,8 +6,6 @@ use lessor::{Instant, MemberId};
 
 use super::{Fact, Scene};
 
-
-
 /// Since when each member has been under backpressure. It outlasts a demotion.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure(BTreeMap<MemberId, Instant>);
@@ -27,11 +25,6 @@ impl Backpressure {
 
     pub(super) fn has(&self, member: MemberId) -> bool {
         self.0.contains_key(&member)
-    }
-
-    /// Whether backpressure may still apply at this time on the member's clock.
-    pub(super) fn may_wait(&self, scene: &Scene<'_>, at: Instant) -> bool {
-        self.until(scene).is_some_and(|until| at <= until)
     }
 
     /// Whether the subscriber timeout has passed.

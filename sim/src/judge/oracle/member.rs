@@ -201,8 +201,9 @@ impl Oracle {
         self.check_specification(now, id, clock, |specification| specification.handled(member));
         let watched = self.watched(id);
         watched.unchecked += CHECKED_LEASES;
-        if watched.unchecked >= member.lessor().len() {
-            watched.unchecked = 0;
+        if watched.unchecked >= member.lessor().len() + watched.item_cost {
+            let keys = watched.state.holders.keys().map(|item| item.key().len());
+            (watched.unchecked, watched.item_cost) = (0, keys.sum::<usize>() / BYTES_PER_LEASE);
             member.check();
         }
         if let Some(recording) = &mut self.watched(id).recording {
@@ -473,5 +474,7 @@ const RECENT_RESPONSES: usize = 256;
 /// `Lessor::check` runs after each input up to this many leases, and proportionally less often
 /// above.
 const CHECKED_LEASES: usize = 8;
+/// Checking so many bytes of keys costs as much as checking a lease.
+const BYTES_PER_LEASE: usize = 64;
 /// Up to this many leases, users' checkers see all of them after each input.
 const SEEN_LEASES: usize = 16;

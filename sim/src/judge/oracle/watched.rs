@@ -26,6 +26,8 @@ pub(super) struct Watched {
     pub(super) counted: Counted,
     /// The budget, in leases, accrued since the last `Lessor::check`.
     pub(super) unchecked: usize,
+    /// What its items added to the cost of that check, in leases.
+    pub(super) item_cost: usize,
     /// Whether its current input is its timer.
     pub(super) timer: bool,
     pub(super) inspected: Option<Inspected>,
@@ -186,7 +188,8 @@ impl Watched {
     pub(super) fn note_applied(&mut self, entry: &Entry, applied: &Applied) {
         match entry.proposal.as_ref().map(|proposal| &proposal.command) {
             Some(Command::Checkpoint { checkpoints }) => {
-                for reset in checkpoints.iter().filter(|checkpoint| checkpoint.remaining.is_none()) {
+                for reset in checkpoints.iter().filter(|checkpoint| checkpoint.remaining.is_none())
+                {
                     self.resets.insert(reset.id);
                     self.refresh(reset.id);
                 }

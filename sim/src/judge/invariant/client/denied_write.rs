@@ -5,15 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{Command, Item, LeaseId, Request, RequestError};
+use lessor::{Command, Item, LeaseId, Proposal, Request, RequestError, Term};
 
-use crate::judge::{Check, Checker, Fact, PropertyDef, Scene};
+use crate::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
 use crate::model::{Applied, State, text};
 use crate::scenario::Scenario;
 
 #[derive(Default)]
 pub(crate) struct DeniedWrite {
     writes: BTreeMap<Write, Counts>,
+    /// The proposals of grants whose ID no request had named, so that the primary has picked it.
+    generated: BTreeSet<(Term, u64)>,
     /// The engine revokes these by itself.
     expired: BTreeSet<LeaseId>,
     /// A restore commits its state anew, in entries that no client has sent.
@@ -49,11 +51,12 @@ impl DeniedWrite {
     }
 
     /// The write of a client that this entry has carried out.
-    fn effect(&self, command: &Command, applied: &Applied, state: &State) -> Option<Write> {
+    fn effect(&self, proposal: &Proposal, applied: &Applied, state: &State) -> Option<Write> {
         let exists = |id| state.leases.contains_key(id);
-        Some(match command {
+        Some(match &proposal.command {
             Command::Grant { id, .. } if applied.leases.contains(id) => {
-                Write::Grant(Some(*id).filter(|_| self.writes.contains_key(&Write::Grant(Some(*id)))))
+                let is_generated = self.generated.contains(&(proposal.term, proposal.sequence));
+                Write::Grant((!is_generated).then_some(*id))
             }
             Command::Revoke { id }
                 if applied.revoked.is_some() && self.sees_expiry && !self.expired.contains(id) =>
@@ -103,6 +106,16 @@ impl Counts {
 impl Checker for DeniedWrite {
     const PROPERTY: PropertyDef = PropertyDef::safety("S36", "denied write");
 
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        if let Kind::Proposed(Proposal { term, sequence, command: Command::Grant { id, .. } }) =
+            event.kind
+            && !self.writes.contains_key(&Write::Grant(Some(*id)))
+        {
+            self.generated.insert((*term, *sequence));
+        }
+        Check::skip()
+    }
+
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
         match fact {
             Fact::Asked { request } => {
@@ -120,8 +133,8 @@ impl Checker for DeniedWrite {
                 }
             }
             Fact::Agreed { entry, applied } if self.restored_at != Some(scene.now) => {
-                let command = entry.proposal.as_ref().map(|proposal| &proposal.command);
-                let write = command.and_then(|it| self.effect(it, applied, scene.state));
+                let write =
+                    entry.proposal.as_ref().and_then(|it| self.effect(it, applied, scene.state));
                 if let Some(counts) = write.and_then(|write| self.writes.get_mut(&write)) {
                     counts.applied += 1;
                     return counts.check().with_lease(applied.leases.first().copied());
@@ -129,7 +142,11 @@ impl Checker for DeniedWrite {
             }
             Fact::Expired { batch } => self.expired.extend(&batch.leases),
             Fact::Promoted { .. } => self.sees_expiry = true,
-            Fact::BeganAnew => self.restored_at = Some(scene.now),
+            Fact::BeganAnew => {
+                // Terms come again.
+                self.generated.clear();
+                self.restored_at = Some(scene.now);
+            }
             _ => {}
         }
         Check::skip()
@@ -153,8 +170,10 @@ mod tests {
         let entry = &entry(1, granted(7, 1_000));
         let applied = &run.state.apply(entry);
         let (began, answer) = (Duration::ZERO, &Err(error));
-        let mut facts =
-            [Fact::Answered { request, began, sent: began, answer }, Fact::Agreed { entry, applied }];
+        let mut facts = [
+            Fact::Answered { request, began, sent: began, answer },
+            Fact::Agreed { entry, applied },
+        ];
         facts.rotate_left(commits_first.into());
         facts.iter().any(|fact| run.fact(fact))
     }

@@ -61,7 +61,6 @@ impl Checker for Administration {
         self.applies
     }
 
-
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         match *event {
             ClusterEvent::Health(health) => {
@@ -91,7 +90,6 @@ fn in_words(result: Result<(), Option<GroupError>>) -> String {
     }
 }
 
-
 #[derive(Default)]
 pub(crate) struct MembershipProgress {
     applies: bool,
@@ -102,7 +100,11 @@ pub(crate) struct MembershipProgress {
 
 impl MembershipProgress {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        Self { applies: is_fast_cluster(scenario), bounds: Bounds::new(scenario), ..Self::default() }
+        Self {
+            applies: is_fast_cluster(scenario),
+            bounds: Bounds::new(scenario),
+            ..Self::default()
+        }
     }
 }
 
@@ -115,8 +117,8 @@ impl Checker for MembershipProgress {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         if let Kind::GroupChanged { .. } = event.kind {
- self.since = event.now;
-}
+            self.since = event.now;
+        }
         Check::skip()
     }
 
@@ -135,4 +137,3 @@ impl Checker for MembershipProgress {
         Check::fail(format_args!("a membership change to complete within {limit:?}"), "none")
     }
 }
-

@@ -1,10 +1,11 @@
 //! S27, backup: a restored store has the log's state at the backup's index, which covers all that its
 //! source had acknowledged. Its index exceeds every fencing token issued before. A store that
-//! leaves its group keeps all that it had acknowledged.
+//! leaves its group keeps all that it had acknowledged: its index, and the state at that index.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lessor::LogIndex;
+use lessor::{LogIndex, Term};
 
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Scenario;
@@ -13,6 +14,8 @@ use crate::scenario::Scenario;
 pub(crate) struct Backup {
     applies: bool,
     committed: LogIndex,
+    /// The proposals that were never committed. A store that leaves its group may apply them.
+    uncommitted: BTreeSet<(Term, u64)>,
 }
 
 impl Backup {
@@ -29,8 +32,17 @@ impl Checker for Backup {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        if let Kind::Committed(entry) = event.kind {
-            self.committed = entry.index;
+        match event.kind {
+            Kind::Proposed(proposal) => {
+                drop(self.uncommitted.insert((proposal.term, proposal.sequence)))
+            }
+            Kind::Committed(entry) => {
+                self.committed = entry.index;
+                if let Some(proposal) = &entry.proposal {
+                    self.uncommitted.remove(&(proposal.term, proposal.sequence));
+                }
+            }
+            _ => {}
         }
         Check::skip()
     }
@@ -38,8 +50,13 @@ impl Checker for Backup {
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         match *event {
             ClusterEvent::RestoreFailed(error) => Check::fail("a restored store", error),
-            ClusterEvent::LeftGroup { applied, persisted } if applied < persisted => {
+            ClusterEvent::LeftGroup { applied, persisted, .. } if applied < persisted => {
                 Check::fail(format_args!("the entries up to {persisted} in the store"), applied)
+            }
+            ClusterEvent::LeftGroup { difference: Some(difference), .. }
+                if self.uncommitted.is_empty() =>
+            {
+                Check::fail("the log's state in the store that left", difference)
             }
             ClusterEvent::LeftGroup { .. } => Check::pass(),
             ClusterEvent::Restored { expected, persisted, .. } if expected.applied < persisted => {

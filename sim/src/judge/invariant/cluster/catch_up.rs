@@ -77,7 +77,9 @@ impl Checker for CatchUp {
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         if let ClusterEvent::Health(health) = event {
             self.max_log_bytes = health.max_log_bytes;
-            if std::mem::replace(&mut self.connected_since, health.connected_since) != health.connected_since {
+            if std::mem::replace(&mut self.connected_since, health.connected_since)
+                != health.connected_since
+            {
                 self.installed.clear();
             }
         }

@@ -94,4 +94,3 @@ impl Checker for Eviction {
         Check::skip()
     }
 }
-

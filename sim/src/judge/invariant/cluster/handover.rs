@@ -60,9 +60,8 @@ impl Checker for Handover {
             Kind::Struck { .. } | Kind::WriteFailed | Kind::PowerLost { .. } => None,
             _ => return Check::skip(),
         };
-        self.pending = leaving
-            .filter(|_| leaving == self.primary)
-            .map(|member| (member, event.now));
+        self.pending =
+            leaving.filter(|_| leaving == self.primary).map(|member| (member, event.now));
         Check::skip()
     }
 
@@ -80,4 +79,3 @@ impl Checker for Handover {
         Check::skip()
     }
 }
-

@@ -20,14 +20,12 @@ pub(super) mod stability;
 pub(super) mod status;
 #[cfg(test)]
 mod tests;
-
-
+pub(super) mod votes;
 
 /// The entries or the snapshot chunk of one message, at most.
 pub(crate) fn message_bytes(max_log_bytes: u64) -> u64 {
     (max_log_bytes / 128).clamp(16, 256 << 10)
 }
-
 
 /// Fails for the first count that exceeds its limit.
 fn within<const N: usize>(bounds: [(&str, u64, u64); N]) -> Check {
@@ -37,7 +35,6 @@ fn within<const N: usize>(bounds: [(&str, u64, u64); N]) -> Check {
     }
 }
 
-
 /// Whether it runs the Raft host with round trips well below a tick, and without packet loss.
 fn is_fast_cluster(scenario: &Scenario) -> bool {
     scenario.runs_raft_host()
@@ -45,7 +42,6 @@ fn is_fast_cluster(scenario: &Scenario) -> bool {
         && scenario.network.loss_ppm == 0
         && scenario.clocks.bound_ppm <= 20_000
 }
-
 
 /// What an entry counts against the log's limits, at most.
 pub(crate) fn entry_bytes(proposal: Option<&Proposal>) -> u64 {

@@ -11,9 +11,7 @@ use lessor_raft::{MemberState, Remedy, Status};
 use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{
-    Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef,
-};
+use crate::judge::{Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Scenario};
 
 #[derive(Default)]
@@ -134,4 +132,3 @@ impl Checker for TruthfulStatus {
         }
     }
 }
-

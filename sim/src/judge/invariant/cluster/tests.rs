@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use lessor::backend::Stored;
-use lessor::{
-    Confirmation, Entry, Error, Instant, LogIndex, MemberId, MemberInput, Request, RequestError,
-    Role, Term,
-};
+use lessor::{Error, Instant, LogIndex, MemberId, MemberInput, Request, RequestError, Role, Term};
 use lessor_raft::simulation::Stats;
 use lessor_raft::{GroupError, MemberState, Remedy, Status};
 use serde_json::json;
@@ -15,14 +12,10 @@ use super::super::harness::{entry, fails, granted, lease, renew};
 use super::administration::{Administration, MembershipProgress};
 use super::availability::{Availability, Service};
 use super::eviction::Eviction;
-use super::latency::Latency;
 use super::status::TruthfulStatus;
-use super::traffic::Traffic;
-use super::{backup, catch_up, handover, membership, redirect, resources, stability};
+use super::{backup, catch_up, handover, membership, redirect, resources, stability, votes};
 use crate::env::raft::Note;
-use crate::judge::{
-    AdminCall, Asker, Checker, ClusterEvent, Event, Exchange, Health, Kind, Severity,
-};
+use crate::judge::{AdminCall, Asker, Checker, ClusterEvent, Event, Exchange, Health, Kind};
 use crate::model::State;
 use crate::scenario::{Fault, Scenario};
 
@@ -70,15 +63,15 @@ fn status() -> Status {
 }
 
 fn calm() -> Health {
-    let (quorum, severity) = ([1, 2, 3].map(MemberId).into(), Severity::Calm);
     Health {
-        quorum,
-        severity,
+        quorum: [1, 2, 3].map(MemberId).into(),
+        connected_since: Some(Duration::ZERO),
+        unimpaired_since: Some(Duration::ZERO),
+        is_settled: true,
+        is_stable: true,
         primary: Some(ONE),
         voters: 3,
         max_log_bytes: 1_000,
-        is_unimpaired: true,
-        has_streams: true,
         ..Health::default()
     }
 }
@@ -86,27 +79,23 @@ fn calm() -> Health {
 #[test]
 fn canary_a_failed_leader_is_not_replaced() {
     let mut run = Run::new(Availability::new);
-    let hung = Health { quorum: vec![TWO, MemberId(3)], ..calm() };
-    assert!(!run.health(7, &hung) && !run.health(16, &hung));
-    assert!(!run.health(18, &Health { primary: Some(TWO), ..hung.clone() }));
-    assert!(run.health(18, &hung));
+    let quorum_since = Duration::from_secs(7);
+    let hung = Health { quorum: vec![TWO, MemberId(3)], quorum_since, ..calm() };
+    assert!(!run.health(7, &hung) && !run.health(10, &hung));
+    assert!(run.health(11, &hung));
 }
 
 #[test]
-fn only_a_disk_that_has_just_recovered_excuses_an_election() {
-    for (deposed, is_excused) in [(22, false), (23, true), (25, false)] {
-        let mut run = Run::new(Availability::new);
-        let hung = Health { quorum: vec![TWO, MemberId(3)], primary: Some(TWO), ..calm() };
-        run.event(7, Kind::SlowDisk(Duration::from_secs(16)));
-        assert!(!run.health(7, &hung));
-        run.event(deposed, Kind::Log(&Note::Deposed { leader: TWO, term: Term(2) }));
-        assert_eq!(run.health(deposed, &Health { primary: None, ..hung }), !is_excused);
-    }
+fn canary_a_later_gap_is_too_long() {
+    let (mut run, leaderless) = (Run::new(Availability::new), Health { primary: None, ..calm() });
+    assert!(!run.health(20, &leaderless) && !run.health(23, &calm()));
+    assert!(!run.health(30, &leaderless) && !run.health(33, &leaderless));
+    assert!(run.health(34, &leaderless));
 }
 
 #[test]
 fn canary_a_healthy_majority_fails_a_renew() {
-    for (secs, is_owed) in [(9, false), (11, true)] {
+    for (secs, primary, is_owed) in [(3, ONE, false), (5, ONE, true), (5, TWO, false)] {
         let (request, sent, answer) =
             (&renew(7), Duration::from_secs(secs), &Err(RequestError::Unknown));
         let answered = Kind::Answered {
@@ -117,7 +106,9 @@ fn canary_a_healthy_majority_fails_a_renew() {
             elsewhere: false,
             answer,
         };
-        assert_eq!(Run::new(Service::new).event(20, answered), is_owed);
+        let mut run = Run::new(Service::new);
+        assert!(!run.event(20, answered));
+        assert_eq!(run.health(21, &Health { primary: Some(primary), ..calm() }), is_owed);
     }
 }
 
@@ -132,10 +123,13 @@ fn canary_a_stopped_leader_leaves_an_election() {
 
 #[test]
 fn canary_slow_followers_depose_the_leader() {
-    for (severity, is_owed) in [(Severity::SlowFollowers, true), (Severity::Connected, false)] {
+    for is_stable in [true, false] {
         let mut run = Run::new(stability::Stability::new);
-        run.health(7, &Health { severity, ..calm() });
-        assert_eq!(run.event(8, Kind::Log(&Note::Deposed { leader: ONE, term: Term(1) })), is_owed);
+        run.health(7, &Health { is_settled: false, is_stable, ..calm() });
+        assert_eq!(
+            run.event(8, Kind::Log(&Note::Deposed { leader: ONE, term: Term(1) })),
+            is_stable
+        );
     }
 }
 
@@ -244,7 +238,7 @@ fn canary_a_leader_hears_a_member_that_is_down() {
     let mut run = Run::new(TruthfulStatus::new);
     let (now, kind) = (Duration::from_secs(7), Kind::Down { all: false });
     let _ = run.0.on_event(&Event { now, member: Some(TWO), clock: Instant::ZERO, kind });
-    run.health(7, &Health { quorum: vec![ONE, MemberId(3)], severity: Severity::Faulty, ..calm() });
+    run.health(7, &Health { quorum: vec![ONE, MemberId(3)], is_settled: false, ..calm() });
     assert!(!run.sample(8, Stats::default(), &status()));
     assert!(run.sample(9, Stats::default(), &status()));
 }
@@ -273,7 +267,7 @@ fn canary_a_mistaken_call_succeeds() {
         let returned = |result| ClusterEvent::AdminReturned { call, at, sent, result };
         assert!(!run.cluster(7, &returned(Err(refusal))) && run.cluster(7, &returned(Ok(()))));
         // During a fault, only a handshake has a certain result.
-        run.health(7, &Health { is_unimpaired: false, ..calm() });
+        run.health(7, &Health { unimpaired_since: None, ..calm() });
         assert_eq!(run.cluster(8, &returned(Ok(()))), refusal.is_none());
     }
 }
@@ -282,61 +276,30 @@ fn canary_a_mistaken_call_succeeds() {
 fn canary_a_membership_change_does_not_complete() {
     for (is_unimpaired, is_removal_due) in [(true, false), (false, true), (false, false)] {
         let mut run = Run::new(MembershipProgress::new);
-        let changing = Health { changing: 1, is_unimpaired, is_removal_due, ..calm() };
+        let unimpaired_since = is_unimpaired.then_some(Duration::ZERO);
+        let changing = Health { changing: 1, unimpaired_since, is_removal_due, ..calm() };
         assert!(!run.health(17, &changing));
         assert_eq!(run.health(19, &changing), is_unimpaired || is_removal_due);
     }
 }
 
 #[test]
-fn canary_a_settled_cluster_does_needless_work() {
-    let none = Stats::default();
-    let needed = Stats { messages_sent: 30, last_index: 1, entries_received: 1, saves: 1, ..none };
-    let cases = [
-        (needed, false),
-        (Stats { messages_sent: 60, ..needed }, true),
-        (Stats { entries_received: 2, ..needed }, true),
-        (Stats { saves: 2, ..needed }, true),
-    ];
-    for (stats, is_needless) in cases {
-        let mut run = Run::new(Traffic::new);
-        assert!(!run.sample(7, none, &status()) && !run.sample(8, none, &status()));
-        assert_eq!(run.sample(9, stats, &status()), is_needless, "{stats:?}");
-    }
-    let no_op = Entry { proposal: None, ..entry(5, granted(7, 1_000)) };
-    assert!(Run::new(Traffic::new).event(7, Kind::Committed(&no_op)));
+fn canary_a_member_votes_twice_in_a_term() {
+    let mut run = Run::new(votes::Votes::new);
+    let mut vote = |term, candidate| {
+        run.cluster(7, &ClusterEvent::Voted { member: ONE, term: Term(term), candidate })
+    };
+    assert!(!vote(1, ONE) && !vote(2, TWO) && !vote(2, TWO));
+    assert!(vote(2, ONE));
 }
 
 #[test]
-fn canary_a_snapshot_is_sent_again_and_again() {
-    for severity in [Severity::Connected, Severity::Faulty] {
-        let mut run = Run::new(Traffic::new);
-        run.health(7, &Health { severity, ..calm() });
-        let mut drop = |secs, snapshot_bytes_dropped| {
-            run.sample(secs, Stats { snapshot_bytes_dropped, ..Stats::default() }, &status())
-        };
-        assert!(!drop(7, 5_000) && !drop(8, 5_500));
-        assert_eq!(drop(9, 6_000), severity == Severity::Connected);
-    }
-}
-
-#[test]
-fn canary_a_lone_request_waits_for_a_tick() {
-    let entry = &entry(5, granted(7, 1_000));
-    for members in 0..=3 {
-        let mut run = Run::new(Latency::new);
-        run.event(7, Kind::Proposed(entry.proposal.as_ref().unwrap()));
-        for _ in 0..members {
-            run.event(7, Kind::Handed { entry, gap: false });
-        }
-        assert_eq!(run.health(8, &calm()), members < 3);
-    }
-    for (secs, is_late) in [(7, false), (8, true)] {
-        let (mut run, confirmation) = (Run::new(Latency::new), Confirmation(1));
-        run.event(7, Kind::Confirm(confirmation));
-        let confirmed = MemberInput::Confirmed { confirmation, committed: None };
-        assert_eq!(run.event(secs, Kind::Input(&confirmed)), is_late);
-    }
+fn canary_a_restart_loses_a_vote() {
+    let mut run = Run::new(votes::Votes::new);
+    run.cluster(7, &ClusterEvent::Voted { member: ONE, term: Term(1), candidate: TWO });
+    assert!(run.sample(8, Stats::default(), &status()));
+    run.event(9, Kind::Exchanged(Exchange::Empty));
+    assert!(!run.sample(10, Stats::default(), &status()));
 }
 
 #[test]
@@ -372,10 +335,16 @@ fn canary_a_member_runs_on_with_a_copy_that_lists_the_current_voters() {
 
 #[test]
 fn canary_a_store_leaves_its_group_without_its_last_entries() {
-    let left =
-        |applied| ClusterEvent::LeftGroup { applied: LogIndex(applied), persisted: LogIndex(5) };
+    let left = |applied, difference| ClusterEvent::LeftGroup {
+        applied: LogIndex(applied),
+        persisted: LogIndex(5),
+        difference,
+    };
     let mut run = Run::new(backup::Backup::new);
-    assert!(!run.cluster(8, &left(5)) && run.cluster(8, &left(4)));
+    assert!(!run.cluster(8, &left(5, None)) && run.cluster(8, &left(4, None)));
+    assert!(run.cluster(8, &left(5, Some("lease 7 is missing"))));
+    run.event(9, Kind::Proposed(entry(6, granted(7, 1_000)).proposal.as_ref().unwrap()));
+    assert!(!run.cluster(9, &left(6, Some("lease 7 is new"))));
 }
 
 #[test]

@@ -59,5 +59,4 @@ mod tests {
         let dropped = dropped.expect_err("it was taken");
         assert_eq!((dropped.property, dropped.lease), (Property::S9, LeaseId::new(7)));
     }
-
 }

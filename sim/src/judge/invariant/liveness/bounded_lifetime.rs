@@ -139,7 +139,6 @@ impl BoundedLifetime {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

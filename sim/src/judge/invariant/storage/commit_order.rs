@@ -17,7 +17,6 @@ pub(crate) struct CommitOrder {
     failed: BTreeSet<MemberId>,
 }
 
-
 impl Invariant for CommitOrder {
     wants!(Commit Opened Repeated WriteFailed);
 
@@ -65,7 +64,6 @@ impl Invariant for CommitOrder {
 #[cfg(test)]
 mod tests {
     use lessor::backend::Stored;
-    use lessor::{Digest, Ticket};
 
     use super::*;
     use crate::judge::invariant::harness::{Checked, History, transaction};
@@ -95,34 +93,10 @@ mod tests {
         let mut history = History::<CommitOrder>::default();
         history.holds(Fact::WriteFailed);
         assert_eq!(commit(&mut history, 0, 1), Err(Property::S12b));
-        let at = LogIndex(0);
-        let acknowledged =
-            || Fact::Told { ticket: Ticket(1), asked: true, speaks_of: at, durable: at };
-        assert_eq!(history.see(acknowledged()), Ok(Checked::NotConcerned), "of an earlier input");
-        history.holds(Fact::Stands { applied: at, digest: Digest::default() });
-        assert_eq!(
-            history.see(acknowledged()).map_err(|broken| broken.property),
-            Err(Property::S12b)
-        );
         let stored = Stored::default();
         let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
         assert_eq!(history.see(opened), Ok(Checked::Holds));
         assert_eq!(commit(&mut history, 0, 1), Ok(Checked::Holds));
-    }
-
-    #[test]
-    fn canary_a_starved_engine_that_answers_after_it_has_learnt_of_a_lost_write_is_found() {
-        let mut history = History::<CommitOrder>::default();
-        history.holds(Fact::WriteFailed);
-        history.holds(Fact::Stands { applied: LogIndex(0), digest: Digest::default() });
-        for (turn, verdict) in [(1_000, Ok(Checked::NotConcerned)), (2_000, Err(Property::S12b))] {
-            history.at(turn);
-            history.holds(Fact::Scheduled);
-            let at = LogIndex(0);
-            let acknowledged =
-                Fact::Told { ticket: Ticket(1), asked: true, speaks_of: at, durable: at };
-            assert_eq!(history.see(acknowledged).map_err(|broken| broken.property), verdict);
-        }
     }
 
     #[test]

@@ -27,13 +27,12 @@ impl Invariant for HostKeys {
                 Err(Broken::new(Property::S20, what.to_owned()))
             }
             Fact::DataCompared { differs: false } | Fact::KeysLeft { .. } => {
- checks.hold(&[Property::S20])
-}
+                checks.hold(&[Property::S20])
+            }
             _ => Ok(()),
         }
     }
 }
-
 
 #[cfg(test)]
 mod tests {
@@ -56,5 +55,4 @@ mod tests {
         let broken = history.see(wrong).expect_err("it is wrong");
         assert_eq!((broken.property, broken.lease), (Property::S20, Some(lease(7))));
     }
-
 }
