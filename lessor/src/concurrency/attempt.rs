@@ -63,7 +63,7 @@ impl Attempt {
             in_doubt: Vec::new(),
         };
         let unattended = SetOnDrop(ended.clone(), CallError::Unattended.into());
-        lease.handle.executor().spawn(async move {
+        lease.executor.spawn(async move {
             let _unattended = unattended;
             let Err(reason) = attempt.lease.ended.clone().or(attempt.run(mode)).await;
             attempt.ended.set(reason);
@@ -179,7 +179,7 @@ impl Attempt {
     fn sweep(&mut self) {
         for item in self.in_doubt.extract_if(.., |item| !self.items.contains(item)) {
             let (lease, index) = (self.lease.clone(), self.index);
-            self.lease.handle.executor().spawn(async move {
+            self.lease.executor.spawn(async move {
                 let Err(_) = lease.ended.or(keep_detached(&lease, item, index)).await;
             });
         }

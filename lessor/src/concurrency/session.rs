@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use super::Error;
 use super::latch::{Latch, SetOnDrop};
-use crate::driver::{CallError, Handle, Milestone, Probe, may_succeed_later};
+use crate::driver::{CallError, Executor, Handle, Milestone, Probe, may_succeed_later};
 use crate::{Item, LeaseId, LogIndex, RequestError, Ttl};
 
 /// A lease that is renewed in the background. Its locks and leaderships end with it.
 ///
 /// Clones share the lease. It is revoked in the background once it is lost, or once all clones, mutexes, elections and
 /// guards are dropped. [`close`](Self::close) waits for that.
+///
+/// The renews and all background work of its locks and elections run on the tokio runtime that opened the session. Any
+/// other runtime may use the session, and may shut down at any time.
 #[derive(Clone)]
 pub struct Session {
     pub(super) lease: Arc<SessionLease>,
@@ -23,6 +26,8 @@ pub struct Session {
 /// What background tasks share, without keeping the session open.
 pub(super) struct SessionLease {
     pub(super) handle: Handle,
+    /// Spawns on the runtime that renews the lease, so no task can be lost while the items that it cleans up stay.
+    pub(super) executor: Executor,
     pub(super) id: LeaseId,
     pub(super) ended: Latch,
     /// [`Error::SessionClosed`] if the revoke succeeded.
@@ -52,6 +57,7 @@ impl Session {
         let (id, mut alive) = retry_with_timeout(handle, open).await?;
         let lease = Arc::new(SessionLease {
             handle: handle.clone(),
+            executor: handle.executor().pinned(),
             id,
             ended: Latch::default(),
             revoked: Latch::default(),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use super::pinned::Pinned;
 use super::platform::{Milestone, Platform, Task};
 use super::runtime::Runtime;
 use super::suspend::SuspendAware;
@@ -44,6 +45,21 @@ impl Executor {
     /// Runs a detached task. Use a channel for its result.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.spawn(Box::pin(task));
+    }
+
+    /// An executor that spawns on the current tokio runtime, whichever thread calls it later. Use it for clean-up that
+    /// must outlive its caller's runtime, or that starts in a destructor.
+    ///
+    /// Once that runtime has shut down, new tasks run on their caller's, and are dropped if there is none. Outside of a
+    /// tokio runtime and under the simulator it returns a clone.
+    #[must_use]
+    pub fn pinned(&self) -> Self {
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) if self.0.spawns_on_current_runtime() => {
+                Self(Arc::new(Pinned::new(self.0.clone(), runtime)))
+            }
+            Ok(_) | Err(_) => self.clone(),
+        }
     }
 
     /// A uniformly distributed number. Under the simulator it follows from the seed.
@@ -102,6 +118,10 @@ impl Platform for Tokio {
 
     fn spawn(&self, task: Task<'static>) {
         drop(tokio::spawn(task));
+    }
+
+    fn spawns_on_current_runtime(&self) -> bool {
+        true
     }
 
     fn random(&self) -> u64 {

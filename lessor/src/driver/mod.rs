@@ -27,6 +27,7 @@ mod metrics;
 mod observer;
 #[cfg(feature = "redb")]
 mod open;
+mod pinned;
 mod platform;
 mod request_size;
 mod runtime;

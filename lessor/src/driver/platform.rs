@@ -12,6 +12,10 @@ pub trait Platform: Send + Sync {
     fn sleep_until(&self, deadline: Instant) -> Task<'_>;
     /// Runs a detached task.
     fn spawn(&self, task: Task<'static>);
+    /// Whether [`spawn`](Self::spawn) uses the tokio runtime of its caller.
+    fn spawns_on_current_runtime(&self) -> bool {
+        false
+    }
     /// Draws a number.
     fn random(&self) -> u64;
     /// Lets the simulator aim its faults.

@@ -29,6 +29,7 @@ mod pieces;
 mod random;
 mod redb_backend;
 mod released;
+mod runtimes;
 mod seed;
 mod undeleted;
 mod values;

@@ -49,7 +49,7 @@ impl Node {
         // In a task, so that a key is cleaned up even if this call is cancelled while it is being written.
         let ((sender, enqueued), enqueue) =
             (oneshot::channel(), Waiter::new(self, &key).enqueue(queue.clone(), put));
-        self.0.handle.executor().spawn(async move { drop(sender.send(enqueue.await)) });
+        self.0.executor.spawn(async move { drop(sender.send(enqueue.await)) });
         let mut waiter = enqueued.await.map_err(|_| Error::Stopped)??;
         let confirmed_at = self.wait_for_turn(&queue, &waiter).await?;
         waiter.leaves = false;
@@ -210,7 +210,7 @@ impl Drop for Waiter {
             ..Request::RequestDeleteRange(delete).into()
         };
         let node = self.node.clone();
-        self.node.0.handle.executor().spawn(async move {
+        self.node.0.executor.spawn(async move {
             // The comparison makes it idempotent.
             while matches!(node.txn(txn.clone()).await, Err(Error::NoLeader | Error::Timeout)) {}
             node.0.waiters.fetch_sub(1, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lessor::driver::{CallError, Handle, Runtime as _, TokioRuntime};
+use lessor::driver::{CallError, Executor, Handle, Runtime as _, TokioRuntime};
 use lessor::{HostCommand, LogIndex, MemberId, Term, Ttl};
 use prost::Message as _;
 use tokio::sync::Semaphore;
@@ -62,6 +62,8 @@ pub struct Node(Arc<Shared>);
 
 struct Shared {
     handle: Handle,
+    /// For the tasks that clean up after a lock or campaign call, whose own runtime may shut down.
+    executor: Executor,
     replica: Replica,
     settings: Settings,
     term: AtomicU64,
@@ -78,11 +80,15 @@ impl Node {
     pub const MAX_REQUEST_BYTES: usize = 3 << 19;
 
     /// `handle` must forward to the leader, and its engine must run on a [`KeyStore`](crate::KeyStore) with `replica`.
+    ///
+    /// Call it on a tokio runtime that lasts as long as the node: that runtime removes the keys of cancelled lock and
+    /// campaign calls. Otherwise each call depends on its own runtime for that.
     #[must_use]
     pub fn new(handle: Handle, replica: Replica, settings: Settings) -> Self {
         let blocking_reads = Arc::new(Semaphore::new(settings.blocking_reads));
         let (term, revealed_index, revealed_revision, waiters) = Default::default();
         Self(Arc::new(Shared {
+            executor: handle.executor().pinned(),
             handle,
             replica,
             settings,

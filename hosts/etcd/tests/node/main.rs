@@ -1,0 +1,3 @@
+//! A node on tokio.
+
+mod runtimes;

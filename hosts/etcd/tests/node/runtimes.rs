@@ -1,0 +1,79 @@
+//! A node that is used from tokio runtimes that shut down before it does.
+//!
+//! Each runtime has one thread and runs only inside its `block_on`, so the tests decide what runs when.
+
+use std::time::Duration;
+
+use lessor::backend::RedbBackend;
+use lessor::driver::{Driver, LocalLog, TokioRuntime};
+use lessor::redb::backends::InMemoryBackend;
+use lessor_etcd::proto::etcdserverpb::{LeaseGrantRequest, RangeRequest};
+use lessor_etcd::proto::v3lockpb::LockRequest;
+use lessor_etcd::{KeyStore, Node, Replica, Settings, with_tables};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
+}
+
+fn lock(lease: i64) -> LockRequest {
+    LockRequest { name: "lock".into(), lease }
+}
+
+/// A node with the leases 1 and 2, of which 1 holds the lock.
+async fn node() -> Node {
+    let (replica, config) = (Replica::new(), lessor::Config::default());
+    let store = with_tables(RedbBackend::with_storage(InMemoryBackend::new()).unwrap());
+    let store = KeyStore::new(store, replica.clone());
+    let (handle, driver) =
+        Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await.unwrap();
+    tokio::spawn(driver.run());
+    let node = Node::new(handle, replica, Settings::default());
+    for id in [1, 2] {
+        node.grant(LeaseGrantRequest { id, ttl: 86_400 }).await.unwrap();
+    }
+    node.lock(lock(1)).await.unwrap();
+    node
+}
+
+/// The number of keys, once the runtime is idle.
+async fn keys(node: &Node) -> i64 {
+    sleep(Duration::from_secs(1)).await;
+    let all = RangeRequest { key: vec![0], range_end: vec![0], ..RangeRequest::default() };
+    node.range(all).await.unwrap().count
+}
+
+#[test]
+fn shutdown_at_any_step_of_a_lock_call_leaves_no_key() {
+    let own = runtime();
+    let node = own.block_on(node());
+    for turns in 1..5 {
+        let (other, caller) = (runtime(), node.clone());
+        other.spawn(async move { caller.lock(lock(2)).await });
+        other.block_on(yield_now());
+        for _ in 1..turns {
+            assert_eq!(own.block_on(keys(&node)), 2);
+            other.block_on(yield_now());
+        }
+        drop(other);
+        assert_eq!((own.block_on(keys(&node)), node.has_waiters()), (1, false), "{turns} turns");
+    }
+}
+
+#[test]
+fn a_lock_call_can_be_dropped_outside_of_any_runtime() {
+    let own = runtime();
+    let node = own.block_on(node());
+    let mut call = Box::pin(node.lock(lock(2)));
+    own.block_on(async {
+        tokio::select! {
+            biased;
+            _ = &mut call => panic!("lease 1 holds the lock"),
+            keys = keys(&node) => assert_eq!(keys, 2),
+        }
+    });
+    drop(call);
+    assert_eq!(own.block_on(keys(&node)), 1);
+}
