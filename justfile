@@ -178,16 +178,17 @@ check-msrv:
     cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec \
         --package lessor-sim --package lessor-server --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
-# Not in the gate: the tool and eight builds of rustdoc JSON take longer than the tests. The version is 0.x, so
+# Not in the gate: the tool and ten builds of rustdoc JSON take longer than the tests. The version is 0.x, so
 # `--release-type` keeps a version bump from excusing a break.
 # fails if the API of a library crate breaks a program written against the release `since`
-semver since="a143d00":
+semver since="e71565a":
     @cargo semver-checks --version >/dev/null 2>&1 || { \
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
         exit 1; \
     }
     RUSTFLAGS='--cfg madsim' RUSTDOCFLAGS='--cfg madsim' cargo semver-checks --all-features --release-type minor \
-        --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim
+        --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim \
+        --package lessor-etcd
 
 # what a release changes in the API since the tag `since`, and whether the crate can be packaged
 release-check since: deny check-msrv (semver since)

@@ -94,7 +94,17 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     ///
     /// [`DriverError::Config`], [`DriverError::Backend`], [`DriverError::State`], [`DriverError::Digest`] or
     /// [`DriverError::Log`].
-    pub async fn open(
+    // `Send` is declared here and at `run`, because rustc cannot infer it for a `Box<dyn Backend>` in a caller's task.
+    pub fn open(
+        config: &Config,
+        runtime: R,
+        backend: B,
+        log: L,
+    ) -> impl Future<Output = Result<(Handle, Self), DriverError>> + Send {
+        Self::load(config, runtime, backend, log)
+    }
+
+    async fn load(
         config: &Config,
         runtime: R,
         mut backend: B,
@@ -165,7 +175,11 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     ///
     /// The reason for the failure. Open requests get the same error, and nothing is acknowledged
     /// that is not durable.
-    pub async fn run(mut self) -> Result<(), Arc<DriverError>> {
+    pub fn run(self) -> impl Future<Output = Result<(), Arc<DriverError>>> + Send {
+        self.run_and_close()
+    }
+
+    async fn run_and_close(mut self) -> Result<(), Arc<DriverError>> {
         let outcome = self.run_until_ended().await.map_err(Arc::new);
         match &outcome {
             Ok(()) => {

@@ -31,6 +31,7 @@ mod redb_backend;
 mod released;
 mod runtimes;
 mod seed;
+mod spawnable;
 mod undeleted;
 mod values;
 mod watch;

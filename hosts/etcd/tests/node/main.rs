@@ -1,3 +1,4 @@
 //! A node on tokio.
 
 mod runtimes;
+mod spawnable;

@@ -5,6 +5,7 @@ mod group;
 mod members;
 mod processes;
 mod released;
+mod spawnable;
 mod strangers;
 mod suite;
 #[cfg(feature = "tls")]

@@ -1,0 +1,61 @@
+//! Every public future can be passed to `tokio::spawn`. The compiler checks it; nothing here runs.
+//!
+//! `cargo-semver-checks` does not see a future that stops being `Send`, so add a line for each new `async fn`.
+#![expect(dead_code, reason = "compiling is the test")]
+
+use lessor::MemberId;
+use lessor::backend::{Backend, MemoryBackend};
+use lessor::driver::{Driver, Log as _, TokioRuntime};
+use lessor_raft::{Admin, Config, Group, RaftLog, Security, Tcp, Transport as _};
+
+const ID: MemberId = MemberId(1);
+
+/// Awaits each call inside a task. That also catches a future that is `Send` only for some lifetimes.
+macro_rules! spawn {
+    ($($call:expr),+ $(,)?) => {
+        tokio::spawn(async move { $(let _ = $call.await;)+ })
+    };
+}
+
+fn open<B: Backend>(config: Config, wrap: fn(Box<dyn Backend>) -> B) {
+    tokio::spawn(lessor_raft::open(config.clone()));
+    tokio::spawn(lessor_raft::open_with_group(config.clone()));
+    spawn!(
+        lessor_raft::open(config.clone()),
+        lessor_raft::open_with_group(config.clone()),
+        lessor_raft::open_with_backend(config.clone(), |store| store),
+        lessor_raft::open_with_backend(config, move |store| wrap(store)),
+    );
+}
+
+fn group(group: Group) {
+    spawn!(group.add(ID), group.remove(ID), group.members(), group.status());
+}
+
+fn admin(admin: Admin, security: Security) {
+    spawn!(
+        lessor_raft::status(&security, "group", ID, "address"),
+        admin.status(),
+        admin.add(ID),
+        admin.remove(ID),
+        admin.promote(),
+        admin.demote(),
+        admin.backup("path"),
+    );
+}
+
+fn transport(mut tcp: Tcp, others: Vec<(MemberId, String)>) {
+    spawn!(Tcp::bind(Security::None, "group", ID, "listen", "address", others), tcp.recv());
+}
+
+fn log(mut log: RaftLog<TokioRuntime, Tcp>, config: lessor::Config) {
+    spawn!(
+        log.next(),
+        log.close(),
+        Driver::open(&config, TokioRuntime::new(), MemoryBackend::new(), log)
+            .await
+            .unwrap()
+            .1
+            .run(),
+    );
+}
