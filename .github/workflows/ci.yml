@@ -8,13 +8,22 @@ permissions:
   contents: read
 
 jobs:
+  # In Debian 12, as root: the gate takes etcd from Debian's mirror, and Ubuntu's chromium is a snap that cannot read /tmp.
   gate:
     runs-on: ubuntu-latest
+    container:
+      image: rust:1-bookworm
+      # Reaps the processes that tests kill, and gives chromium its shared memory.
+      options: --init --shm-size 1g
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
+      # The checkout belongs to the runner's user.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: ./.github/actions/rust
-      - run: sudo apt-get update && sudo apt-get install --yes valgrind shellcheck python3-venv
+      - run: >-
+          apt-get update &&
+          apt-get install --yes --no-install-recommends chromium curl procps python3-venv shellcheck valgrind
       - run: .ci/run
 
   semver:
@@ -51,7 +60,8 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: cargo sim
-      - run: cargo test --workspace
+      # macOS allows 256 open files by default, and a test holds a thousand connections.
+      - run: ulimit -n 10240 && cargo test --workspace
 
   # madsim does not build on Windows, and the integration tests use Unix file APIs.
   windows:

@@ -190,6 +190,7 @@ fn a_result_that_cannot_be_written_is_refused_before_the_work() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_result_that_a_full_disk_does_not_take_is_printed_and_the_failure_kept() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     for (file, expected) in [(wrong.as_str(), 1), (CLEAN, 2)] {
@@ -547,6 +548,7 @@ fn git_finds_the_commit_that_brought_a_failure_with_the_printed_command() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs util-linux's script")]
 fn a_replay_on_a_terminal_goes_through_a_pager() {
     let replay = |more: &str| {
         let program = env!("CARGO_BIN_EXE_lessor-sim");

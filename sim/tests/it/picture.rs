@@ -60,6 +60,7 @@ fn browser() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
         .flat_map(|folder| names.map(|name| folder.join(name)))
+        .chain(["/Applications/Google Chrome.app/Contents/MacOS/Google Chrome".into()])
         .find(|program| program.is_file());
     assert!(
         found.is_some() || std::env::var_os("CI").is_none(),
