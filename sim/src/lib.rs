@@ -49,6 +49,8 @@ pub mod record;
 pub mod scenario;
 #[cfg(madsim)]
 mod simulation;
+#[cfg(madsim)]
+mod stopwatch;
 mod world;
 
 #[cfg(madsim)]

@@ -22,6 +22,7 @@ use lessor::{Config, LeaseId, MemberInput, Request};
 
 use crate::env::creation::grant;
 use crate::judge::oracle::is_whole_recording;
+use crate::stopwatch::recv_within;
 
 mod cluster;
 
@@ -33,7 +34,7 @@ mod cluster;
 pub fn try_machine() -> Result<(), String> {
     let (tell, told) = mpsc::channel();
     thread::spawn(move || tell.send(work().map_err(|error| error.to_string())));
-    told.recv_timeout(PATIENCE).unwrap_or_else(|_| Err("it panics, or does not end".to_owned()))
+    recv_within(&told, PATIENCE).unwrap_or_else(|| Err("it panics, or does not end".to_owned()))
 }
 
 type Failure = Box<dyn Error + Send + Sync>;

@@ -1,30 +1,39 @@
 //! Notices a replay that is stuck in a loop or a deadlock. No checker can, since no further event comes.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-/// A run hangs once its virtual clock has stood still for this much real time.
+use crate::stopwatch::{Stopwatch, Thread};
+
+/// A run hangs once its virtual clock has stood still for this long on a [`Stopwatch`].
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(20);
-/// The timeout is counted in polls, so that a suspended process does not exceed it.
 const POLLS: u32 = 40;
 
-/// The virtual time at which a run last used its world.
+/// The virtual time at which a run last used its world, and the thread of the run.
 #[derive(Default)]
-pub(super) struct Pulse(AtomicU64);
+pub(super) struct Pulse {
+    now: AtomicU64,
+    thread: OnceLock<Thread>,
+}
 
 impl Pulse {
     pub(super) fn beat(&self, now: Duration) {
-        self.0.store(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.thread.get_or_init(Thread::current);
+        self.now.store(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Waits until the sender of `running` is dropped, or returns the virtual time at which the run hangs.
     pub(super) fn watch(&self, running: &Receiver<()>, timeout: Duration) -> Option<Duration> {
-        let (mut last, mut unchanged) = (0, 0);
-        while running.recv_timeout(timeout / POLLS) == Err(RecvTimeoutError::Timeout) {
-            let now = self.0.load(Ordering::Relaxed);
-            unchanged = if std::mem::replace(&mut last, now) == now { unchanged + 1 } else { 0 };
-            if unchanged == POLLS {
+        let (poll, mut stopwatch) = (timeout / POLLS, Stopwatch::default());
+        let (mut last, mut stalled) = (0, Duration::ZERO);
+        while running.recv_timeout(poll) == Err(RecvTimeoutError::Timeout) {
+            let now = self.now.load(Ordering::Relaxed);
+            let lap = self.thread.get().map_or(poll, |thread| stopwatch.lap(thread, poll));
+            let has_moved = std::mem::replace(&mut last, now) != now;
+            stalled = if has_moved { Duration::ZERO } else { stalled + lap };
+            if stalled > timeout {
                 return Some(Duration::from_nanos(now));
             }
         }
@@ -39,11 +48,24 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the watchdog watches another thread")]
     fn a_run_hangs_where_its_clock_stops_unless_it_has_ended() {
         let (pulse, (sender, running), at) = (Pulse::default(), channel(), Duration::from_secs(7));
-        pulse.beat(at);
-        assert_eq!(pulse.watch(&running, Duration::ZERO), Some(at));
+        let watch = || pulse.watch(&running, Duration::from_millis(40));
+        let ((end, ended), (beat, has_beaten)) = (channel::<()>(), channel());
+        std::thread::scope(|scope| {
+            let pulse = &pulse;
+            scope.spawn(move || {
+                pulse.beat(at);
+                beat.send(()).unwrap();
+                ended.recv().unwrap_err();
+            });
+            has_beaten.recv().unwrap();
+            let hangs_at = watch();
+            drop(end);
+            assert_eq!(hangs_at, Some(at));
+        });
         drop(sender);
-        assert_eq!(pulse.watch(&running, Duration::ZERO), None);
+        assert_eq!(watch(), None);
     }
 }

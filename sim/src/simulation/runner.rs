@@ -17,6 +17,7 @@ use crate::host::{Options, Testbed};
 use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
 use crate::scenario::Scenario;
+use crate::stopwatch;
 
 pub(super) struct Runner {
     pub(super) testbed: Testbed,
@@ -147,12 +148,15 @@ impl Runner {
                 && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
                 && !cancelled.load(Ordering::Relaxed)
         };
-        let budget = Budget { time: SHRINK_TIME, jobs: None, interrupted: Arc::default() };
+        let shrunk = stopwatch::within(SHRINK_TIME, |interrupted| {
+            let budget = Budget { time: Duration::MAX, jobs: None, interrupted };
+            shrink_by(&original, &budget, fails, |_| {}).scenario
+        });
         let story = format!(
             "Shrunk from seed {}. Commit this file: its test replays it first.",
             report.seed
         );
-        Scenario { story, ..shrink_by(&original, &budget, fails, |_| {}).scenario }
+        Scenario { story, ..shrunk }
     }
 
     fn explain(

@@ -70,8 +70,7 @@ fn a_fault_reacts_to_an_event_and_survives_shrinking() {
     assert!(last("fault") - last("expire") < Duration::from_micros(100), "{}", report.trace);
     assert_eq!((report.faults["kill-on-expiry"].effective, report.unmet.len()), (1, 1));
 
-    let budget =
-        Budget { time: Duration::from_secs(60), jobs: Some(1), interrupted: <_>::default() };
+    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: <_>::default() };
     let goal = fingerprint(&report);
     let shrunk = shrink(&testbed(), &scenario, &goal, &budget, |_| {}).scenario;
     let loaded = Scenario::parse("x.toml", &shrunk.to_toml()).unwrap();

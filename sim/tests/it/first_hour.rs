@@ -214,7 +214,7 @@ fn a_result_makes_its_folder_and_nothing_is_left_of_one_that_never_was() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (_folder, wrong) = file("wrong.toml", WRONG);
     let short = path("some/folders/short.toml");
-    assert_eq!(sim(&["shrink", &wrong, "-o", &short, "--time", "5"]).0, 1);
+    assert_eq!(sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]).0, 1);
     assert!(Scenario::load(Path::new(&short)).is_ok_and(|short| short.may_miss));
     let result = path("more/result.json");
     assert_eq!(sim(&["run", CLEAN, "--json", &result]).0, 0);
@@ -238,7 +238,7 @@ fn a_short_scenario_fails_at_the_same_expectation() {
     );
     let folder = tempfile::tempdir().expect("a folder");
     let short = folder.path().join("short.toml").display().to_string();
-    let (code, text, errors) = sim(&["shrink", &wrong, "-o", &short, "--time", "5"]);
+    let (code, text, errors) = sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]);
     assert_eq!(code, 1, "{errors}");
     assert!(text.contains("lease 7 is present, which was not expected"), "{text}");
     let short = Scenario::load(Path::new(&short)).expect("it is well-formed");

@@ -75,8 +75,7 @@ fn a_failure_is_reported_under_its_own_property() {
 #[test]
 fn a_failure_shrinks() {
     let testbed = Testbed::new().with_checker(|scenario| Quota(Some(scenario.members.into())));
-    let budget =
-        Budget { time: Duration::from_secs(600), jobs: Some(1), interrupted: Arc::default() };
+    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() };
     let shrunk = shrink(&testbed, &scenario(), "Q1", &budget, |_| {}).scenario;
     assert_eq!((shrunk.steps.len(), testbed.replay(&shrunk).verdict()), (2, Verdict::Safety));
 }
