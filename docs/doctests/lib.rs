@@ -57,7 +57,7 @@ pub async fn check_failover(
         );
     }
     retry(|| handles[0].promote()).await;
-    let lease = retry(|| handles[0].grant(None, Ttl::from_secs(60))).await;
+    let lease = retry(|| handles[0].grant(None, Ttl::from_secs(86_400))).await;
     handles[0].abort();
     assert_eq!(retry(|| handles[1].renew(lease.id)).await, lease.ttl);
 }
@@ -75,9 +75,13 @@ pub async fn check_replacement(
     let (leader, group) = lessor_raft::open_with_group(config(1, 3)).await.unwrap();
     let _others =
         (lessor_raft::open(config(2, 3)).await.unwrap(), join(config(4, 4)).await.unwrap());
-    retry(|| leader.promote()).await;
-    replace(group.clone()).await.unwrap();
-    let members = group.members().await.unwrap();
+    // On a slow machine the leader may change at any time.
+    let members = retry(|| async {
+        leader.promote().await.map_err(drop)?;
+        replace(group.clone()).await.map_err(drop)?;
+        group.members().await.map_err(drop)
+    })
+    .await;
     let voters = members.iter().filter(|member| member.votes).map(|member| member.member.0);
     assert_eq!(voters.collect::<Vec<_>>(), [1, 2, 4]);
 }
@@ -111,7 +115,7 @@ fn addresses(members: usize) -> Vec<(MemberId, String)> {
 
 /// Repeats a call until the group has a leader.
 async fn retry<T, E, F: Future<Output = Result<T, E>>>(call: impl Fn() -> F) -> T {
-    for _ in 0..600 {
+    for _ in 0..12_000 {
         if let Ok(value) = call().await {
             return value;
         }

@@ -14,7 +14,7 @@ use crate::Instant;
 /// A runtime for tests, whose clock runs sixty times as fast:
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use lessor::backend::MemoryBackend;
 /// use lessor::driver::{Driver, LocalLog, Runtime, TokioRuntime};

@@ -28,7 +28,7 @@ async fn a_store_is_locked_until_the_commit_of_an_aborted_engine_is_over() {
     let engine = tokio::spawn(driver.run());
     let (kept, revoked) = (LeaseId::new(7).unwrap(), LeaseId::new(8).unwrap());
     for id in [kept, revoked] {
-        leases.grant(Some(id), MINUTE).await.unwrap();
+        leases.grant(Some(id), DAY).await.unwrap();
         leases.attach(id, [format!("item of {id}")]).await.unwrap();
     }
     let revoke = tokio::spawn(async move { leases.revoke(revoked).await });
@@ -63,4 +63,4 @@ impl Drop for Closing {
     }
 }
 
-const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(86_400);

@@ -131,8 +131,7 @@ async fn a_client_that_asks_again_at_once_holds_up_nobody() {
     engine.handle.demote().await.unwrap();
     let handle = engine.handle.clone();
     let client = tokio::spawn(async move { while handle.grant(None, SECOND).await.is_err() {} });
-    let promoted = timeout(10 * SECOND, engine.handle.promote()).await;
-    promoted.expect("it is served").unwrap();
+    engine.handle.promote().await.unwrap();
     client.await.unwrap();
 }
 

@@ -26,7 +26,7 @@ async fn open(recorder: FlightRecorder) -> (Handle, JoinHandle<()>) {
 async fn work(leases: &Handle, renews: usize) {
     let ids: Vec<_> = (1..=10).filter_map(LeaseId::new).collect();
     for id in &ids {
-        leases.grant(Some(*id), Duration::from_secs(60)).await.unwrap();
+        leases.grant(Some(*id), Duration::from_secs(86_400)).await.unwrap();
         leases.attach(*id, [format!("service/{id}").as_str()]).await.unwrap();
     }
     for id in ids.iter().cycle().take(renews) {

@@ -1,73 +1,137 @@
-//! A test that hangs fails, with its name: `cargo test` alone would wait for ever.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "it watches the tests from outside, by the clock on the wall"
-)]
+//! Ends the test binary when a test hangs, and names the test: `cargo test` alone would wait for ever.
+//!
+//! Time spent waiting for a processor or a disk never counts, so a busy machine fails no test. It reads Linux's `/proc`.
+#![expect(clippy::disallowed_methods, reason = "it watches the tests from outside, in real time")]
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::path::{Path, PathBuf};
 use std::process::{Command, exit};
-use std::string::{String, ToString as _};
 use std::time::Duration;
-use std::vec::Vec;
-use std::{env, format, fs, io, thread};
+use std::{env, fs, io, thread};
 
-/// Ends this process when a thread of it has lived for so long: each test has its own. Linux knows how old they
-/// are; elsewhere nobody watches.
-fn watch(limit: Duration) {
-    let watcher = thread::Builder::new().name(WATCHER.to_string());
-    let watches = watcher.spawn(move || {
+/// Each test has a thread. It hangs if the thread exceeds one of these.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// Its CPU time: a loop.
+    cpu: Duration,
+    /// For how long no thread of this process or of its children wanted to run: a deadlock.
+    idle: Duration,
+}
+
+/// Watches all other tests. Then checks the watchdog, in child processes in which the test `name` hangs.
+pub(crate) fn watch_all(name: &str) {
+    match env::var(HANGS).as_deref() {
+        Ok("loops") => {
+            watch(Limits { cpu: POLL, idle: Duration::ZERO });
+            loop {
+                std::hint::spin_loop();
+            }
+        }
+        Ok(_) => {
+            watch(Limits { cpu: Duration::MAX, idle: POLL });
+            thread::sleep(Duration::MAX);
+        }
+        Err(_) => watch(LIMITS),
+    }
+    for how in ["loops", "is blocked"] {
+        let mut child = Command::new(env::current_exe().unwrap());
+        // With one thread the test would run on the main one.
+        let child = child.args([name, "--exact", "--test-threads=2"]).env(HANGS, how);
+        let output = child.output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(FAILED), "{errors}");
+        assert!(errors.contains(&format!("hangs: {} {how}", &name[..15])), "{errors}");
+    }
+}
+
+fn watch(limits: Limits) {
+    thread::spawn(move || {
+        let mut watchdog = Watchdog { limits, idle: BTreeMap::new() };
         loop {
-            thread::sleep(Duration::from_secs(1));
-            let hanging = older_than(limit).unwrap_or_default();
+            thread::sleep(POLL);
+            let hanging = watchdog.poll();
             if !hanging.is_empty() {
-                // Not by a macro: what these print is kept for the test that has started this.
-                let what = format!("\nhangs, after {limit:?}: {}\n", hanging.join(", "));
-                let _ = io::stderr().write_all(what.as_bytes());
+                // The test runner would capture the output of a macro.
+                let _ = writeln!(io::stderr(), "\nhangs: {}", hanging.join(", "));
                 exit(FAILED);
             }
         }
     });
-    watches.expect("there can be another thread");
 }
 
-/// The first 15 letters of the name of each thread that is so old, but for the first one, which waits for the tests.
-fn older_than(limit: Duration) -> Option<Vec<String>> {
-    let uptime: f64 = fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.parse().ok()?;
-    let own = fs::read_link("/proc/self").ok()?;
-    let mut old = Vec::new();
-    for task in fs::read_dir("/proc/self/task").ok()?.flatten() {
-        // It may just have ended.
-        let Ok(stat) = fs::read_to_string(task.path().join("stat")) else { continue };
-        let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-        // In hundredths of a second since the system has started.
-        let started: f64 = rest.split_whitespace().nth(19)?.parse().ok()?;
-        let is_test = name != WATCHER && task.file_name() != own;
-        if is_test && uptime - started / 100.0 > limit.as_secs_f64() {
-            old.push(name.to_string());
+struct Watchdog {
+    limits: Limits,
+    /// For how long everything was idle, during the life of each thread.
+    idle: BTreeMap<u32, Duration>,
+}
+
+impl Watchdog {
+    /// Describes each test that hangs.
+    fn poll(&mut self) -> Vec<String> {
+        let Some(watchdog) = Task::read("/proc/thread-self".into()) else { return Vec::new() };
+        let process = std::process::id();
+        let threads = Vec::from_iter(tasks(Path::new("/proc/self/task")));
+        let is_idle = !threads.iter().any(|thread| thread.is_busy && thread.id != watchdog.id)
+            && !tasks(Path::new("/proc"))
+                .filter(|child| child.parent == process)
+                .any(|child| tasks(&child.directory.join("task")).any(|thread| thread.is_busy));
+        self.idle.retain(|id, _| threads.iter().any(|thread| thread.id == *id));
+        let mut hanging = Vec::new();
+        // The main thread only waits for the tests.
+        for test in threads.iter().filter(|thread| ![process, watchdog.id].contains(&thread.id)) {
+            let idle = self.idle.entry(test.id).or_default();
+            *idle += POLL * u32::from(is_idle);
+            if test.cpu > self.limits.cpu {
+                hanging.push(format!("{} loops, after {:?} of CPU time", test.name, test.cpu));
+            } else if *idle > self.limits.idle {
+                hanging.push(format!("{} is blocked, for {idle:?}", test.name));
+            }
         }
+        hanging
     }
-    Some(old)
 }
 
-/// Watches all others, and tries it in a process of its own, in which one test hangs.
-pub(crate) fn watch_all(name: &str) {
-    if env::var_os(HANGS).is_some() {
-        watch(Duration::from_secs(1));
-        thread::sleep(Duration::MAX);
-    }
-    watch(LIMIT);
-    let mut again = Command::new(env::current_exe().expect("a test is a program"));
-    let ended = again.args([name, "--exact"]).env(HANGS, "1").output();
-    let ended = ended.expect("it can be started");
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert_eq!(ended.status.code(), Some(FAILED), "{said}");
-    assert!(said.contains("hangs, after 1s: ") && said.contains(&name[..15]), "{said}");
+/// A process or a thread; see `proc_pid_stat(5)`.
+struct Task {
+    directory: PathBuf,
+    id: u32,
+    parent: u32,
+    /// Its first 15 bytes.
+    name: String,
+    /// It runs, or waits for a processor or a disk.
+    is_busy: bool,
+    cpu: Duration,
 }
 
-/// On a busy machine the slowest test takes half of it.
-const LIMIT: Duration = Duration::from_secs(60);
-/// As the test runner ends when a test has failed.
+impl Task {
+    fn read(directory: PathBuf) -> Option<Self> {
+        let stat = fs::read_to_string(directory.join("stat")).ok()?;
+        let (id, rest) = stat.split_once(" (")?;
+        let (name, rest) = rest.rsplit_once(')')?;
+        let fields = Vec::from_iter(rest.split_whitespace());
+        let number = |field: usize| fields.get(field)?.parse::<u32>().ok();
+        Some(Self {
+            directory,
+            id: id.parse().ok()?,
+            parent: number(1)?,
+            name: name.to_owned(),
+            is_busy: matches!(fields[0], "R" | "D"),
+            cpu: Duration::from_millis(10) * number(11)?.checked_add(number(12)?)?,
+        })
+    }
+}
+
+/// Skips what is no task, or has just ended.
+fn tasks(directory: &Path) -> impl Iterator<Item = Task> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Task::read(entry.path()))
+}
+
+/// Far above what any test needs, even without optimisation.
+const LIMITS: Limits = Limits { cpu: Duration::from_secs(600), idle: Duration::from_secs(60) };
+const POLL: Duration = Duration::from_millis(250);
+/// The test runner's exit code for a failed test.
 const FAILED: i32 = 101;
-/// What tells the process in which a test hangs that it is one.
+/// Tells a child process how its test hangs.
 const HANGS: &str = "LESSOR_TEST_HANGS";
-const WATCHER: &str = "watcher";

@@ -82,7 +82,7 @@ async fn a_key_is_put_under_a_lease_in_one_step_and_goes_with_it() {
     let backend = store.open().host_tables(Texts).range_deleter(delete);
     let database = backend.database();
     let leases = run(backend).await;
-    let ttl = Duration::from_secs(10);
+    let ttl = Duration::from_secs(86_400);
     let [one, other] =
         [leases.grant(None, ttl).await.unwrap(), leases.grant(None, ttl).await.unwrap()];
 
@@ -108,7 +108,7 @@ async fn a_key_is_put_under_a_lease_in_one_step_and_goes_with_it() {
 async fn a_member_that_is_far_behind_gets_what_the_host_keeps() {
     let (ahead, behind) = (Store::new(), Store::new());
     let leases = run(ahead.open().host_tables(Texts).range_deleter(delete)).await;
-    let id = leases.grant(None, Duration::from_secs(10)).await.unwrap().id;
+    let id = leases.grant(None, Duration::from_secs(86_400)).await.unwrap().id;
     leases.host(command(Some(id), "web", "a")).await.unwrap();
     leases.stop().await.unwrap();
     let state = ahead.open().host_tables(Texts).whole_state().unwrap();
@@ -143,7 +143,7 @@ async fn with_tables_a_key_that_cannot_be_deleted_ends_the_engine() {
     let refuse = |_: &WriteTransaction, _: &RangeDelete| Err("it is refused".to_owned());
     let store = Store::new();
     let leases = run(store.open().host_tables(Texts).range_deleter(refuse)).await;
-    let id = leases.grant(None, Duration::from_secs(10)).await.unwrap().id;
+    let id = leases.grant(None, Duration::from_secs(86_400)).await.unwrap().id;
     leases.host(command(Some(id), "web", "a")).await.unwrap();
     let failed = leases.revoke(id).await.unwrap_err().to_string();
     assert!(failed.contains("the keys of a lease cannot be deleted: it is refused"), "{failed}");

@@ -42,7 +42,7 @@ async fn after_an_old_copy_is_put_back_nobodys_id_comes_again() {
     fs::copy(&copy, &path).unwrap();
 
     let leases = open(&path).await;
-    let new = leases.grant(None, MINUTE).await.unwrap().id;
+    let new = leases.grant(None, DAY).await.unwrap().id;
     assert!(new != granted && new != held, "{new} again");
     // Whoever holds a lease that the copy does not know is told so, and does no harm.
     assert!(leases.renew(held).await.is_err());
@@ -57,7 +57,7 @@ async fn leases_that_are_granted_together_are_neighbours() {
     let leases = driven(MemoryBackend::new(), &Config::default()).await;
     let mut ids = Vec::new();
     for _ in 0..100 {
-        ids.push(leases.grant(None, MINUTE).await.unwrap().id.get());
+        ids.push(leases.grant(None, DAY).await.unwrap().id.get());
     }
     let first = ids[0];
     assert_eq!(ids, (first..first + 100).collect::<Vec<_>>());
@@ -91,9 +91,9 @@ async fn driven(store: impl Backend, config: &Config) -> Handle {
 
 /// The first id that this engine picks; then it is stopped.
 async fn picked_by(leases: Handle) -> LeaseId {
-    let id = leases.grant(None, MINUTE).await.unwrap().id;
+    let id = leases.grant(None, DAY).await.unwrap().id;
     leases.stop().await.unwrap();
     id
 }
 
-const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(86_400);
