@@ -26,6 +26,8 @@ impl ElectionTimer {
 
     /// Advances the timer of a member that does not lead. `fsync` is how long its last save took.
     pub(super) fn handle_tick(&mut self, node: &mut Node, fsync: Tick, may_campaign: bool) {
+        let voters = &node.store().voters.members.voters;
+        let rank = voters.iter().filter(|id| **id < node.raft.id).count() as Tick;
         let raft = &mut node.raft;
         let (shortest, state) = (raft.election_timeout() as Tick, (raft.term, raft.state));
         raft.election_elapsed = raft.election_elapsed.saturating_add(1);
@@ -43,7 +45,12 @@ impl ElectionTimer {
                 StateRole::PreCandidate => shortest / 2,
                 StateRole::Follower | StateRole::Leader => shortest,
             };
-            (least + self.random.next_u64() % least.max(2), state)
+            // Random timeouts could split the vote a second time, and the backoff after that would outlast a
+            // keep-alive. So candidates first retry in the order of their IDs.
+            let is_first_retry = raft.state == StateRole::Candidate && self.failures == 0;
+            let delay =
+                if is_first_retry { 3 * rank } else { self.random.next_u64() % least.max(2) };
+            (least + delay, state)
         });
         if (raft.election_elapsed as Tick) < timeout {
             return;

@@ -579,3 +579,22 @@ fn a_learner_that_never_got_a_snapshot_learns_of_its_removal() {
     world.heal();
     assert_eq!(world.machine(4).peer.status().state, Some(MemberState::Removed));
 }
+
+/// All members tick at once here, so one failover in ten splits the vote.
+#[test]
+fn split_vote_is_not_repeated() {
+    let mut world = World::new(1);
+    for failover in 0..500 {
+        world.cut_off = None;
+        world.run(30);
+        let (old, _) = world.group();
+        let term = world.machines[&old].peer.node.raft.term;
+        world.cut_off = Some(old);
+        // The longest election timeout, and one retry.
+        world.run(20 + 9);
+        let mut others = world.machines.iter().filter(|(member, _)| **member != old);
+        let leader = others.find(|(_, machine)| machine.peer.members().is_ok());
+        let (_, leader) = leader.unwrap_or_else(|| panic!("failover {failover} takes over 2.9 s"));
+        assert!(leader.peer.node.raft.term <= term + 2, "failover {failover} splits twice");
+    }
+}
