@@ -637,7 +637,7 @@ mod tests {
         let mut blind = tally(seeds());
         blind.judged.insert("L1".to_owned(), 0);
         blind.faults.insert("kill".to_owned(), FaultCount { ordered: 9, effective: 0 });
-        blind.judged.insert("S16".to_owned(), 0);
+        blind.judged.insert("S19".to_owned(), 0);
         blind.faults.insert("refuse-deletion".to_owned(), FaultCount { ordered: 9, effective: 0 });
         blind.acknowledged = 0;
         assert_eq!((blind.vacuous().len(), blind.verdict()), (3, Verdict::Vacuous));
@@ -645,9 +645,9 @@ mod tests {
         large.marks.insert("torn-write".to_owned(), 1);
         assert_eq!(large.verdict(), Verdict::Clean);
         large.marks.insert("two-leaders".to_owned(), 0);
-        large.judged.insert("S16".to_owned(), 0);
+        large.judged.insert("S19".to_owned(), 0);
         let missing =
-            ["the property S16 was never checked", "the mark two-leaders was never reached"];
+            ["the property S19 was never checked", "the mark two-leaders was never reached"];
         assert_eq!(large.vacuous(), missing);
     }
 

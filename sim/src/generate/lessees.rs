@@ -15,6 +15,8 @@ use crate::scenario::{Action, Configs, Fault, Herd, Scenario, Span, Step, Then};
 /// What lessees ask, one by one: few leases and few items, so that they meet.
 pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<Step> {
     let count = draw.weighted(&[(2, 0_u32), (4, 30), (3, 80), (1, 200)]);
+    // Each member applies each write.
+    let count = count * 3 / u32::from(members).max(3);
     let hostile = draw.chance(25);
     let plain = [7, 8, 9, 10, 11, 12];
     let ids = if hostile { [i64::MAX, i64::MIN, -1, 1, 7, 8] } else { plain };
@@ -79,7 +81,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
             }
         }
         // A lessee retries early.
-        let again = draw.weighted(&[(90, 1), (6, 2), (3, 3), (1, 60)]);
+        let again = draw.weighted(&[(360, 1), (24, 2), (12, 3), (1, 60)]);
         for time in 0..again {
             let ask = Action::Ask {
                 request: request.clone(),

@@ -50,18 +50,18 @@ pub(crate) fn generate_sparse(seed: u64) -> Scenario {
     draw_scenario(seed, false, 0)
 }
 
-const DENSE_PERCENT: u32 = 90;
+const DENSE_PERCENT: u32 = 95;
 
 fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     let stream = |name| Draw::stream(seed, name);
     let mut sizes = stream("sizes");
-    let members = sizes.weighted(&[(18, 1), (12, 2), (50, 3), (6, 4), (12, 5), (2, 7)]);
+    let members = sizes.weighted(&[(24, 1), (14, 2), (50, 3), (4, 4), (7, 5), (1, 7)]);
     let members = if alone { 1 } else { members };
     // The same faults in less time meet each other more often, and few leases get the strictest checks.
     let is_dense = sizes.chance(dense_percent);
-    let unrest = if is_dense { sizes.span(8, 24) } else { sizes.span(10, 60) };
+    let unrest = if is_dense { sizes.span(6, 20) } else { sizes.span(10, 60) };
     // The audit follows at once in most seeds. A few idle first, so that slow timers fire and a log can re-elect.
-    let (shortest, longest) = sizes.weighted(&[(86, (1, 1)), (10, (5, 15)), (4, (45, 70))]);
+    let (shortest, longest) = sizes.weighted(&[(90, (1, 1)), (7, (5, 15)), (3, (45, 70))]);
     let rest = sizes.span(shortest, longest);
     let ending = ending(&mut stream("ending"), members, unrest);
     let upkeep = upkeep(&mut stream("upkeep"));
@@ -79,7 +79,12 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
         forwards: members > 1 && stream("forwards").chance(20),
         members,
         duration: unrest + rest,
-        store: stream("store").weighted(&[(80, PartName::JOURNAL), (20, PartName::REDB)]),
+        // Each member's redb costs as much as all else together.
+        store: if members <= 3 && stream("store").chance(20) {
+            PartName::REDB
+        } else {
+            PartName::JOURNAL
+        },
         host: PartName::DRIVER,
         config: Configs {
             all: config(&mut stream("config")).with_queue(queue(&mut stream("queue"))),
@@ -149,7 +154,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
         faults::promotions(&mut promotions, &limits, steps);
     }
     let mut turns = stream("succession");
-    if !alone && !is_dense && turns.chance(5) {
+    if !alone && !is_dense && turns.chance(8) {
         succession::rotate_leaders(&mut turns, &mut scenario);
     } else {
         own_configs(&mut stream("own-configs"), &mut scenario);

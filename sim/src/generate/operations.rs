@@ -66,7 +66,7 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 fn operate(draw: &mut Draw, scenario: &mut Scenario) {
-    let members = draw.weighted(&[(6, 3), (2, 4), (1, 5)]);
+    let members = draw.weighted(&[(10, 3), (2, 4), (1, 5)]);
     let max_log_bytes = (32 << 10) << draw.below(3);
     let datagrams = draw.chance(12);
     let transport = if datagrams { custom_transport(draw, members) } else { Table::new() };
@@ -268,8 +268,8 @@ impl Plan<'_> {
                     self.fault(200, Fault::Kill { member: second });
                     self.fault(400, Fault::Restart { member: second });
                 }
-                self.fault(6_000, Fault::Leave { member: second, loses_disk: true, gets_copy });
-                self.start += Duration::from_secs(3);
+                self.fault(7_500, Fault::Leave { member: second, loses_disk: true, gets_copy });
+                self.start += Duration::from_secs(4);
             }
             4 => {
                 // A healthy member is replaced or retired.

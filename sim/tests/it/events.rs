@@ -324,8 +324,13 @@ fn a_run_that_is_stopped_tells_its_deviation() {
 
 #[test]
 fn a_violation_is_told_with_the_deviation_that_came_before() {
-    let findings: Vec<_> = with_lies("30s").findings().collect();
+    // The renew that the host hides keeps the lease far beyond its first deadline.
+    let text = "schema = 2\nhost = 'liar'\nduration = '300s'\n\
+                [[step]]\nat = '1s'\ngrant = { lease = 7, ttl = '200s' }\n\
+                [[step]]\nat = '150s'\nrenew = { lease = 7 }";
+    let scenario = Scenario::parse("lies.toml", text).expect("it is well-formed");
+    let findings: Vec<_> = Testbed::new().host("liar", Liar).replay(&scenario).findings().collect();
     let [late, deviation] = &findings[..] else { panic!("{findings:?}") };
-    assert!(late.starts_with("prompt expiry (L4a) at 13."), "{late}");
-    assert!(deviation.starts_with("first deviation: specification (SPEC) at 5."), "{deviation}");
+    assert!(late.starts_with("timely revoke (L1) at 300."), "{late}");
+    assert!(deviation.starts_with("first deviation: specification (SPEC) at 150."), "{deviation}");
 }

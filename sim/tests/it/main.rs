@@ -1,6 +1,8 @@
 //! The tests of the simulator through its library and its command line.
 
 mod application;
+#[cfg(madsim)]
+mod audit;
 mod bank;
 #[cfg(madsim)]
 mod command_line;

@@ -284,7 +284,7 @@ fn a_port_without_a_lessor_is_judged_by_its_answers_and_the_log() {
         assert!(!report.hidden.contains(property.id()), "{property:?}");
     }
     // Nothing of a member is shown, and there is no store.
-    for property in [Property::S1, Property::S3, Property::S4, Property::S8, Property::S12] {
+    for property in [Property::S1, Property::S3, Property::S4, Property::S6, Property::S12] {
         assert_eq!(count(&report, property), 0);
         assert!(report.hidden.contains(property.id()), "{property:?} seems to hold");
     }

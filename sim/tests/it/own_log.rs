@@ -25,6 +25,8 @@ enum Planted {
     AllLead,
     /// The others are handed only every second entry.
     Gap,
+    /// The leader starts a new term every 20 s.
+    Reelects,
 }
 
 struct OneLeader {
@@ -108,6 +110,7 @@ impl OneLeader {
         let last = self.entries.last().map_or(Term(0), |entry| entry.term);
         self.term = Term(last.0.max(self.term.0) + 1);
         self.leads = true;
+        self.again = self.runtime.now() + Duration::from_secs(20);
         self.append(None);
         self.events.push_back(LogEvent::Role(Role::Leader { term: self.term, barrier }));
     }
@@ -202,10 +205,12 @@ impl Log for OneLeader {
             if let Some(event) = self.events.pop_front() {
                 return Ok(event);
             }
-            let again = if self.leads { Instant::MAX } else { self.again };
+            let is_lasting = self.leads && self.planted != Planted::Reelects;
+            let again = if is_lasting { Instant::MAX } else { self.again };
             let (runtime, network) = (&self.runtime, &mut self.network);
             match first(network.recv(), runtime.sleep_until(again)).await {
                 Some((from, bytes)) => self.take(from, &bytes),
+                None if self.leads => self.resign(),
                 None if self.may_lead() => self.lead(),
                 None => self.ask(),
             }
@@ -325,6 +330,29 @@ fn canary_a_log_that_breaks_its_contract_is_found() {
         let report = testbed(planted).replay(&scenario);
         assert_eq!(properties(&report).first(), Some(&property), "{:?}", report.violations);
     }
+}
+
+#[test]
+fn canary_a_log_keeps_electing_after_the_faults() {
+    let text =
+        "schema = 2\nmembers = 3\nduration = '70s'\nlog.name = 'one-leader'\nending.at = '5s'";
+    let scenario = Scenario::parse("x.toml", text).expect("it is valid");
+    assert!(testbed(Planted::Nothing).replay(&scenario).is_liveness_checked());
+    let report = testbed(Planted::Reelects).replay(&scenario);
+    assert_eq!((report.verdict(), properties(&report)), (Verdict::Liveness, vec!["L7"]));
+}
+
+#[test]
+fn canary_the_audit_names_what_is_pending() {
+    // Only member 1 can lead, and it is cut off for good.
+    let text = "schema = 2\nmembers = 3\nduration = '6s'\nlog.name = 'one-leader'\n\
+                ending = { at = '5s', core = [2, 3] }";
+    let scenario = Scenario::parse("x.toml", text).expect("it is valid");
+    let report = testbed(Planted::Nothing).replay(&scenario);
+    assert_eq!(properties(&report), ["L7"]);
+    let message = report.violations[0].message();
+    assert!(message.starts_with("expected a primary among members 2, 3"), "{message}");
+    assert!(message.contains("also pending: "), "{message}");
 }
 
 #[test]

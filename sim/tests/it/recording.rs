@@ -140,7 +140,7 @@ fn every_recording_is_said_again() {
                 assert!(report.panic.is_none(), "seed {seed}, file {from}: {:?}", report.panic);
                 assert!(!sound || wrong.is_empty(), "seed {seed}, file {from}: {wrong:?}");
                 outputs += judged(&report, Property::S12);
-                whole += u64::from(sound && judged(&report, Property::S5a) > 0);
+                whole += u64::from(sound && judged(&report, Property::S5) > 0);
             }
         }
     }
@@ -194,7 +194,7 @@ fn a_recording_is_judged_and_drawn() {
     {
         assert!(lines.iter().any(|line| line.contains(words)), "{words}: {lines:#?}");
     }
-    for property in [Property::S2, Property::S4a, Property::S5a, Property::S12] {
+    for property in [Property::S2, Property::S4a, Property::S5, Property::S12] {
         assert!(judged(&report, property) > 0, "{property:?}");
     }
     assert_eq!(summary.len(), 1, "{summary:?}");
@@ -262,7 +262,7 @@ fn after_a_gap_only_what_is_said_again_is_judged() {
     assert_eq!(report.verdict(), Verdict::Clean, "{:?}", report.violations);
     assert!(summary[1].contains("a part is missing, as the disk was too slow"), "{summary:?}");
     assert_eq!(judged(&report, Property::S12), judged(&whole, Property::S12));
-    assert!(judged(&report, Property::S5a) < judged(&whole, Property::S5a));
+    assert!(judged(&report, Property::S5) < judged(&whole, Property::S5));
 }
 
 /// The second process opens an empty store.

@@ -34,7 +34,7 @@ impl Checker for Backup {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         match event.kind {
             Kind::Proposed(proposal) => {
-                drop(self.uncommitted.insert((proposal.term, proposal.sequence)))
+                self.uncommitted.insert((proposal.term, proposal.sequence));
             }
             Kind::Committed(entry) => {
                 self.committed = entry.index;

@@ -37,7 +37,9 @@ impl Invariant for CommitOrder {
                     return checks.hold(&[Property::S12b]);
                 }
             }
-            Fact::WriteFailed => drop(self.failed.insert(scene.member)),
+            Fact::WriteFailed => {
+                self.failed.insert(scene.member);
+            }
             Fact::Commit { transaction, .. } => {
                 let applied_index = self.applied_index.insert(scene.member, transaction.applied);
                 let applied_index = applied_index.unwrap_or_default();
