@@ -103,16 +103,16 @@ miri:
 
 # random faults at three real processes under load (docs/RAFT.md)
 torture rounds="200":
-    TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
+    STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
 # `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on the release a143d00.
 # the faults that operators meet, at full size, with times and memory (docs/RAFT.md)
 trials name="":
-    TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
+    STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
 # a rolling upgrade from a build of the release a143d00
 upgrade:
-    member=$(hosts/raft/released member); LESSOR_RAFT_RELEASED=$member \
+    member=$(hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
         cargo test --release --package lessor-raft --test it -- processes::upgrade --nocapture
 
 # the benchmarks of the core and the driver (docs/BENCHMARKS.md)

@@ -10,7 +10,11 @@ use lessor_raft::Config;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
-use tokio::time::sleep;
+
+use self::timing::{assert_timely, eventually};
+
+#[path = "../../tests/it/timing.rs"]
+mod timing;
 
 struct Site {
     directory: TempDir,
@@ -41,29 +45,44 @@ impl Site {
 
     /// Runs the program, in which `ALL` stands for the members. Returns all that it prints.
     async fn run(&self, line: &str, exit_code: i32) -> String {
+        let (code, text) = self.try_run(line).await;
+        assert_eq!(code, Some(exit_code), "{line}: {text}");
+        text
+    }
+
+    /// Runs a command that an election or a timeout can fail, and repeats it if that was the machine's fault.
+    async fn run_timely(&self, line: &str) -> String {
+        eventually(line, async || {
+            let (code, text) = self.try_run(line).await;
+            assert_timely(code == Some(0), format_args!("{line}: {text}"));
+            (code == Some(0)).then_some(text)
+        })
+        .await
+    }
+
+    async fn try_run(&self, line: &str) -> (Option<i32>, String) {
         let all: Vec<_> =
             self.members.iter().map(|(id, address)| format!("{id}={address}")).collect();
         let mut program = Command::new(env!("CARGO_BIN_EXE_lessor-raft"));
         program.current_dir(&self.directory).args(line.replace("ALL", &all.join(" ")).split(' '));
         let output = program.output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(exit_code), "{line}: {text}");
-        text
+        (output.status.code(), text)
     }
 
-    async fn status(&self, exit_code: i32) -> Value {
-        serde_json::from_str(&self.run("status --json ALL", exit_code).await).unwrap()
+    /// Waits for a status that meets a condition.
+    async fn await_status(&self, exit_code: i32, holds: impl Fn(&Value) -> bool) {
+        eventually("a status", async || {
+            let (code, text) = self.try_run("status --json ALL").await;
+            (code == Some(exit_code) && holds(&serde_json::from_str(&text).unwrap())).then_some(())
+        })
+        .await;
     }
 }
 
 async fn grant(handle: &Handle) -> LeaseId {
-    for _ in 0..1_000 {
-        match handle.grant(None, Duration::from_secs(60)).await {
-            Ok(granted) => return granted.id,
-            Err(_) => sleep(Duration::from_millis(20)).await,
-        }
-    }
-    panic!("the group does not serve");
+    let day = Duration::from_secs(86_400);
+    eventually("a grant", async || handle.grant(None, day).await.ok()).await.id
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,13 +90,18 @@ async fn status_shows_the_leader_and_members_that_do_not_respond() {
     let site = Site::new(3);
     let handles = [site.open(1, 3).await, site.open(2, 3).await, site.open(3, 3).await];
     grant(&handles[0]).await;
-    let table = site.run("status ALL", 0).await;
-    assert_eq!((table.matches("leader").count(), table.matches("follower").count()), (1, 2));
+    eventually("a leader and two followers", async || {
+        let (code, table) = site.try_run("status ALL").await;
+        let roles = (table.matches("leader").count(), table.matches("follower").count());
+        (code == Some(0) && roles == (1, 2)).then_some(())
+    })
+    .await;
 
     handles[2].stop().await.unwrap();
-    let json = site.status(1).await;
-    assert!(json["members"][2]["error"].is_string(), "{json:#}");
-    assert_eq!(json["members"][0]["status"]["member"], 1, "{json:#}");
+    site.await_status(1, |json| {
+        json["members"][2]["error"].is_string() && json["members"][0]["status"]["member"] == 1
+    })
+    .await;
     assert!(
         site.run("status 10.0.0.1:7400", 2)
             .await
@@ -97,17 +121,19 @@ async fn an_operator_replaces_the_leader() {
     site.run("transfer --to 9 ALL", 2).await;
 
     let second = site.open(2, 1).await;
-    site.run("member add 2 ALL", 0).await;
+    site.run_timely("member add 2 ALL").await;
     for (command, leader) in
         [("transfer --to 2 ALL", 2), ("transfer ALL", 1), ("member remove 1 ALL", 2)]
     {
-        site.run(command, 0).await;
-        assert_eq!(site.status(0).await["leader"], leader, "{command}");
+        site.run_timely(command).await;
+        let status: Value =
+            serde_json::from_str(&site.run_timely("status --json ALL").await).unwrap();
+        assert_timely(status["leader"] == leader, format_args!("{command}: {status:#}"));
     }
-    assert!(site.run("member remove 9 ALL", 0).await.contains("was not in the group"));
+    assert!(site.run_timely("member remove 9 ALL").await.contains("was not in the group"));
     assert!(site.run("member add 1 ALL", 1).await.contains("cannot be reused"));
     first.stop().await.unwrap();
-    second.renew(lease).await.unwrap();
+    eventually("a renew", async || second.renew(lease).await.ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +151,7 @@ async fn fencing_tokens_keep_rising_across_restores() {
     };
     tokio::select! {
         biased;
-        _ = site.run("backup copy ALL", 0) => {}
+        _ = site.run_timely("backup copy ALL") => {}
         () = load => {}
     }
     let backup = fs::read(path("copy")).unwrap();
@@ -148,7 +174,7 @@ async fn fencing_tokens_keep_rising_across_restores() {
         assert!(after > before);
     }
     let _second = site.open(2, 1).await;
-    site.run("member add 2 ALL", 0).await;
+    site.run_timely("member add 2 ALL").await;
 
     assert_eq!(fs::read(path("copy")).unwrap(), backup);
     site.run("restore copy new --min-index 18446744073709551615", 2).await;
@@ -171,10 +197,12 @@ async fn compact_shrinks_a_stopped_store_and_keeps_its_leases() {
     let (kept, revoked) = (grant(&leases).await, grant(&leases).await);
     // The hole that these keys leave must be large enough for the pages of the key after them.
     for part in 0..8 {
-        leases.attach(revoked, (0..500).map(|key| format!("{part}/{key:01000}"))).await.unwrap();
+        let keys = || (0..500).map(|key| format!("{part}/{key:01000}"));
+        eventually("an attach", async || leases.attach(revoked, keys()).await.ok()).await;
     }
     leases.attach(kept, ["k".repeat(300_000)]).await.unwrap();
-    leases.revoke(revoked).await.unwrap();
+    let is_gone = async || leases.revoke(revoked).await.err()?.refusal();
+    assert_eq!(eventually("a revoke", is_gone).await, lessor::Error::LeaseNotFound);
     assert!(site.run("compact 1.redb", 2).await.contains("open elsewhere"));
     leases.stop().await.unwrap();
 

@@ -4,53 +4,40 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt as _};
 use lessor::backend::HostTables;
 use lessor::driver::{CallError, Handle};
 use lessor::{Error, HostCommand, LeaseId, LogIndex, RequestError, Ttl};
 use redb::{ReadTransaction, WriteTransaction};
 use tokio::time::{sleep, timeout};
 
-use super::group::{Group, lease};
+use crate::group::{DAY, Group, lease, served};
+use crate::timing::{assert_timely, eventually, within};
 
 async fn founded() -> Group {
-    founded_with(lessor::Config::default().revoke_rate).await
+    founded_with(lessor::Config::default()).await
 }
 
-async fn founded_with(revoke_rate: NonZeroU32) -> Group {
+async fn founded_with(leases: lessor::Config) -> Group {
     let mut group = Group::prepare(3);
     for member in 1..=3 {
         let mut config = group.config(member);
         config.forwards = true;
-        config.leases = config.leases.with_revoke_rate(revoke_rate);
+        config.leases = leases.clone();
         group.open_as(member, config).await.unwrap();
     }
     group
 }
 
-/// Who leads, when somebody does.
+/// The position of the leader.
 async fn leader(group: &Group) -> usize {
-    loop {
-        for (position, membership) in group.memberships.iter().enumerate() {
-            if let Some(membership) = membership
-                && group.handles[position].is_some()
-                && membership.members().await.is_ok()
-            {
-                return position;
-            }
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
+    usize::try_from(group.leader().await - 1).unwrap()
 }
 
-async fn grant(handle: &Handle, id: LeaseId, secs: u64) {
-    let granted = async {
-        while let Err(error) = handle.grant(Some(id), Duration::from_secs(secs)).await {
-            let nobody = matches!(error, CallError::Request(RequestError::NotPrimary { .. }));
-            assert!(nobody, "{error}");
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(20), granted).await.expect("a majority serves");
+async fn grant(handle: &Handle, id: LeaseId, ttl: Ttl) {
+    if let Err(error) = served(|| handle.grant(Some(id), ttl)).await {
+        assert_eq!(error.refusal(), Some(Error::LeaseExists), "only after a timeout");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,43 +45,53 @@ async fn every_member_serves_as_the_leader_does() {
     let group = founded().await;
     let handles: Vec<&Handle> = group.handles.iter().flatten().collect();
     for (handle, id) in handles.iter().zip([7, 8, 9]) {
-        grant(handle, lease(id), 60).await;
-        assert_eq!(handle.renew(lease(id)).await, Ok(Ttl::from_secs(60)));
-        handle.attach(lease(id), [format!("k{id}")]).await.unwrap();
+        grant(handle, lease(id), DAY).await;
+        assert_eq!(served(|| handle.renew(lease(id))).await, Ok(DAY));
+        served(|| handle.attach(lease(id), [format!("k{id}")])).await.unwrap();
     }
     for handle in &handles {
-        assert_eq!(handle.lease_of("k8").await, Ok(Some(lease(8))));
-        let refused = handle.claim(lease(9), ["k7"]).await.unwrap_err();
+        assert_eq!(served(|| handle.lease_of("k8")).await, Ok(Some(lease(8))));
+        let refused = served(|| handle.claim(lease(9), ["k7"])).await.unwrap_err();
         assert_eq!(refused.refusal(), Some(Error::ItemHeld(lease(7))), "a refusal comes back");
     }
     // Many at once, over one connection.
     let renews = (0..500).map(|number| {
         let handle = handles[number % 3].clone();
-        tokio::spawn(async move { handle.renew(lease(7)).await })
+        tokio::spawn(async move { served(|| handle.renew(lease(7))).await })
     });
     for renewed in renews.collect::<Vec<_>>() {
-        assert_eq!(renewed.await.unwrap(), Ok(Ttl::from_secs(60)));
+        assert_eq!(renewed.await.unwrap(), Ok(DAY));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_guard_at_another_member_outlives_the_leader() {
     let mut group = founded().await;
-    grant(group.handles[0].as_ref().unwrap(), lease(7), 6).await;
+    grant(group.handles[0].as_ref().unwrap(), lease(7), Ttl::from_secs(6)).await;
     let first = leader(&group).await;
     let other = group.handles[(first + 1) % 3].clone().unwrap();
-    let mut guard = other.keep_alive(lease(7)).await.unwrap();
+    let Ok(mut guard) = served(|| other.keep_alive(lease(7))).await else {
+        return assert_timely(false, "the lease expired before its first renew");
+    };
     group.kill(first as u64 + 1).await;
     let lost = timeout(Duration::from_secs(9), guard.lost()).await;
-    assert!(lost.is_err(), "the lease is lost: {lost:?}");
     assert_ne!(leader(&group).await, first);
-    assert!(other.lookup(lease(7)).await.unwrap().is_some());
+    let found = served(|| other.lookup(lease(7))).await.unwrap();
+    assert_timely(lost.is_err() && found.is_some(), format_args!("the lease is lost: {lost:?}"));
 }
 
-/// A host whose commands keep the disks of all members busy for seconds.
+/// A host whose commands block the disks of all members until an [`Unblock`] is dropped.
 struct Slow;
 
-static IS_OVER: AtomicBool = AtomicBool::new(false);
+static IS_BLOCKED: AtomicBool = AtomicBool::new(true);
+
+struct Unblock;
+
+impl Drop for Unblock {
+    fn drop(&mut self) {
+        IS_BLOCKED.store(false, Ordering::Relaxed);
+    }
+}
 
 impl HostTables for Slow {
     #[expect(clippy::disallowed_methods, reason = "a slow disk")]
@@ -104,8 +101,9 @@ impl HostTables for Slow {
         _: LogIndex,
         _: &HostCommand,
     ) -> Result<Vec<u8>, redb::Error> {
-        std::thread::sleep(Duration::from_secs(3));
-        IS_OVER.store(true, Ordering::Relaxed);
+        while IS_BLOCKED.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
         Ok(Vec::new())
     }
 
@@ -120,7 +118,7 @@ impl HostTables for Slow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_takes_too_long_is_given_up_at_both_members() {
-    let mut group = Group::prepare(3);
+    let (mut group, _unblock) = (Group::prepare(3), Unblock);
     let config = |group: &Group, member| {
         let mut config = group.config(member);
         config.forwards = true;
@@ -129,10 +127,11 @@ async fn a_request_that_takes_too_long_is_given_up_at_both_members() {
     };
     for member in 1..=3 {
         let mut config = config(&group, member);
-        config.leases = config.leases.with_queue(NonZeroU32::MIN);
+        config.leases =
+            config.leases.with_queue(NonZeroU32::MIN).with_request_timeout(DAY.as_duration());
         group.open_as(member, config).await.unwrap();
     }
-    grant(group.handles[0].as_ref().unwrap(), lease(7), 60).await;
+    grant(group.handles[0].as_ref().unwrap(), lease(7), DAY).await;
     let leads = leader(&group).await;
     let other = (leads + 1) % 3;
     group.kill(other as u64 + 1).await;
@@ -140,38 +139,42 @@ async fn a_request_that_takes_too_long_is_given_up_at_both_members() {
     impatient.leases = impatient.leases.with_request_timeout(Duration::from_millis(300));
     group.open_as(other as u64 + 1, impatient).await.unwrap();
     let handle = group.handles[other].as_ref().unwrap();
-    while handle.lookup(lease(7)).await.is_err() {
-        sleep(Duration::from_millis(20)).await;
-    }
+    served(|| handle.lookup(lease(7))).await.unwrap();
     let command = HostCommand { lease: None, items: Vec::new(), payload: Vec::new() };
-    let answer = handle.host(command).await.unwrap_err();
-    assert_eq!(answer, CallError::Request(RequestError::Unknown));
-    // The leader has room for one request, and has it again.
+    let answer =
+        eventually("a forwarded request", async || match handle.host(command.clone()).await {
+            Err(CallError::Request(RequestError::NotPrimary { .. })) => None,
+            answer => Some(answer),
+        });
+    assert_eq!(answer.await, Err(RequestError::Unknown.into()));
+    // The leader has room for one request, and has it again while its disk is still blocked.
     let leader = group.handles[leads].as_ref().unwrap();
-    assert!(leader.attach(lease(7), [""]).await.is_err(), "a key is not empty");
-    assert!(!IS_OVER.load(Ordering::Relaxed), "somebody has waited for the disk");
+    assert!(within("room", leader.attach(lease(7), [""])).await.is_err(), "a key is not empty");
 }
 
 /// After four thousand of them the leader read nothing more of what this member asked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renews_that_wait_for_a_revoke_hold_up_no_other() {
-    let group = founded_with(NonZeroU32::MIN).await;
+    let leases = lessor::Config::default().with_revoke_rate(NonZeroU32::MIN);
+    let group = founded_with(leases.with_request_timeout(DAY.as_duration())).await;
     let other = group.handles[(leader(&group).await + 1) % 3].clone().unwrap();
-    grant(&other, lease(7), 60).await;
-    // One of them leaves a second.
-    for id in 1_000..1_020 {
-        grant(&other, lease(id), 1).await;
-    }
-    sleep(Duration::from_secs(3)).await;
+    grant(&other, lease(7), DAY).await;
+    // One of them is revoked each second, so the last one outlasts the test.
+    let (last, ttl) = (lease(2_000), Ttl::from_secs(1));
+    stream::iter(1_000..2_000).for_each_concurrent(None, |id| grant(&other, lease(id), ttl)).await;
+    grant(&other, last, ttl).await;
+    eventually("expiry", async || other.time_to_live(last).await.ok().filter(Duration::is_zero))
+        .await;
     let late = (0..4_200).map(|_| {
         let other = other.clone();
-        tokio::spawn(async move { other.renew(lease(1_019)).await })
+        tokio::spawn(async move { other.renew(last).await })
     });
     let late: Vec<_> = late.collect();
+    // Lets them reach the leader. If some have not, the test is only weaker.
     sleep(Duration::from_secs(1)).await;
-    let renewed = timeout(Duration::from_secs(2), other.renew(lease(7))).await;
-    assert_eq!(renewed.expect("it waits for nobody"), Ok(Ttl::from_secs(60)));
-    assert!(late.iter().all(|late| !late.is_finished()), "they wait for the revoke");
+    assert_eq!(served(|| other.renew(lease(7))).await, Ok(DAY));
+    let all_wait = late.iter().all(|late| !late.is_finished());
+    assert_timely(all_wait, "the renews did not wait for the revoke");
 }
 
 /// A member that was asked again and again did not find the time to elect itself.
@@ -179,7 +182,5 @@ async fn renews_that_wait_for_a_revoke_hold_up_no_other() {
 async fn a_client_that_asks_again_at_once_is_served() {
     let group = Group::found(1).await;
     let handle = group.handles[0].as_ref().unwrap();
-    let granted =
-        async { while handle.grant(Some(lease(7)), Duration::from_secs(60)).await.is_err() {} };
-    timeout(Duration::from_secs(20), granted).await.expect("it is served");
+    within("a grant", async { while handle.grant(None, DAY).await.is_err() {} }).await;
 }

@@ -7,10 +7,15 @@ use std::time::Duration;
 
 use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::{CallError, Handle};
-use lessor::{LeaseId, MemberId, Request, RequestError, Response};
-use lessor_raft::{Config, OpenError, Remedy, open_with_group};
+use lessor::{Error, LeaseId, MemberId, Request, RequestError, Response, Term, Ttl};
+use lessor_raft::{Config, GroupError, OpenError, Remedy, open_with_group};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
+
+use crate::timing::{eventually, within};
+
+/// Outlasts every test.
+pub(crate) const DAY: Ttl = Ttl::from_secs(86_400);
 
 pub(crate) struct Group {
     folder: TempDir,
@@ -78,7 +83,7 @@ impl Group {
     /// Waits until the engine of a member has ended and must be replaced, and says why.
     pub(crate) async fn why_ended(&mut self, member: u64) -> String {
         let handle = self.handles[position(member)].take().expect("it was opened");
-        let ended = timeout(Duration::from_secs(10), async {
+        let ended = within("the end of a member", async {
             loop {
                 match handle.lookup(lease(1)).await {
                     Err(CallError::Failed(error)) => {
@@ -89,28 +94,116 @@ impl Group {
                 }
             }
         });
-        ended.await.expect("it ends")
+        ended.await
     }
 
-    /// Asks one member after another until one serves, and says which.
-    pub(crate) async fn ask(&self, request: Request) -> (u64, Response) {
-        let served = timeout(Duration::from_secs(30), async {
+    /// Asks one member after another until one serves, and says which. A grant that has timed out but was applied
+    /// gets the response of a renew.
+    pub(crate) async fn ask(&self, mut request: Request) -> (u64, Response) {
+        let served = async {
+            let mut is_in_doubt = false;
             loop {
                 for (member, handle) in (1..).zip(&self.handles) {
                     let Some(handle) = handle else { continue };
                     match handle.request(request.clone()).await {
                         Ok(response) => return (member, response),
-                        Err(CallError::Request(
-                            RequestError::NotPrimary { .. } | RequestError::Unknown,
-                        )) => {}
-                        Err(error) => panic!("member {member}, {request:?}: {error}"),
+                        Err(error) if is_transient(&error) => {
+                            is_in_doubt |= error == RequestError::Unknown.into();
+                        }
+                        Err(error) => {
+                            if let Request::Grant { id: Some(id), .. } = request
+                                && is_in_doubt
+                                && error.refusal() == Some(Error::LeaseExists)
+                            {
+                                request = Request::Renew { id };
+                            } else {
+                                panic!("member {member}, {request:?}: {error}");
+                            }
+                        }
                     }
                 }
                 sleep(Duration::from_millis(20)).await;
             }
-        });
-        served.await.expect("a majority serves")
+        };
+        within("a majority that serves", served).await
     }
+
+    fn running(&self) -> impl Iterator<Item = u64> {
+        (1..).zip(&self.handles).filter_map(|(member, handle)| handle.as_ref().map(|_| member))
+    }
+
+    /// Makes a call at whichever member leads, which is its argument.
+    pub(crate) async fn at_leader<T>(
+        &self,
+        call: impl AsyncFn(u64) -> Result<T, GroupError>,
+    ) -> Result<T, GroupError> {
+        eventually("a call at the leader", async || match call(self.leader().await).await {
+            Err(GroupError::NotLeader { .. }) => None,
+            result => Some(result),
+        })
+        .await
+    }
+
+    pub(crate) async fn leader(&self) -> u64 {
+        eventually("a leader", async || {
+            for member in self.running() {
+                if self.membership(member).members().await.is_ok() {
+                    return Some(member);
+                }
+            }
+            None
+        })
+        .await
+    }
+
+    /// The latest term that a running member has seen. It rises with each election.
+    pub(crate) async fn term(&self) -> Term {
+        let mut term = Term(0);
+        for member in self.running() {
+            term = term.max(self.membership(member).status().await.unwrap().term);
+        }
+        term
+    }
+
+    /// Waits until all members know each other's stores: the leader has heard from all, and all have applied a later
+    /// entry.
+    pub(crate) async fn settle(&self) {
+        for _ in 0..2 {
+            let (leader, _) = self.ask(Request::Grant { id: None, ttl: DAY }).await;
+            let end = self.membership(leader).status().await.unwrap().committed;
+            let members = async |leader| self.membership(leader).members().await;
+            eventually("replication", async || {
+                let members = self.at_leader(members).await.unwrap();
+                members.iter().all(|member| member.behind == 0).then_some(())
+            })
+            .await;
+            for member in self.running() {
+                eventually("catching up", async || {
+                    (self.membership(member).status().await.unwrap().applied >= end).then_some(())
+                })
+                .await;
+            }
+        }
+    }
+}
+
+/// Repeats an idempotent call through timeouts and elections.
+pub(crate) async fn served<T, F: Future<Output = Result<T, CallError>>>(
+    call: impl Fn() -> F,
+) -> Result<T, CallError> {
+    let retry = async {
+        loop {
+            match call().await {
+                Err(error) if is_transient(&error) => sleep(Duration::from_millis(20)).await,
+                result => return result,
+            }
+        }
+    };
+    within("a response", retry).await
+}
+
+fn is_transient(error: &CallError) -> bool {
+    matches!(error, CallError::Request(RequestError::NotPrimary { .. } | RequestError::Unknown))
 }
 
 /// A loopback address below the ephemeral ports, so that no outgoing connection takes it while its member is down.

@@ -8,6 +8,7 @@ mod released;
 mod spawnable;
 mod strangers;
 mod suite;
+mod timing;
 #[cfg(feature = "tls")]
 mod tls;
 mod values;

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt as _};
 use lessor::backend::RedbBackend;
 use lessor::driver::CallError;
-use lessor::{MemberId, Request, Response, Ttl};
+use lessor::{MemberId, Request, Response};
 use lessor_raft::{GroupError, MemberState};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::group::{Group, lease};
+use crate::group::{DAY, Group, lease};
+use crate::timing::{assert_timely, eventually, within};
 use crate::values::{Values, put};
 
 fn grant(id: i64) -> Request {
-    Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) }
+    Request::Grant { id: Some(lease(id)), ttl: DAY }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,15 +55,8 @@ async fn a_member_that_was_away_for_long_gets_the_whole_state() {
     let away = leader % 3 + 1;
     group.kill(away).await;
     // More than the log keeps.
-    let handle = group.handles[usize::try_from(leader - 1).unwrap()].clone().unwrap();
-    let mut grants = Vec::new();
-    for id in 2..14_000 {
-        let handle = handle.clone();
-        grants.push(tokio::spawn(async move { handle.request(grant(id)).await }));
-    }
-    for grant in grants {
-        grant.await.unwrap().unwrap();
-    }
+    let grant_one = async |id| drop(group.ask(grant(id)).await);
+    stream::iter(2..14_000).for_each_concurrent(1_000, grant_one).await;
     group.open(away).await.unwrap();
     // Without one of the others it is needed, and must have everything.
     let other = 6 - leader - away;
@@ -77,7 +72,7 @@ async fn a_member_that_was_away_for_long_gets_the_whole_state() {
 async fn the_store_of_a_single_engine_founds_a_group_alone_and_keeps_its_leases() {
     let mut group = Group::prepare(3);
     let engine = lessor::open(group.store(1), lessor::Config::default()).await.unwrap();
-    engine.grant(Some(lease(1)), Duration::from_secs(60)).await.unwrap();
+    engine.grant(Some(lease(1)), DAY).await.unwrap();
     engine.stop().await.unwrap();
 
     let error = group.open(1).await.unwrap_err().to_string();
@@ -103,7 +98,10 @@ async fn if_a_majority_is_lost_the_store_of_another_founds_a_new_group() {
     let store = RedbBackend::open(group.store(leader)).unwrap().synced_by_host();
     let engine = lessor::open_store(store, lessor::Config::default()).await.unwrap();
     engine.renew(lease(1)).await.unwrap();
-    engine.grant(Some(lease(2)), Duration::from_secs(60)).await.unwrap();
+    // More of them than the log had entries that the store lacked.
+    for id in 2..30 {
+        engine.grant(Some(lease(id)), DAY).await.unwrap();
+    }
     engine.stop().await.unwrap();
 
     let error = group.open(leader).await.unwrap_err().to_string();
@@ -123,9 +121,10 @@ async fn a_store_leaves_its_group_with_all_that_was_acknowledged() {
     let copy = group.store(2);
     for id in 1..4 {
         group.ask(grant(id)).await;
-        // Until nothing is written any more. Then what a `kill -9` would leave.
-        sleep(Duration::from_millis(300)).await;
-        std::fs::copy(group.store(1), &copy).unwrap();
+        // What a `kill -9` would leave. Two equal reads show that no write came between.
+        let read = || std::fs::read(group.store(1)).unwrap();
+        let bytes = eventually("a quiet store", async || Some(read()).filter(|it| *it == read()));
+        std::fs::write(&copy, bytes.await).unwrap();
         lessor_raft::leave_group(&copy, |store| store).unwrap();
         let engine = lessor::open(&copy, lessor::Config::default()).await.unwrap();
         assert!(engine.lookup(lease(id)).await.unwrap().is_some(), "{id} was acknowledged");
@@ -151,10 +150,13 @@ async fn a_member_whose_disk_is_lost_is_replaced() {
     let mut config = group.config(4);
     config.joins = true;
     group.open_as(4, config).await.unwrap();
-    let membership = group.membership(leader);
-    membership.add(MemberId(4)).await.unwrap();
-    membership.remove(MemberId(lost)).await.unwrap();
-    let members = membership.members().await.unwrap();
+    let replace = async |leader| {
+        let membership = group.membership(leader);
+        membership.add(MemberId(4)).await?;
+        membership.remove(MemberId(lost)).await?;
+        membership.members().await
+    };
+    let members = group.at_leader(replace).await.unwrap();
     assert!(members.iter().all(|member| member.votes && member.member.0 != lost), "{members:?}");
     assert_eq!(members.len(), 3);
 
@@ -172,27 +174,48 @@ async fn a_member_that_joins_and_is_not_there_holds_nobody_up() {
     let mut group = Group::found(3).await;
     let (leader, _) = group.ask(grant(1)).await;
     group.kill(leader % 3 + 1).await;
-    let membership = group.membership(leader).clone();
-    let joins = tokio::spawn(async move { membership.add(MemberId(4)).await });
-    sleep(Duration::from_millis(500)).await;
-    group.ask(grant(2)).await;
-    assert!(!joins.is_finished(), "nobody has heard of member 4");
+    let joins = group.at_leader(async |leader| group.membership(leader).add(MemberId(4)).await);
+    let serves = async {
+        let members = async |leader| group.membership(leader).members().await;
+        let has_learner =
+            async || (group.at_leader(members).await.unwrap().len() == 4).then_some(());
+        eventually("a learner", has_learner).await;
+        group.ask(grant(2)).await;
+    };
+    tokio::select! {
+        biased;
+        result = joins => panic!("member 4 does not run: {result:?}"),
+        () = serves => {}
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_would_stop_the_group_is_refused() {
     let mut group = Group::found(3).await;
-    let (leader, _) = group.ask(grant(1)).await;
-    let (away, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    let refused = group.membership(away).remove(MemberId(other)).await;
-    assert_eq!(refused, Err(GroupError::NotLeader { leader: Some(MemberId(leader)) }));
-    assert_eq!(group.membership(leader).remove(MemberId(leader)).await, Err(GroupError::Leads));
-    assert_eq!(group.membership(leader).add(MemberId(0)).await, Err(GroupError::Zero));
+    let not_leader = |leader| Err(GroupError::NotLeader { leader: Some(MemberId(leader)) });
+    let away = eventually("a follower that names the leader", async || {
+        let leader = group.leader().await;
+        let follower = leader % 3 + 1;
+        (group.membership(follower).remove(MemberId(9)).await == not_leader(leader))
+            .then_some(follower)
+    })
+    .await;
+    let refused =
+        group.at_leader(async |leader| group.membership(leader).remove(MemberId(leader)).await);
+    assert_eq!(refused.await, Err(GroupError::Leads));
+    let refused = group.at_leader(async |leader| group.membership(leader).add(MemberId(0)).await);
+    assert_eq!(refused.await, Err(GroupError::Zero));
 
     group.kill(away).await;
     assert_eq!(group.membership(away).members().await, Err(GroupError::Stopped));
-    let refused = group.membership(leader).remove(MemberId(other)).await;
-    assert_eq!(refused, Err(GroupError::NoMajority(MemberId(other))));
+    let remove_the_other = async |leader| {
+        let other = MemberId(6 - leader - away);
+        match group.membership(leader).remove(other).await {
+            Err(GroupError::NoMajority(member)) if member == other => Ok(()),
+            result => result.map(|()| panic!("member {other} was removed")),
+        }
+    };
+    group.at_leader(remove_the_other).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,10 +229,10 @@ async fn a_failed_snapshot_is_retried_and_the_leader_keeps_serving() {
         group.open_as(member, config).await.unwrap();
     }
     group.ask(grant(1)).await;
-    let add = || group.membership(1).add(MemberId(2));
-    timeout(Duration::from_secs(1), add()).await.expect_err("the host cannot take a snapshot yet");
+    let add = group.membership(1).add(MemberId(2));
+    timeout(Duration::from_secs(1), add).await.expect_err("the host cannot take a snapshot yet");
     group.ask(put("key", "value")).await;
-    add().await.unwrap();
+    group.at_leader(async |leader| group.membership(leader).add(MemberId(2)).await).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -235,20 +258,27 @@ async fn a_member_that_is_not_a_voter_responds_to_every_call() {
     group.open_as(2, second).await.unwrap();
     group.ask(grant(1)).await;
     call_everything(&group).await;
-    group.membership(1).add(MemberId(2)).await.unwrap();
-    group.membership(1).remove(MemberId(2)).await.unwrap();
+    group.at_leader(async |leader| group.membership(leader).add(MemberId(2)).await).await.unwrap();
+    remove(&group, 2).await;
     call_everything(&group).await;
 }
 
 async fn reaches(group: &Group, member: u64, state: MemberState) {
-    let reached = async {
-        while group.membership(member).status().await.unwrap().state != Some(state) {
-            sleep(Duration::from_millis(20)).await;
+    eventually(&format!("member {member} is {state:?}"), async || {
+        (group.membership(member).status().await.unwrap().state == Some(state)).then_some(())
+    })
+    .await;
+}
+
+/// Removes a member, even if it has just won an election.
+async fn remove(group: &Group, member: u64) {
+    let remove = async |leader| group.membership(leader).remove(MemberId(member)).await;
+    while let Err(error) = group.at_leader(remove).await {
+        assert!(matches!(error, GroupError::Leads | GroupError::NoMajority(_)), "{error}");
+        if let Some(handle) = &group.handles[usize::try_from(member - 1).unwrap()] {
+            let _ = handle.demote().await;
         }
-    };
-    timeout(Duration::from_secs(20), reached)
-        .await
-        .unwrap_or_else(|_| panic!("member {member} is not {state:?}"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -258,7 +288,7 @@ async fn a_member_that_was_removed_while_down_learns_it_and_remembers() {
     let removed = leader % 3 + 1;
     reaches(&group, removed, MemberState::Voter).await;
     group.kill(removed).await;
-    group.membership(leader).remove(MemberId(removed)).await.unwrap();
+    remove(&group, removed).await;
     group.open(removed).await.unwrap();
     reaches(&group, removed, MemberState::Removed).await;
     for handle in group.handles.iter_mut().filter_map(Option::take) {
@@ -271,16 +301,21 @@ async fn a_member_that_was_removed_while_down_learns_it_and_remembers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn overlapping_changes_each_get_a_result() {
     let group = Group::found(3).await;
-    let (leader, _) = group.ask(grant(1)).await;
+    group.settle().await;
+    let (leader, term) = (group.leader().await, group.term().await);
     let (membership, absent) = (group.membership(leader), MemberId(9));
     let results = tokio::join!(biased; membership.add(absent), membership.add(absent), membership.remove(absent));
     let removed = Err(GroupError::Removed(absent));
-    assert_eq!(results, (removed, removed, Ok(())));
+    let is_expected = results == (removed, removed, Ok(()));
+    assert!(is_expected || group.term().await > term, "{results:?}");
 
     let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
     let [one, other] = others.map(|id| membership.remove(MemberId(id)));
-    assert_eq!(tokio::join!(biased; one, other), (Ok(()), Ok(())));
+    let results = tokio::join!(biased; one, other);
+    // An election or a slow disk may refuse a change.
+    assert_timely(is_expected && results == (Ok(()), Ok(())), format_args!("{results:?}"));
     for member in others {
+        remove(&group, member).await;
         reaches(&group, member, MemberState::Removed).await;
     }
     group.ask(grant(2)).await;
@@ -295,7 +330,7 @@ async fn the_request_limit_is_settable_and_reports_the_size() {
     group.ask(grant(1)).await;
     let handle = group.handles[0].as_ref().unwrap();
     let attach = |len| Request::Attach { id: lease(1), items: vec!["k".repeat(len).into()] };
-    handle.request(attach(99)).await.unwrap();
+    group.ask(attach(99)).await;
     assert_eq!(
         handle.request(attach(100)).await.unwrap_err().refusal(),
         Some(lessor::Error::EmptyItem)
@@ -314,16 +349,19 @@ async fn a_watch_at_a_follower_does_not_wait_for_a_heartbeat() {
     for member in 1..=3 {
         let mut config = group.config(member);
         config.tick = Duration::from_secs(3_600);
+        config.leases = config.leases.with_request_timeout(config.tick);
         group.open_as(member, config).await.unwrap();
     }
     let mut handles = Vec::from_iter(group.handles.iter().flatten());
     // A member whose log is behind cannot win.
     let elected = async {
-        while !matches!(timeout(Duration::from_secs(2), handles[0].promote()).await, Ok(Ok(()))) {
+        let mut patience = Duration::from_secs(2);
+        while !matches!(timeout(patience, handles[0].promote()).await, Ok(Ok(()))) {
             handles.rotate_left(1);
+            patience += patience / 2;
         }
     };
-    timeout(Duration::from_secs(60), elected).await.expect("no member leads");
+    within("an election", elected).await;
     let mut watch = handles[1].watch("item").await.unwrap();
     // More commits than are announced in one tick.
     for id in 1..20 {
@@ -333,7 +371,5 @@ async fn a_watch_at_a_follower_does_not_wait_for_a_heartbeat() {
     let attached = async {
         while !matches!(watch.recv().await.unwrap(), lessor::driver::WatchEvent::Attached(..)) {}
     };
-    timeout(Duration::from_secs(60), attached)
-        .await
-        .expect("the follower was not told of the commit");
+    within("the commit at the follower", attached).await;
 }

@@ -7,9 +7,9 @@ use lessor::{MemberId, Request, Ttl};
 use lessor_raft::Config;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::group::{Group, lease};
+use crate::group::{DAY, Group, lease};
 
 async fn say(group: &Group, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(&group.addresses[0].1).await.unwrap();
@@ -77,11 +77,12 @@ async fn a_member_of_another_group_or_with_a_wrong_number_cannot_join() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_of_another_group_is_refused_and_no_lease_is_lost() {
     let (mut group, mut other) = (Group::found(3).await, Group::found(3).await);
-    let grant = |id| Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) };
+    let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
     let (leader, _) = group.ask(grant(1)).await;
     for id in 2..20 {
         other.ask(grant(id)).await;
     }
+    group.settle().await;
     let victim = leader % 3 + 1;
     group.kill(victim).await;
     other.kill(victim).await;
@@ -99,11 +100,10 @@ async fn a_store_of_another_group_is_refused_and_no_lease_is_lost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_an_empty_disk_makes_no_majority_with_one_that_was_away() {
     let mut group = Group::found(3).await;
-    let grant = |id| Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) };
+    let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
     let (leader, _) = group.ask(grant(1)).await;
     let (away, loses) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    // So long that all have met.
-    sleep(Duration::from_millis(1_500)).await;
+    group.settle().await;
     group.kill(away).await;
     group.ask(grant(2)).await;
     group.kill(loses).await;
@@ -144,7 +144,7 @@ async fn a_list_of_members_that_contradicts_itself_or_the_others_is_refused() {
     group.addresses.truncate(2);
     group.open(1).await.unwrap();
     group.open(2).await.unwrap();
-    group.ask(Request::Grant { id: Some(lease(1)), ttl: Ttl::from_secs(60) }).await;
+    group.ask(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
     group.addresses = all;
     group.open(3).await.unwrap();
     let why = group.why_ended(3).await;

@@ -5,8 +5,11 @@ use lessor_etcd::proto::etcdserverpb::{MemberListRequest, MemberListResponse, Wa
 use lessor_raft::{Admin, Security};
 use tonic::Code;
 
-use crate::process::{Server, eventually, free_address, within};
+use crate::process::{Server, eventually, free_address, served, within};
 use crate::protocol::{next, prefix, watch};
+use crate::timing::{self, assert_timely};
+
+const DAY: i64 = 86_400;
 
 fn member(id: usize, peers: &[String], flags: &str) -> Server {
     let all =
@@ -26,15 +29,22 @@ async fn three() -> (Vec<Server>, Vec<String>) {
 }
 
 async fn leader(server: &Server) -> usize {
-    eventually(async || server.client.status().await.leader != 0).await;
-    usize::try_from(server.client.status().await.leader).unwrap() - 1
+    let known = async || server.client.status().await.leader.checked_sub(1);
+    usize::try_from(timing::eventually("a leader", known).await).unwrap()
+}
+
+async fn put(server: &Server, key: &str, value: &str, lease: i64) {
+    served(async || server.client.put(key, value, lease).await).await.unwrap();
 }
 
 async fn listed(server: &Server) -> Vec<u64> {
-    let list = server.client.call::<_, MemberListResponse>(
-        "etcdserverpb.Cluster/MemberList",
-        MemberListRequest { linearizable: true },
-    );
+    let request = MemberListRequest { linearizable: true };
+    let list = served(async || {
+        server
+            .client
+            .call::<_, MemberListResponse>("etcdserverpb.Cluster/MemberList", request)
+            .await
+    });
     list.await
         .unwrap()
         .members
@@ -49,48 +59,54 @@ async fn leases_and_watches_outlive_the_leader_and_no_quorum_is_unavailable() {
     let (mut servers, _) = three().await;
     let first = leader(&servers[0]).await;
     let mut old = servers.remove(first);
-    let lease = servers[0].client.grant(30).await.unwrap();
-    let (_requests, mut events) = watch(&servers[1].client, prefix("a")).await.unwrap();
-    assert!(old.signal("TERM").await.success());
-    assert_eq!(servers[0].client.renew(lease).await.unwrap(), 30);
-    servers[0].client.put("a", "1", lease).await.unwrap();
-    assert_eq!((next(&mut events).await.events.len(), servers[1].client.count("a").await), (1, 1));
+    let lease = served(async || servers[0].client.grant(DAY).await).await.unwrap();
+    let (_requests, mut events) =
+        served(async || watch(&servers[1].client, prefix("a")).await).await.unwrap();
+    assert_timely(old.signal("TERM").await.success(), "the leader did not stop in time");
+    let renewed = servers[0].client.renew(lease).await;
+    assert_timely(matches!(renewed, Ok(DAY)), format_args!("after the handover: {renewed:?}"));
+    put(&servers[0], "a", "1", lease).await;
+    let event = next(&mut events).await.events.remove(0).kv.unwrap();
+    assert_eq!((event.version, servers[1].client.count("a").await), (1, 1));
 
     servers[1].signal("KILL").await;
     assert_eq!(within(servers[0].client.renew(lease)).await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(servers[0].post("lease/keepalive", &format!(r#"{{"ID":{lease}}}"#)).await.0, 503);
     assert_eq!(servers[0].http("GET /health", "").await.0, 503);
     old.spawn().ready().await;
-    assert_eq!((old.client.count("a").await, old.client.renew(lease).await.unwrap()), (1, 30));
+    let renewed = served(async || old.client.renew(lease).await).await.unwrap();
+    assert_eq!((old.client.count("a").await, renewed), (1, DAY));
 }
 
 #[tokio::test]
 async fn members_are_replaced_and_restored() {
     let (mut servers, mut peers) = three().await;
-    servers[0].client.put("a", "1", 0).await.unwrap();
-    servers[0].client.put("a", "2", 0).await.unwrap();
-    let leader = leader(&servers[0]).await;
-    let admin = Admin::new(&Security::None, "leases", MemberId(leader as u64 + 1), &peers[leader]);
+    put(&servers[0], "a", "1", 0).await;
+    put(&servers[0], "a", "2", 0).await;
+    // It is promoted before each change, since the leader may change at any time.
+    let admin = Admin::new(&Security::None, "leases", MemberId(1), &peers[0]);
 
     peers.push(free_address());
     let mut joiner = member(4, &peers, "--initial-cluster-state existing");
     joiner.spawn();
-    within(admin.add(MemberId(4))).await.unwrap();
+    eventually(async || admin.promote().await.is_ok() && admin.add(MemberId(4)).await.is_ok())
+        .await;
     joiner.ready().await;
-    let (_requests, mut events) =
-        watch(&joiner.client, WatchCreateRequest { start_revision: 2, ..prefix("a") })
-            .await
-            .unwrap();
-    assert_eq!(next(&mut events).await.events.len(), 2, "the snapshot has the history");
-    let removed = (leader + 1) % 3;
-    within(admin.remove(MemberId(removed as u64 + 1))).await.unwrap();
-    assert_eq!(servers[removed].exit().await.code(), Some(1));
-    let expected = Vec::from_iter((1..=4).filter(|id| *id != removed as u64 + 1));
-    eventually(async || listed(&joiner).await == expected).await;
+    let (_requests, mut events) = served(async || {
+        watch(&joiner.client, WatchCreateRequest { start_revision: 2, ..prefix("a") }).await
+    })
+    .await
+    .unwrap();
+    let history = next(&mut events).await.events.into_iter().map(|event| event.kv.unwrap().version);
+    assert_eq!(Vec::from_iter(history.take(2)), [1, 2], "the snapshot has the history");
+    eventually(async || admin.promote().await.is_ok() && admin.remove(MemberId(2)).await.is_ok())
+        .await;
+    assert_eq!(servers[1].exit().await.code(), Some(1));
+    eventually(async || listed(&joiner).await == [1, 3, 4]).await;
 
     let (mut restored, backup) =
         (member(1, &[free_address()], ""), joiner.directory.path().join("backup"));
-    admin.backup(&backup).await.unwrap();
+    eventually(async || admin.backup(&backup).await.is_ok()).await;
     lessor_raft::restore(
         backup,
         restored.directory.path().join("lessor.redb"),
@@ -102,7 +118,7 @@ async fn members_are_replaced_and_restored() {
     assert_eq!((restored.client.count("a").await, listed(&restored).await), (1, vec![1]));
 
     // Killed, so that its log has entries that its tables lack.
-    joiner.client.put("ab", "1", 0).await.unwrap();
+    put(&joiner, "ab", "1", 0).await;
     assert_eq!(joiner.client.count("a").await, 2);
     joiner.signal("KILL").await;
     let flags = format!(

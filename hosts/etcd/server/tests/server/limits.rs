@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt as _};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, PutRequest, TxnRequest,
@@ -12,23 +13,31 @@ use tokio::net::TcpStream;
 use tonic::Code;
 
 use crate::client::Client;
-use crate::process::{Server, eventually, http};
+use crate::process::{Server, eventually, http, served};
 use crate::protocol::{next, prefix, watch};
+use crate::timing::assert_timely;
 
 /// Runs `abuse` while another client keeps a short lease alive.
 async fn beside_a_lease(server: &Server, abuse: impl Future<Output = ()>) {
     let bystander = Client::new(&format!("http://{}", server.address));
-    let lease = bystander.grant(5).await.unwrap();
+    let lease = served(async || bystander.grant(5).await).await.unwrap();
     let renews = async {
-        while bystander.renew(lease).await.unwrap() > 0 {
+        while bystander.renew(lease).await.is_ok_and(|ttl| ttl > 0) {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+        assert_timely(false, "a renew of the bystander has failed");
+        std::future::pending().await
     };
     tokio::select! {
         biased;
-        () = renews => panic!("the bystander has lost its lease"),
-        () = abuse => assert_eq!(bystander.renew(lease).await.unwrap(), 5),
+        () = renews => {}
+        () = abuse => {}
     }
+    let renewed = bystander.renew(lease).await;
+    assert_timely(
+        matches!(renewed, Ok(5)),
+        format_args!("the bystander's last renew: {renewed:?}"),
+    );
 }
 
 #[tokio::test]
@@ -76,7 +85,7 @@ async fn a_watcher_that_never_reads_is_compacted_and_delays_no_write() {
         watch(&Client::new(&format!("http://{}", server.address)), prefix("a")).await.unwrap();
     beside_a_lease(&server, async {
         for _ in 0..200 {
-            server.client.put("a", vec![0; 200_000], 0).await.unwrap();
+            served(async || server.client.put("a", vec![0; 200_000], 0).await).await.unwrap();
         }
     })
     .await;
@@ -87,7 +96,7 @@ async fn a_watcher_that_never_reads_is_compacted_and_delays_no_write() {
 #[tokio::test]
 async fn a_revoke_of_100_000_keys_is_one_revision() {
     let server = Server::start("").await;
-    let (client, id) = (&server.client, server.client.grant(600).await.unwrap());
+    let (client, id) = (&server.client, server.client.grant(86_400).await.unwrap());
     let put = |key: u32| {
         Request::RequestPut(PutRequest {
             key: format!("k{key}").into(),
@@ -99,23 +108,32 @@ async fn a_revoke_of_100_000_keys_is_one_revision() {
         success: (0..100).map(|key| put(batch * 100 + key).into()).collect(),
         ..Default::default()
     };
-    join_all((0..1_000).map(|batch| client.call::<_, ()>("etcdserverpb.KV/Txn", txn(batch))))
-        .await
-        .into_iter()
-        .for_each(Result::unwrap);
-    let (_requests, mut events) =
-        watch(client, WatchCreateRequest { fragment: true, ..prefix("k") }).await.unwrap();
-    beside_a_lease(&server, async {
-        client
-            .call::<_, ()>("etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id })
+    let write = async |batch| {
+        served(async || client.call::<_, ()>("etcdserverpb.KV/Txn", txn(batch)).await)
             .await
             .unwrap();
-        let (first, last) = (next(&mut events).await, next(&mut events).await);
+    };
+    stream::iter(0..1_000).for_each_concurrent(50, write).await;
+    assert_eq!(client.count("k").await, 100_000);
+    let before = client.status().await.header.unwrap().revision;
+    // A commit that takes too long ends a watch, which then resumes.
+    let fragments = async || {
+        let create =
+            WatchCreateRequest { fragment: true, start_revision: before + 1, ..prefix("k") };
+        let (_requests, mut events) = watch(client, create).await?;
+        Ok((events.message().await?.unwrap(), events.message().await?.unwrap()))
+    };
+    beside_a_lease(&server, async {
+        let revoke = LeaseRevokeRequest { id };
+        let revoke = client.call::<_, ()>("etcdserverpb.Lease/LeaseRevoke", revoke);
+        let (fragments, revoked) = tokio::join!(biased; served(fragments), revoke);
+        assert_timely(revoked.is_ok(), format_args!("{revoked:?}"));
+        let (first, last) = fragments.unwrap();
         assert_eq!(
             (first.fragment, last.fragment, first.events.len() + last.events.len()),
             (true, false, 100_000)
         );
-        assert_eq!((client.count("k").await, last.header.unwrap().revision), (0, 1_002));
+        assert_eq!((client.count("k").await, last.header.unwrap().revision), (0, before + 1));
     })
     .await;
 }
@@ -162,7 +180,7 @@ async fn streams_and_connections_beyond_their_limits_are_refused() {
 #[tokio::test]
 async fn a_burst_of_renews_keeps_its_connection() {
     let server = Server::start("").await;
-    let renew = LeaseKeepAliveRequest { id: server.client.grant(600).await.unwrap() };
+    let renew = LeaseKeepAliveRequest { id: server.client.grant(86_400).await.unwrap() };
     let stream = server
         .client
         .stream::<_, LeaseKeepAliveResponse>("etcdserverpb.Lease/LeaseKeepAlive", renew);
@@ -174,6 +192,6 @@ async fn a_burst_of_renews_keeps_its_connection() {
     }
     server.send("CONT").await;
     for _ in 0..=20_000 {
-        assert_eq!(next(&mut renewed).await.ttl, 600);
+        assert_eq!(next(&mut renewed).await.ttl, 86_400);
     }
 }

@@ -6,4 +6,6 @@ mod flags;
 mod limits;
 mod process;
 mod protocol;
+#[path = "../../../../raft/tests/it/timing.rs"]
+mod timing;
 mod tls;

@@ -4,7 +4,6 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -18,9 +17,10 @@ use tokio::io::{
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::client::Client;
+use crate::timing;
 
 pub(crate) struct Server {
     pub(crate) address: String,
@@ -134,16 +134,21 @@ pub(crate) async fn http(
 
 /// Turns a hang into a failure.
 pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(90), work).await.expect("it hangs")
+    timing::within("a step", work).await
 }
 
 pub(crate) async fn eventually(holds: impl AsyncFn() -> bool) {
-    within(async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    timing::eventually("a condition", async || holds().await.then_some(())).await;
+}
+
+/// Repeats an idempotent call through timeouts and elections.
+pub(crate) async fn served<T>(call: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
+    let is_final = |result: &Result<T, Status>| !result.as_ref().is_err_and(is_transient);
+    timing::eventually("a response", async || Some(call().await).filter(is_final)).await
+}
+
+fn is_transient(status: &Status) -> bool {
+    status.code() == Code::Unavailable
 }
 
 impl Client {
@@ -171,10 +176,14 @@ impl Client {
             count_only: true,
             ..Default::default()
         };
-        self.call::<_, RangeResponse>("etcdserverpb.KV/Range", request).await.unwrap().count
+        let range =
+            async || self.call::<_, RangeResponse>("etcdserverpb.KV/Range", request.clone()).await;
+        served(range).await.unwrap().count
     }
 
     pub(crate) async fn status(&self) -> StatusResponse {
-        self.call("etcdserverpb.Maintenance/Status", StatusRequest {}).await.unwrap()
+        served(async || self.call("etcdserverpb.Maintenance/Status", StatusRequest {}).await)
+            .await
+            .unwrap()
     }
 }

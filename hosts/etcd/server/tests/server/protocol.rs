@@ -13,6 +13,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::client::Client;
 use crate::process::{Server, eventually, free_address, within};
+use crate::timing::{self, assert_timely};
 
 pub(crate) async fn watch(
     client: &Client,
@@ -21,7 +22,7 @@ pub(crate) async fn watch(
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let (requests, mut responses) =
         client.stream::<_, WatchResponse>("etcdserverpb.Watch/Watch", request).await?;
-    assert!(next(&mut responses).await.created);
+    assert!(within(responses.message()).await?.unwrap().created);
     Ok((requests, responses))
 }
 
@@ -40,8 +41,12 @@ pub(crate) async fn next<T>(responses: &mut Streaming<T>) -> T {
 #[tokio::test]
 async fn a_key_survives_a_kill_and_ends_with_its_lease() {
     let mut server = Server::start("").await;
-    let lease = server.client.grant(2).await.unwrap();
-    server.client.put("a", "1", lease).await.unwrap();
+    // On a slow machine the lease may expire before the put.
+    let lease = timing::eventually("a leased key", async || {
+        let lease = server.client.grant(2).await.ok()?;
+        server.client.put("a", "1", lease).await.ok().map(|_| lease)
+    })
+    .await;
     server.signal("KILL").await;
     server.spawn().ready().await;
     let (_requests, mut events) =
@@ -85,13 +90,14 @@ async fn a_store_of_format_1_opens() {
 async fn the_gateway_speaks_as_etcd_does() {
     let monitor = free_address();
     let server = Server::start(&format!("--listen-metrics-urls http://{monitor}")).await;
-    let (status, granted) = server.post("lease/grant", r#"{"TTL":"30","ID":-5,"unknown":1}"#).await;
-    assert_eq!((status, &granted["ID"], &granted["TTL"]), (200, &json!("-5"), &json!("30")));
+    let (status, granted) =
+        server.post("lease/grant", r#"{"TTL":"3000","ID":-5,"unknown":1}"#).await;
+    assert_eq!((status, &granted["ID"], &granted["TTL"]), (200, &json!("-5"), &json!("3000")));
     assert_eq!(
         server.post("kv/put", r#"{"key":"YQ==","lease":"-5"}"#).await.1["header"]["revision"],
         "2"
     );
-    assert_eq!(server.post("lease/keepalive", r#"{"ID":-5}"#).await.1["result"]["TTL"], "30");
+    assert_eq!(server.post("lease/keepalive", r#"{"ID":-5}"#).await.1["result"]["TTL"], "3000");
     assert_eq!(
         server.post("kv/lease/timetolive", r#"{"ID":-5,"keys":true}"#).await.1["keys"],
         json!(["YQ=="])
@@ -202,5 +208,6 @@ async fn a_stopping_member_takes_its_waiters_out_of_their_queue() {
     server.signal("TERM").await;
     assert_eq!(waiter.await.unwrap().unwrap_err().code(), Code::Unavailable);
     server.spawn().ready().await;
-    assert_eq!(server.client.count("l/").await, 1);
+    // The server waits only so long for its waiters to leave.
+    assert_timely(server.client.count("l/").await == 1, "the waiter's key is still there");
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lessor::backend::{Backend, RedbBackend};
-use lessor::{MemberId, Request, RequestError, Response, Ttl};
+use lessor::{LeaseOrder, MemberId, Request, RequestError, Response, Ttl};
 use lessor_raft::Status;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -18,14 +18,15 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::member::{Op, REPLY, SPEC_VARIABLE, Spec};
+use super::member::{GUARD_TTL, Op, REPLY, SPEC_VARIABLE, Spec};
 use super::network::Network;
 use crate::group::free_address;
+use crate::timing::{assert_timely, eventually, within};
 use crate::values::StreamingValues;
 
 pub(super) type Outcome = Result<Response, RequestError>;
 
-pub(super) const GRANT: Request = Request::Grant { id: None, ttl: Ttl::from_secs(3_600) };
+pub(super) const GRANT: Request = Request::Grant { id: None, ttl: Ttl::from_secs(86_400) };
 
 pub(super) struct Cluster {
     processes: Mutex<BTreeMap<u64, Process>>,
@@ -44,19 +45,6 @@ pub(super) fn released() -> PathBuf {
 
 pub(super) fn current() -> PathBuf {
     std::env::current_exe().unwrap()
-}
-
-/// Retries until there is a value. The limit only keeps a failing test from hanging.
-pub(super) async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Option<T>) -> T {
-    let retry = async {
-        loop {
-            if let Some(value) = attempt().await {
-                return value;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), retry).await.unwrap_or_else(|_| panic!("timed out: {what}"))
 }
 
 impl Cluster {
@@ -188,18 +176,27 @@ impl Cluster {
 
     /// Tries one member after another until one serves or refuses.
     pub(super) async fn ask(&self, request: &Request) -> Outcome {
-        let (mut id, start) = (self.serving.load(Relaxed), tokio::time::Instant::now());
-        loop {
-            let reply =
-                timeout(Duration::from_secs(1), self.try_call(id, Op::Request(request.clone())));
-            if let Ok(Some(outcome @ (Ok(_) | Err(RequestError::Refused(_))))) = reply.await {
-                self.serving.store(id, Relaxed);
-                return outcome;
+        let served = async {
+            let (mut id, mut patience) = (self.serving.load(Relaxed), Duration::from_secs(1));
+            loop {
+                match timeout(patience, self.try_call(id, Op::Request(request.clone()))).await {
+                    Ok(Some(outcome @ (Ok(_) | Err(RequestError::Refused(_))))) => {
+                        self.serving.store(id, Relaxed);
+                        return outcome;
+                    }
+                    Ok(_) => {}
+                    // The member may be paused, or the whole machine slow.
+                    Err(_) => patience += patience / 4,
+                }
+                sleep(Duration::from_millis(10)).await;
+                id = self.running().into_iter().min_by_key(|other| *other <= id).unwrap_or(id);
             }
-            assert!(start.elapsed() < Duration::from_secs(60), "no member serves {request:?}");
-            sleep(Duration::from_millis(10)).await;
-            id = self.running().into_iter().min_by_key(|other| *other <= id).unwrap_or(id);
-        }
+        };
+        within("a member that serves", served).await
+    }
+
+    pub(super) async fn demote(&self, id: u64) {
+        eventually("demote", async || self.request(id, Request::Demote).await.ok()).await;
     }
 
     pub(super) async fn promote(&self, id: u64) {
@@ -210,7 +207,11 @@ impl Cluster {
     /// Makes a membership change at whichever member leads.
     pub(super) async fn change(&self, op: Op) {
         eventually("membership change", async || {
-            self.call::<bool>(self.leader().await, op.clone()).await.then_some(())
+            let leader = self.leader().await;
+            if matches!(op, Op::Remove(id) if id == leader) {
+                self.demote(leader).await;
+            }
+            self.call::<bool>(leader, op.clone()).await.then_some(())
         })
         .await;
     }
@@ -239,8 +240,8 @@ impl Cluster {
         }
     }
 
-    /// Why keep-alives were lost at these members since the last call.
-    pub(super) async fn lost(&self, members: &[u64]) -> Vec<String> {
+    /// No keep-alive was lost at these members since the last call.
+    pub(super) async fn assert_none_lost(&self, members: &[u64]) {
         let mut lost = Vec::new();
         for id in members {
             lost.extend(
@@ -250,11 +251,22 @@ impl Cluster {
                     .map(|why| format!("member {id}: {why}")),
             );
         }
-        lost
+        assert_timely(
+            lost.is_empty(),
+            format_args!("{} keep-alives lost: {:?}", lost.len(), lost.first()),
+        );
     }
 
-    /// Stops all members. Their leases and host tables must be equal, so nothing may be about to expire.
+    /// Stops all members. Their leases and host tables must be equal.
     pub(super) async fn stop_and_compare(&self) {
+        // A lease that expires now would be gone from only some stores.
+        let next = Request::Leases { order: LeaseOrder::Expiry, after: None, limit: 1 };
+        while let Ok(Response::Leases(leases)) = self.ask(&next).await
+            && let Some(lease) =
+                leases.first().filter(|it| it.record.ttl.as_duration() <= GUARD_TTL)
+        {
+            let _ = self.ask(&Request::Revoke { id: lease.record.id }).await;
+        }
         let (members, mut states) = (self.running(), Vec::new());
         let end = self.status(self.leader().await).await.committed;
         for id in &members {

@@ -51,7 +51,7 @@ pub(crate) enum Op {
     Guard(u64),
     /// Why keep-alives were lost.
     Lost,
-    /// Writes values of `size` bytes to `keys` keys in turn. Replies with the number of failures.
+    /// Writes values of `size` bytes to `keys` keys in turn. Replies with the number of refusals.
     Put {
         count: u64,
         size: usize,
@@ -59,7 +59,7 @@ pub(crate) enum Op {
     },
     /// Grants so many leases as fast as possible.
     Fill(u64),
-    /// Grants so many leases a second from now on.
+    /// Grants so many leases a second from now on, or as many as the machine can.
     Load(u64),
     /// How many snapshots it has taken.
     Snapshots,
@@ -95,7 +95,7 @@ fn prepare(mut store: RedbBackend) -> RedbBackend {
 }
 
 async fn execute(leases: Handle, group: Group, op: Op) -> Value {
-    let grant = Request::Grant { id: None, ttl: Ttl::from_secs(3_600) };
+    let grant = Request::Grant { id: None, ttl: Ttl::from_secs(86_400) };
     match op {
         Op::Request(request) => match leases.request(request).await {
             Err(CallError::Failed(error)) => {
@@ -134,10 +134,15 @@ async fn execute(leases: Handle, group: Group, op: Op) -> Value {
         Op::Load(rate) => {
             tokio::spawn(async move {
                 let mut interval = tokio::time::interval(Duration::from_millis(10));
+                let mut batches = JoinSet::new();
                 loop {
                     interval.tick().await;
+                    // A second's worth is in flight at most.
+                    if batches.len() == 100 {
+                        batches.join_next().await;
+                    }
                     let grant = grant.clone();
-                    tokio::spawn(repeat(leases.clone(), rate / 100, rate / 100, move |_| {
+                    batches.spawn(repeat(leases.clone(), rate / 100, rate / 100, move |_| {
                         grant.clone()
                     }));
                 }
@@ -148,7 +153,7 @@ async fn execute(leases: Handle, group: Group, op: Op) -> Value {
     }
 }
 
-/// Makes requests from concurrent clients, and counts the failures.
+/// Makes requests from concurrent clients, through timeouts and elections, and counts the refusals.
 async fn repeat(
     leases: Handle,
     count: u64,
@@ -158,11 +163,20 @@ async fn repeat(
     let client = |first| {
         let (leases, request) = (leases.clone(), request.clone());
         async move {
-            let mut failures = 0;
+            let mut refusals = 0;
             for number in (first..count).step_by(clients.try_into().unwrap()) {
-                failures += u64::from(leases.request(request(number)).await.is_err());
+                loop {
+                    match leases.request(request(number)).await.map_err(RequestError::from) {
+                        Ok(_) => break,
+                        Err(RequestError::Refused(_) | RequestError::Stopped) => {
+                            refusals += 1;
+                            break;
+                        }
+                        Err(_) => sleep(Duration::from_millis(20)).await,
+                    }
+                }
             }
-            failures
+            refusals
         }
     };
     let clients: JoinSet<u64> = (0..clients).map(client).collect();

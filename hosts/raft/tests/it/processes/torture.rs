@@ -6,17 +6,17 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lessor::Request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, GRANT, current, eventually};
+use super::cluster::{Cluster, GRANT, current};
 use super::member::{GUARD_TTL, Op};
 use super::network::Link;
 use super::number;
 use super::workload::Workload;
+use crate::timing::eventually;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -158,7 +158,7 @@ async fn inject(
             let joiner = cluster.launch_joiner().await;
             cluster.change(Op::Add(joiner)).await;
             if !is_lost {
-                cluster.request(victim, Request::Demote).await.unwrap();
+                cluster.demote(victim).await;
             }
             cluster.change(Op::Remove(victim)).await;
             if !is_lost {
@@ -187,7 +187,7 @@ pub(super) async fn recover(cluster: &Cluster, unhealthy: &[u64]) {
     }
     // A keep-alive retries after a tenth of its TTL. Back-to-back failovers would add up to one long outage for it.
     sleep(GUARD_TTL / 10).await;
-    assert_eq!(cluster.lost(&cluster.running()).await, [""; 0]);
+    cluster.assert_none_lost(&cluster.running()).await;
 }
 
 async fn run(program: &str, arguments: &[&str]) {

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use lessor::Request;
-
 use super::cluster::{Cluster, current, released};
 use super::member::Op;
 use super::torture::recover;
 use super::workload::Workload;
+use crate::timing::assert_timely;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_upgrades_one_member_at_a_time() {
@@ -20,18 +19,19 @@ async fn a_group_upgrades_one_member_at_a_time() {
     for (leader, member, program) in
         [(1, 3, current()), (3, 2, released()), (1, 2, current()), (2, 1, current())]
     {
-        cluster.request(member, Request::Demote).await.unwrap();
+        cluster.demote(member).await;
         cluster.promote(leader).await;
         let snapshots = cluster.run(leader, Op::Snapshots).await;
         cluster.stop(member).await;
-        while cluster.status(leader).await.members.iter().all(|member| member.is_heard) {
+        while cluster.status(cluster.leader().await).await.members.iter().all(|it| it.is_heard) {
             cluster.run(leader, Op::Fill(10)).await;
         }
         assert_eq!(cluster.run(leader, Op::Fill(14_000)).await, 0);
         cluster.set_program(program);
         cluster.launch(member);
         recover(&cluster, &[member]).await;
-        assert!(cluster.run(leader, Op::Snapshots).await > snapshots);
+        let has_sent = cluster.run(leader, Op::Snapshots).await > snapshots;
+        assert_timely(has_sent, format_args!("member {leader} sent no snapshot"));
         println!("restarted member {member} under leader {leader}: {}", workload.check());
     }
     workload.finish().await;

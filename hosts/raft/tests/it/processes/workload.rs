@@ -10,9 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::Cluster;
 use super::member::GUARD_TTL;
-use crate::group::lease;
-
-const DAY: Ttl = Ttl::from_secs(86_400);
+use crate::group::{DAY, lease};
 
 pub(super) struct Workload {
     cluster: Arc<Cluster>,
@@ -41,7 +39,7 @@ impl Workload {
     pub(super) async fn finish(mut self) {
         self.ledger.is_over.store(true, Ordering::Relaxed);
         std::mem::take(&mut self.clients).join_all().await;
-        // Abandoned leases expire meanwhile.
+        // A keep-alive that has stopped renewing reports its loss meanwhile.
         let expired = sleep(GUARD_TTL + Duration::from_secs(2));
         let granted = self.ledger.long.lock().unwrap().clone();
         for id in granted {
@@ -52,7 +50,7 @@ impl Workload {
             );
         }
         expired.await;
-        assert_eq!(self.cluster.lost(&self.cluster.running()).await, [""; 0]);
+        self.cluster.assert_none_lost(&self.cluster.running()).await;
         println!("in the end: {}", self.check());
         self.cluster.stop_and_compare().await;
     }
