@@ -103,9 +103,39 @@ fn protocol_5_keeps_its_bytes_and_their_meaning() {
 }
 
 #[test]
+fn the_frames_of_e71565a_keep_their_bytes_and_their_meaning() {
+    for name in ["e71565a/wire-4.txt", "e71565a/wire-5.txt"] {
+        for (kind, bytes, expected) in frames(name) {
+            let again =
+                if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
+            assert_eq!(again, Some((bytes, expected)));
+        }
+    }
+}
+
+#[test]
+fn the_stores_of_e71565a_load_whole() {
+    let mut text = String::new();
+    for name in ["member-1", "member-3", "member-4", "backup"] {
+        let (_file, mut backend) = open(&format!("e71565a/{name}.redb.gz"));
+        writeln!(text, "# {name}\n{:?}", backend.load().unwrap()).unwrap();
+        let Some(saved) = store::load(&backend.database()).unwrap() else { continue };
+        for entry in &saved.entries {
+            writeln!(text, "{:?}", codec::decode_entry(entry).unwrap()).unwrap();
+        }
+        text += &describe(saved);
+    }
+    assert_eq!(text, fs::read_to_string(fixture("e71565a/stores.txt")).unwrap());
+}
+
+#[test]
 fn a_log_of_format_2_loads_whole() {
     let (_file, backend) = open("log-2.redb.gz");
     let saved = store::load(&backend.database()).unwrap().unwrap();
+    assert_eq!(describe(saved), fs::read_to_string(fixture("log-2.txt")).unwrap());
+}
+
+fn describe(saved: store::Saved) -> String {
     let addresses: Vec<_> = saved.entries.iter().map(codec::decode_address).collect();
     let store::Saved {
         member,
@@ -119,10 +149,15 @@ fn a_log_of_format_2_loads_whole() {
         installing,
         ..
     } = saved;
-    let text = format!(
+    format!(
         "{member} {refused:?} {base:?} {hard_state:?}\n{voters:?}\n{stores:?}\n{directory:?}\n{installing:?}\n{entries:?}\n{addresses:?}\n"
-    );
-    assert_eq!(text, fs::read_to_string(fixture("log-2.txt")).unwrap());
+    )
+}
+
+/// As [`transcode`], for a hello that one of the members 1 to 4 accepts.
+fn transcode_hello(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
+    let accept = |own| Hello::of_member("leases", MemberId(own), "").check(bytes).ok();
+    (1..=4).find_map(accept).map(|hello| (hello.encode(), format!("{hello:?}")))
 }
 
 /// Decodes a frame. Returns it encoded again, and its meaning.

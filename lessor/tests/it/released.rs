@@ -1,4 +1,4 @@
-//! A store written by the release a143d00 (format 1) opens whole. Never regenerate the fixture.
+//! The stores that releases wrote (format 1) open whole. Never regenerate the fixtures.
 
 use std::fs::File;
 use std::sync::mpsc;
@@ -7,18 +7,26 @@ use flate2::read::GzDecoder;
 use lessor::backend::{Backend, RedbBackend, Stored};
 use lessor::{Digest, Item, LeaseId, LeaseRecord, LogIndex, Snapshot, Ttl};
 
-#[test]
-fn a_store_of_format_1_opens_whole() {
+fn id(id: i64) -> LeaseId {
+    LeaseId::new(id).unwrap()
+}
+
+/// In each fixture, the range deleter had failed for one revoked lease.
+fn assert_opens_whole(fixture: &[u8], expected: &Stored) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
-    let mut fixture = GzDecoder::new(&include_bytes!("../fixtures/a143d00/store.redb.gz")[..]);
-    std::io::copy(&mut fixture, &mut File::create(&path).unwrap()).unwrap();
+    std::io::copy(&mut GzDecoder::new(fixture), &mut File::create(&path).unwrap()).unwrap();
     let (sender, deleted) = mpsc::channel();
     let mut store = RedbBackend::open(path).unwrap().range_deleter(move |_, delete| {
         sender.send((delete.lease, delete.items.clone())).map_err(|error| error.to_string())
     });
+    assert_eq!(store.load().unwrap(), *expected);
+    store.delete_again().unwrap();
+    assert_eq!(deleted.try_iter().collect::<Vec<_>>(), [(id(3), vec!["gone".into()])]);
+}
 
-    let id = |id| LeaseId::new(id).unwrap();
+#[test]
+fn a_store_of_format_1_opens_whole() {
     let checkpoint = Some(Ttl::from_millis(3_597_999));
     let expected = Stored {
         applied: LogIndex(9),
@@ -32,8 +40,28 @@ fn a_store_of_format_1_opens_whole() {
             items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
         },
     };
-    assert_eq!(store.load().unwrap(), expected);
-    // The range deleter had failed for one revoked lease.
-    store.delete_again().unwrap();
-    assert_eq!(deleted.try_iter().collect::<Vec<_>>(), [(id(3), vec!["gone".into()])]);
+    assert_opens_whole(include_bytes!("../fixtures/a143d00/store.redb.gz"), &expected);
+}
+
+#[test]
+fn a_store_of_e71565a_opens_whole() {
+    let lease = |number, ttl, remaining: Option<u64>| LeaseRecord {
+        id: id(number),
+        ttl,
+        remaining: remaining.map(Ttl::from_millis),
+    };
+    let expected = Stored {
+        applied: LogIndex(14),
+        digest: Digest::from_u64(0xda34_facb_fbb0_310b),
+        id_salt: 18_067_971_876_732_221_545,
+        snapshot: Snapshot {
+            leases: vec![
+                lease(-2, Ttl::from_secs(600), None),
+                lease(1, Ttl::from_secs(3_600), Some(3_598_119)),
+                lease(6_849_699_114_789_888_053, Ttl::MAX, Some(8_999_999_997_997)),
+            ],
+            items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
+        },
+    };
+    assert_opens_whole(include_bytes!("../fixtures/e71565a/store.redb.gz"), &expected);
 }

@@ -1,4 +1,4 @@
-//! Files written by release a143d00 still open, with their whole content.
+//! Files written by releases still open, with their whole content.
 //!
 //! No comparison depends on current trace hashes, message texts or generated scenarios.
 
@@ -15,11 +15,24 @@ use lessor_sim::record::lanes::{View, lanes};
 use lessor_sim::record::picture::picture;
 use serde_json::{Value, json};
 
+/// A release, by the name of its directory of fixtures.
+#[derive(Clone, Copy)]
+struct Release(&'static str);
+
+const A143D00: Release = Release("a143d00");
+const E71565A: Release = Release("e71565a");
+const RELEASES: [Release; 2] = [A143D00, E71565A];
+
 #[test]
 fn scenarios_load() {
-    for name in ["scenario.toml", "scenario-raft.toml"] {
-        assert_same_scenario(&sim(&["replay", name, "--scenario"]), &text(name));
+    let load = |release: Release, name| {
+        assert_same_scenario(&release.sim(&["replay", name, "--scenario"]), &release.text(name));
+    };
+    for release in RELEASES {
+        load(release, "scenario.toml");
+        load(release, "scenario-raft.toml");
     }
+    load(E71565A, "scenario-1.toml");
 }
 
 #[test]
@@ -30,103 +43,129 @@ fn schema_2_round_trips() {
 
 #[test]
 fn a_campaign_merges() {
-    let merged = sim(&["merge", "campaign.json", "--json", "-"]);
-    assert_includes(&parse(&merged), &parse(&text("campaign.json")), "campaign");
+    // The second has a liveness failure.
+    for (release, exit_code) in [(A143D00, 0), (E71565A, 3)] {
+        let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
+        assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
+    }
 }
 
 #[test]
 fn a_bundle_replays() {
-    let mut archive = zip::ZipArchive::new(File::open(fixture("bundle.zip")).unwrap()).unwrap();
-    let about: Value = serde_json::from_reader(archive.by_name("about.json").unwrap()).unwrap();
-    // The header of the events has the same scenario, as the release parsed it.
-    let header = parse(text("events.jsonl").lines().next().unwrap());
-    assert_same_scenario(
-        &sim(&["replay", "bundle.zip", "--scenario"]),
-        header["scenario"].as_str().unwrap(),
-    );
-    let replayed = parse(&sim(&["replay", "bundle.zip", "--json", "-"]));
-    for field in ["name", "seed", "verdict", "findings"] {
-        assert_eq!(replayed[field], about[field], "{field}");
-    }
-    // A run that differs is reported with the hash and version from the bundle.
-    let other = sim(&["replay", "bundle.zip", "--seed", "7"]);
-    for field in ["hash", "version"] {
-        assert!(other.contains(about[field].as_str().unwrap()), "{field}: {other}");
+    for release in RELEASES {
+        let mut archive =
+            zip::ZipArchive::new(File::open(release.fixture("bundle.zip")).unwrap()).unwrap();
+        let about: Value = serde_json::from_reader(archive.by_name("about.json").unwrap()).unwrap();
+        // The header of the events has the same scenario, as the release parsed it.
+        let header = parse(release.text("events.jsonl").lines().next().unwrap());
+        assert_same_scenario(
+            &release.sim(&["replay", "bundle.zip", "--scenario"]),
+            header["scenario"].as_str().unwrap(),
+        );
+        let replayed = parse(&release.sim(&["replay", "bundle.zip", "--json", "-"]));
+        for field in ["name", "seed", "verdict", "findings"] {
+            assert_eq!(replayed[field], about[field], "{field}");
+        }
+        // A run that differs is reported with the hash and version from the bundle.
+        let other = release.sim(&["replay", "bundle.zip", "--seed", "7"]);
+        for field in ["hash", "version"] {
+            assert!(other.contains(about[field].as_str().unwrap()), "{field}: {other}");
+        }
     }
 }
 
 #[test]
 fn a_flight_recording_decodes() {
-    let expected = text("flight.jsonl").lines().map(parse).collect();
-    assert_includes(&flight_records().into(), &expected, "flight");
+    for release in RELEASES {
+        let expected = release.text("flight.jsonl").lines().map(parse).collect();
+        assert_includes(&flight_records(release).into(), &expected, "flight");
+    }
 }
 
 /// Later files start from a saved member. Only its outputs show whether its private state was restored.
 #[test]
 fn a_flight_recording_replays_from_each_file() {
-    let files = FlightRecorder::files(fixture("flight")).unwrap();
-    let mut compared = 0;
-    for path in files.iter().chain([&fixture("flight")]) {
-        let replayed = parse(&sim(&["replay", path.to_str().unwrap(), "--json", "-"]));
-        assert_eq!(replayed["verdict"], "clean", "{path:?}");
-        compared += replayed["judged"]["S12"].as_u64().unwrap();
+    for release in RELEASES {
+        let files = FlightRecorder::files(release.fixture("flight")).unwrap();
+        let mut compared = 0;
+        for path in files.iter().chain([&release.fixture("flight")]) {
+            let replayed = parse(&release.sim(&["replay", path.to_str().unwrap(), "--json", "-"]));
+            assert_eq!(replayed["verdict"], "clean", "{path:?}");
+            compared += replayed["judged"]["S12"].as_u64().unwrap();
+        }
+        assert!(compared > 100, "{compared} outputs were compared");
     }
-    assert!(compared > 100, "{compared} outputs were compared");
 }
 
 #[test]
 fn an_events_file_is_drawn() {
-    let events = text("events.jsonl");
-    assert_eq!(events_in(&picture(&events)), events);
-    let drawn = lanes(&events, View { columns: 100, from: None, to: None });
-    let time_left = "9999888887777666655554444999998888777766665555444443333222211110000";
-    assert_eq!(drawn.matches(time_left).count(), 2, "for the member and the client: {drawn}");
+    for release in RELEASES {
+        let events = release.text("events.jsonl");
+        assert_eq!(events_in(&picture(&events)), events);
+        let drawn = lanes(&events, View { columns: 100, from: None, to: None });
+        let time_left = "9999888887777666655554444999998888777766665555444443333222211110000";
+        assert_eq!(drawn.matches(time_left).count(), 2, "for the member and the client: {drawn}");
+    }
 }
 
 #[test]
 fn an_events_file_with_clients_is_drawn() {
-    let events = text("../events-2.jsonl");
-    assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@2");
-    assert_eq!(events_in(&picture(&events)), events);
+    let mut released = String::new();
+    let file = File::open(E71565A.fixture("events-2.jsonl.gz")).unwrap();
+    flate2::read::GzDecoder::new(file).read_to_string(&mut released).unwrap();
     let fields = |events: &str| -> BTreeSet<String> {
         let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
         clients.flat_map(|event| event.as_object().unwrap().clone()).map(|(key, _)| key).collect()
     };
     let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/lock-holder-is-paused.toml");
-    assert_eq!(fields(&sim(&["replay", scenario, "--events", "-"])), fields(&events));
+    let current = fields(&E71565A.sim(&["replay", scenario, "--events", "-"]));
+    for events in [include_str!("../fixtures/events-2.jsonl"), &released] {
+        assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@2");
+        assert_eq!(events_in(&picture(events)), events);
+        assert_eq!(&fields(events) - &current, BTreeSet::new());
+    }
 }
 
 #[test]
 fn new_events_have_all_released_fields() {
-    let fields = |events: &str| {
-        let mut fields = BTreeSet::new();
-        for event in events.lines().map(parse) {
-            let kind = event.get("k").unwrap_or(&event["schema"]);
-            fields.extend(event.as_object().unwrap().keys().map(|key| format!("{kind}.{key}")));
-        }
-        fields
-    };
-    let current = sim(&["replay", "bundle.zip", "--events", "-"]);
-    assert_eq!(&fields(&text("events.jsonl")) - &fields(&current), BTreeSet::new());
+    for release in RELEASES {
+        let fields = |events: &str| {
+            let mut fields = BTreeSet::new();
+            for event in events.lines().map(parse) {
+                let kind = event.get("k").unwrap_or(&event["schema"]);
+                fields.extend(event.as_object().unwrap().keys().map(|key| format!("{kind}.{key}")));
+            }
+            fields
+        };
+        let current = release.sim(&["replay", "bundle.zip", "--events", "-"]);
+        assert_eq!(&fields(&release.text("events.jsonl")) - &fields(&current), BTreeSet::new());
+    }
 }
 
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/a143d00").join(name)
-}
+impl Release {
+    fn fixture(self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(self.0).join(name)
+    }
 
-fn text(name: &str) -> String {
-    fs::read_to_string(fixture(name)).unwrap()
+    fn text(self, name: &str) -> String {
+        fs::read_to_string(self.fixture(name)).unwrap()
+    }
+
+    fn sim(self, arguments: &[&str]) -> String {
+        self.run(arguments, 0)
+    }
+
+    /// Runs the current simulator among the fixtures.
+    fn run(self, arguments: &[&str], exit_code: i32) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
+        let output = command.current_dir(self.fixture("")).args(arguments).output().unwrap();
+        assert_eq!(output.status.code(), Some(exit_code), "{} {arguments:?}: {output:?}", self.0);
+        String::from_utf8(output.stdout).unwrap()
+    }
 }
 
 fn parse(json: &str) -> Value {
     serde_json::from_str(json).unwrap()
-}
-
-fn sim(arguments: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
-    let output = command.current_dir(fixture("")).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{arguments:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
 }
 
 fn assert_same_scenario(actual: &str, expected: &str) {
@@ -159,9 +198,9 @@ fn assert_includes(actual: &Value, expected: &Value, path: &str) {
     }
 }
 
-fn flight_records() -> Vec<Value> {
+fn flight_records(release: Release) -> Vec<Value> {
     let mut records = Vec::new();
-    for path in FlightRecorder::files(fixture("flight")).unwrap() {
+    for path in FlightRecorder::files(release.fixture("flight")).unwrap() {
         let bytes = fs::read(&path).unwrap();
         let mut reader = Reader::new(&bytes).unwrap();
         records.extend(reader.by_ref().map(|record| match record {

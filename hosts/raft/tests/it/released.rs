@@ -1,24 +1,25 @@
-//! A group that the release a143d00 left behind, as after `kill -9`, serves again.
+//! What releases left behind, as after `kill -9`, serves again.
 
 use std::fs::File;
+use std::path::Path;
 
 use flate2::read::GzDecoder;
-use lessor::{Request, Response};
+use lessor::backend::{Backend as _, RedbBackend};
+use lessor::{Item, LogIndex, Request, Response};
 
 use crate::group::{Group, lease};
 use crate::values::{Values, put};
+
+fn unpack(fixture: &str, to: &Path) {
+    let fixture = File::open(format!("tests/fixtures/{fixture}.redb.gz")).unwrap();
+    std::io::copy(&mut GzDecoder::new(fixture), &mut File::create(to).unwrap()).unwrap();
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_group_applies_the_rest_of_its_log() {
     let mut group = Group::prepare(3);
     for member in 1..=3 {
-        let fixture =
-            File::open(format!("tests/fixtures/a143d00/member-{member}.redb.gz")).unwrap();
-        std::io::copy(
-            &mut GzDecoder::new(fixture),
-            &mut File::create(group.store(member)).unwrap(),
-        )
-        .unwrap();
+        unpack(&format!("a143d00/member-{member}"), &group.store(member));
         let mut config = group.config(member);
         config.store = |store| store.host_tables(Values);
         group.open_as(member, config).await.unwrap();
@@ -29,4 +30,28 @@ async fn a_released_group_applies_the_rest_of_its_log() {
     let (_, previous) = group.ask(put("key", "value")).await;
     assert!(matches!(previous, Response::Host { reply, .. } if reply == b"value"));
     group.ask(Request::Renew { id: lease(-2) }).await;
+}
+
+#[test]
+fn the_stores_and_the_backup_of_e71565a_are_restored_whole() {
+    let prepare = |store: RedbBackend| store.host_tables(Values);
+    for (name, has_last) in
+        [("member-1", true), ("member-3", false), ("member-4", true), ("backup", false)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
+        unpack(&format!("e71565a/{name}"), &source);
+        lessor_raft::restore(source, &path, LogIndex(1_000), prepare).unwrap();
+        let mut store = prepare(RedbBackend::open(path).unwrap());
+        let snapshot = store.load().unwrap().snapshot;
+        let leases = Vec::from_iter(snapshot.leases.iter().map(|lease| lease.id));
+        assert_eq!(leases, [-2, 1, 6_849_699_114_789_888_053].map(lease), "{name}");
+        let mut items = vec![("a".into(), lease(1)), (Item::new(&b"lock\xff"[..]), lease(-2))];
+        if has_last {
+            items.insert(1, ("last".into(), lease(1)));
+        }
+        assert_eq!(snapshot.items, items, "{name}");
+        let rows = b"\x03\0\0\0\0\0\0\0key\x05\0\0\0\0\0\0\0value";
+        assert_eq!(store.host_state().unwrap(), rows, "{name}");
+    }
 }

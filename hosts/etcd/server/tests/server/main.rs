@@ -6,6 +6,7 @@ mod flags;
 mod limits;
 mod process;
 mod protocol;
+mod released;
 #[path = "../../../../raft/tests/it/timing.rs"]
 mod timing;
 mod tls;

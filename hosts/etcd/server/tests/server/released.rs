@@ -1,0 +1,113 @@
+//! The data directory and the backup of release e71565a open with their whole content.
+
+use std::fs::File;
+use std::path::Path;
+
+use flate2::read::GzDecoder;
+use lessor::LogIndex;
+use lessor_etcd::proto::etcdserverpb::{
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    RangeRequest, RangeResponse, WatchCreateRequest,
+};
+use lessor_etcd::proto::mvccpb::KeyValue;
+use tonic::{Code, Status};
+
+use crate::client::Client;
+use crate::process::{Server, free_address, served};
+use crate::protocol::{next, watch};
+
+#[tokio::test]
+async fn the_data_directory_of_a_killed_server_opens_whole() {
+    let mut server = server();
+    unpack("data/lessor.redb.gz", &server.directory.path().join("lessor.redb"));
+    server.spawn().ready().await;
+    let header = server.client.status().await.header.unwrap();
+    assert_eq!((header.cluster_id, header.member_id), (3_730_135_679_887_991_513, 3_814_588_639));
+    assert_history(&server.client, 10).await;
+    assert_leases(&server.client, &[b"a", b"c\xff"], &[b"l/7"]).await;
+}
+
+#[tokio::test]
+async fn a_backup_is_restored_whole() {
+    let mut server = server();
+    let [backup, store] = ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
+    unpack("backup.redb.gz", &backup);
+    lessor_raft::restore(backup, store, LogIndex(1 << 40), |store| store).unwrap();
+    server.spawn().ready().await;
+    assert_history(&server.client, 8).await;
+    assert_leases(&server.client, &[b"c\xff"], &[b"b", b"l/7"]).await;
+}
+
+fn server() -> Server {
+    Server::new("http", &format!("--listen-peer-urls http://{} --data-dir .", free_address()))
+}
+
+fn unpack(fixture: &str, to: &Path) {
+    let fixture = File::open(Path::new("tests/fixtures/e71565a").join(fixture)).unwrap();
+    std::io::copy(&mut GzDecoder::new(fixture), &mut File::create(to).unwrap()).unwrap();
+}
+
+/// The changes from the compaction up to a revision. A deletion has version 0.
+fn history(last: i64) -> Vec<KeyValue> {
+    let change = |mod_revision, key: &[u8], value: &[u8], create_revision, version, lease| {
+        let (key, value) = (key.to_vec(), value.to_vec());
+        KeyValue { key, create_revision, mod_revision, version, value, lease }
+    };
+    let all = [
+        change(3, b"a", b"2", 2, 2, 0),
+        change(4, b"b", b"3", 4, 1, 7),
+        change(5, b"c\xff", b"\0", 5, 1, -8),
+        change(5, b"d", b"", 5, 1, 9),
+        change(6, b"a", b"", 0, 0, 0),
+        change(7, b"d", b"", 0, 0, 0),
+        change(8, b"l/7", b"", 8, 1, 7),
+        change(9, b"a", b"4", 9, 1, -8),
+        change(10, b"b", b"5", 4, 2, 0),
+    ];
+    all.into_iter().filter(|change| change.mod_revision <= last).collect()
+}
+
+/// Checks the keys at every revision, and the events of a watch.
+async fn assert_history(client: &Client, last: i64) {
+    assert_eq!(range(client, 0).await.unwrap().header.unwrap().revision, last);
+    assert_eq!(range(client, 2).await.unwrap_err().code(), Code::OutOfRange);
+    for revision in 3..=last {
+        let mut expected = history(revision);
+        expected.sort_by_key(|change| (change.key.clone(), -change.mod_revision));
+        expected.dedup_by_key(|change| change.key.clone());
+        expected.retain(|change| change.version > 0);
+        assert_eq!(range(client, revision).await.unwrap().kvs, expected, "revision {revision}");
+    }
+    let all = WatchCreateRequest {
+        key: vec![0],
+        range_end: vec![0],
+        start_revision: 3,
+        ..<_>::default()
+    };
+    let ((_requests, mut responses), mut changes) = (watch(client, all).await.unwrap(), Vec::new());
+    while changes.last().is_none_or(|change: &KeyValue| change.mod_revision < last) {
+        changes.extend(next(&mut responses).await.events.into_iter().filter_map(|event| event.kv));
+    }
+    assert_eq!(changes, history(last));
+}
+
+async fn range(client: &Client, revision: i64) -> Result<RangeResponse, Status> {
+    let all = RangeRequest { key: vec![0], range_end: vec![0], revision, ..<_>::default() };
+    served(async || client.call("etcdserverpb.KV/Range", all.clone()).await).await
+}
+
+/// Checks the TTLs, and the keys of the leases -8 and 7.
+async fn assert_leases(client: &Client, of_minus_8: &[&[u8]], of_7: &[&[u8]]) {
+    let list = async || client.call("etcdserverpb.Lease/LeaseLeases", LeaseLeasesRequest {}).await;
+    let listed: LeaseLeasesResponse = served(list).await.unwrap();
+    let mut ids = Vec::from_iter(listed.leases.iter().map(|lease| lease.id));
+    ids.sort_unstable();
+    assert_eq!(ids, [-8, 7]);
+    for (id, ttl, keys) in [(-8, 90_000, of_minus_8), (7, 86_400, of_7)] {
+        let request = LeaseTimeToLiveRequest { id, keys: true };
+        let read = async || client.call("etcdserverpb.Lease/LeaseTimeToLive", request).await;
+        let lease: LeaseTimeToLiveResponse = served(read).await.unwrap();
+        assert_eq!(lease.granted_ttl, ttl);
+        assert_eq!(lease.keys, keys);
+    }
+}
