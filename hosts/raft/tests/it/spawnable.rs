@@ -24,7 +24,7 @@ fn open<B: Backend>(config: Config, wrap: fn(Box<dyn Backend>) -> B) {
         lessor_raft::open(config.clone()),
         lessor_raft::open_with_group(config.clone()),
         lessor_raft::open_with_backend(config.clone(), |store| store),
-        lessor_raft::open_with_backend(config, move |store| wrap(store)),
+        lessor_raft::open_with_backend(config, wrap),
     );
 }
 

@@ -26,7 +26,7 @@ async fn beside_a_lease(server: &Server, abuse: impl Future<Output = ()>) {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         assert_timely(false, "a renew of the bystander has failed");
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
