@@ -3,7 +3,7 @@
 use lessor::RequestError;
 use lessor::driver::CallError;
 
-use crate::key_space::{MAX_DEPTH, MAX_NESTED_OPERATIONS, MAX_RESPONSE_BYTES};
+use crate::limits::{MAX_DEPTH, MAX_NESTED_OPERATIONS, MAX_READ_BYTES, MAX_WRITE_BYTES};
 use crate::proto::store::reply::Refusal;
 
 /// Why a request failed. Only after [`Timeout`](Self::Timeout) and [`Stopped`](Self::Stopped) may a write have been
@@ -40,8 +40,8 @@ pub enum Error {
     NoSpace,
     #[error(
         "etcdserver: request reads over {} MiB ({} MiB if it writes), or visits too many keys; set a limit or split it",
-        MAX_RESPONSE_BYTES >> 20,
-        MAX_RESPONSE_BYTES >> 23
+        MAX_READ_BYTES >> 20,
+        MAX_WRITE_BYTES >> 20
     )]
     TooExpensive,
     #[error("etcdserver: too many requests")]

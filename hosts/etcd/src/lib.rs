@@ -31,11 +31,14 @@
 
 mod error;
 mod key_space;
+mod limits;
 mod node;
 pub mod proto;
 mod store;
 mod watches;
 
 pub use self::error::Error;
+#[doc(hidden)]
+pub use self::limits::{NodeLimits, StoreLimits};
 pub use self::node::{Node, Settings, Usage};
 pub use self::store::{KeyStore, Replica, with_tables};

@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use prost::Message as _;
 
+use crate::NodeLimits;
 use crate::key_space::{KeyRange, View};
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
@@ -15,11 +16,8 @@ use crate::proto::mvccpb::Event;
 
 /// The watch ID of a response that is for no single watch.
 const ALL: i64 = -1;
-/// For the watches of one stream: each counts its keys and `WATCH_BYTES`.
-const MAX_STREAM_BYTES: usize = 8 << 20;
+/// What a watch counts towards the limit of its stream, besides its keys.
 const WATCH_BYTES: usize = 256;
-/// A poll passes over about so many changes.
-const CHANGES_PER_POLL: usize = 10_000;
 
 pub(crate) struct Watches {
     watches: BTreeMap<i64, Watch>,
@@ -29,6 +27,7 @@ pub(crate) struct Watches {
     served_last: Option<i64>,
     wants_progress: bool,
     batch_bytes: usize,
+    limits: NodeLimits,
     ready: VecDeque<WatchResponse>,
 }
 
@@ -61,7 +60,7 @@ enum Progress {
 
 impl Watches {
     /// A response ends with the revision at which it reaches `batch_bytes`.
-    pub(crate) fn new(batch_bytes: usize) -> Self {
+    pub(crate) fn new(batch_bytes: usize, limits: NodeLimits) -> Self {
         let (watches, ready) = Default::default();
         Self {
             watches,
@@ -70,6 +69,7 @@ impl Watches {
             served_last: None,
             wants_progress: false,
             batch_bytes,
+            limits,
             ready,
         }
     }
@@ -119,7 +119,7 @@ impl Watches {
 
     /// Moves watches towards the view's revision, until one has a response.
     pub(crate) fn advance(&mut self, view: View<'_>) -> Polled {
-        let mut budget = CHANGES_PER_POLL;
+        let mut budget = self.limits.changes_per_poll;
         let after = self.served_last.map_or(Bound::Unbounded, Bound::Excluded);
         for turn in [(after, Bound::Unbounded), (Bound::Unbounded, Bound::Unbounded)] {
             for (&watch_id, watch) in self.watches.range_mut(turn) {
@@ -153,8 +153,8 @@ impl Watches {
         if KeyRange::new(&request.key, &request.range_end).is_empty() {
             return Err("mvcc: watcher range is empty".to_owned());
         }
-        if self.bytes + size_of(&request) > MAX_STREAM_BYTES {
-            let (count, limit) = (self.watches.len(), MAX_STREAM_BYTES >> 20);
+        if self.bytes + size_of(&request) > self.limits.stream_bytes {
+            let (count, limit) = (self.watches.len(), self.limits.stream_bytes >> 20);
             return Err(format!(
                 "the {count} watches of this stream take {limit} MiB; cancel some, or open another"
             ));

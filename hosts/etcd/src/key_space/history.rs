@@ -6,6 +6,7 @@ use std::sync::Arc;
 use prost::Message as _;
 
 use super::KeyRange;
+use crate::StoreLimits;
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 
@@ -58,10 +59,6 @@ impl Version {
 /// members must agree on it.
 const VERSION_OVERHEAD: u64 = 256;
 
-/// How far back from the last change, and for how many bytes, events outlast their compaction.
-const RECENT_CHANGES: usize = 4_096;
-const RECENT_BYTES: usize = 4 << 20;
-
 pub(crate) struct History {
     /// Oldest first, never empty.
     keys: BTreeMap<Key, VecDeque<Version>>,
@@ -73,15 +70,19 @@ pub(crate) struct History {
     /// All events from a revision up to `compacted`. One commit can hold writes and their compaction, and watches that
     /// were current must not miss those. Local to this member, and outside the quota.
     just_compacted: (i64, Vec<Event>),
-
     total_bytes: u64,
+    limits: StoreLimits,
 }
 
 impl History {
-    pub(crate) fn new(compacted: i64) -> Self {
+    pub(crate) fn new(compacted: i64, limits: StoreLimits) -> Self {
         let (keys, changes, live) = Default::default();
         let just_compacted = (compacted, Vec::new());
-        Self { keys, changes, live, compacted, just_compacted, total_bytes: 0 }
+        Self { keys, changes, live, compacted, just_compacted, total_bytes: 0, limits }
+    }
+
+    pub(crate) fn limits(&self) -> StoreLimits {
+        self.limits
     }
 
     /// A compaction keeps the changes of its revision, so the last one always remains.
@@ -243,9 +244,10 @@ impl History {
     }
 
     fn recent_events(&self, until: i64) -> (i64, Vec<Event>) {
+        let StoreLimits { recent_changes, recent_bytes, .. } = self.limits;
         let (mut from, mut events, mut bytes) = (self.compacted, Vec::new(), 0);
         for (index, (at, key)) in self.changes.range(..self.first_change(until)).enumerate().rev() {
-            if bytes > RECENT_BYTES || self.changes.len() - index > RECENT_CHANGES {
+            if bytes > recent_bytes || self.changes.len() - index > recent_changes {
                 from = at.revision + 1;
                 break;
             }

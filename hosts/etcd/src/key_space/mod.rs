@@ -9,8 +9,9 @@ use self::history::Position;
 pub(crate) use self::history::{History, Key, Version};
 pub(crate) use self::key_range::KeyRange;
 pub(crate) use self::txn::read;
-pub(crate) use self::validation::{MAX_DEPTH, MAX_NESTED_OPERATIONS, validate, validate_put};
+pub(crate) use self::validation::{validate, validate_put};
 pub(crate) use self::view::{Budget, View};
+use crate::StoreLimits;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{Member, TxnRequest, TxnResponse};
 use crate::proto::header_at;
@@ -31,7 +32,6 @@ const FORMAT: u32 = 1;
 /// The request of the lease by which nodes get a read index. It never ends, and is hidden from clients.
 pub(crate) const READ_INDEX: lessor::RequestId =
     lessor::RequestId(u64::from_be_bytes(*b"readindx"));
-pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// What a lease counts towards the quota.
 const LEASE_BYTES: u64 = 128;
 /// Old versions get one part in so many of the quota.
@@ -50,16 +50,27 @@ pub(crate) struct KeySpace {
 }
 
 impl KeySpace {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(limits: StoreLimits) -> Self {
         let (leases, members, rows) = Default::default();
-        Self { history: History::new(-1), leases, cluster_id: 0, members, refused_at: None, rows }
+        Self {
+            history: History::new(-1, limits),
+            leases,
+            cluster_id: 0,
+            members,
+            refused_at: None,
+            rows,
+        }
     }
 
     /// Reads all rows, in their order.
-    pub(crate) fn load(mut rows: &[u8], leases: BTreeSet<i64>) -> Result<Self, String> {
+    pub(crate) fn load(
+        mut rows: &[u8],
+        leases: BTreeSet<i64>,
+        limits: StoreLimits,
+    ) -> Result<Self, String> {
         let corrupt =
             |error| format!("a row of the key space is corrupt ({error}); restore a backup");
-        let mut space = Self { leases, ..Self::new() };
+        let mut space = Self { leases, ..Self::new(limits) };
         if rows.is_empty() {
             space.save_meta();
         }
@@ -247,7 +258,7 @@ impl KeySpace {
             ));
         }
         (self.history, self.cluster_id, self.members) =
-            (History::new(compacted), cluster_id, members);
+            (History::new(compacted, self.history.limits()), cluster_id, members);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::NodeLimits;
 use crate::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 
 const QUOTA: u64 = 32 << 10;
@@ -30,6 +31,10 @@ fn run(space: &mut KeySpace, requests: impl IntoIterator<Item = Request>) -> Ref
     space.handle_command(Kind::Txn(txn(requests)), QUOTA).refusal()
 }
 
+fn load(rows: &[u8], leases: BTreeSet<i64>) -> Result<KeySpace, String> {
+    KeySpace::load(rows, leases, StoreLimits::default())
+}
+
 #[derive(Default)]
 struct Table(BTreeMap<(i64, u32), Row>);
 
@@ -53,7 +58,7 @@ impl Table {
 /// A member that restarts or installs a snapshot must decide as the others do, also on the quota and on compaction.
 #[test]
 fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
-    let (mut space, mut table) = (KeySpace::load(&[], BTreeSet::new()).unwrap(), Table::default());
+    let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
     table.write(&space.take_rows());
     let (mut random, mut refusals) = (1_u32, BTreeSet::new());
     let mut below = |bound: u16| {
@@ -61,7 +66,7 @@ fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
         u16::try_from(random >> 16).unwrap() % bound
     };
     for _ in 0..3_000 {
-        let mut loaded = KeySpace::load(&table.read(), space.leases.clone()).unwrap();
+        let mut loaded = load(&table.read(), space.leases.clone()).unwrap();
         let (choice, key, lease) = (below(20), below(40).to_string(), i64::from(below(3)));
         let command = match below(12) {
             0 => Kind::Compact(CompactionRequest {
@@ -103,7 +108,7 @@ fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
 
 #[test]
 fn a_full_key_space_refuses_only_growth() {
-    let mut space = KeySpace::new();
+    let mut space = KeySpace::new(StoreLimits::default());
     assert_eq!(run(&mut space, [put("a", 20_000, 0), put("b", 10_000, 0)]), Refusal::None);
     assert_eq!(run(&mut space, [delete("b", ""), put("c", 11_000, 0)]), Refusal::NoSpace);
     assert!(
@@ -118,7 +123,7 @@ fn a_full_key_space_refuses_only_growth() {
 
 #[test]
 fn a_transaction_with_too_large_a_response_changes_nothing() {
-    let mut space = KeySpace::new();
+    let mut space = KeySpace::new(StoreLimits::default());
     let get = Request::RequestRange(RangeRequest { key: "a".into(), ..RangeRequest::default() });
     let large = txn([put("a", 1 << 20, 0)].into_iter().chain(vec![get; 64]));
     assert_eq!(space.handle_command(Kind::Txn(large), 1 << 30).refusal(), Refusal::TooExpensive);
@@ -130,9 +135,9 @@ fn a_transaction_with_too_large_a_response_changes_nothing() {
 
 #[test]
 fn keys_whose_lease_ended_without_this_host_are_deleted_on_load() {
-    let mut space = KeySpace::load(&[], [7].into()).unwrap();
+    let mut space = load(&[], [7].into()).unwrap();
     run(&mut space, [put("a", 1, 7), put("b", 1, 0)]);
-    let loaded = KeySpace::load(&space.take_rows(), BTreeSet::new()).unwrap();
+    let loaded = load(&space.take_rows(), BTreeSet::new()).unwrap();
     assert_eq!((loaded.history.revision(), loaded.history.live_keys()), (3, 1));
 }
 
@@ -144,20 +149,24 @@ fn a_newer_format_is_refused() {
         Position::default(),
         Some(Meta { format: 2, ..Meta::default() }.encode_to_vec()),
     );
-    assert!(KeySpace::load(&rows, BTreeSet::new()).err().unwrap().contains("format 2"));
+    assert!(load(&rows, BTreeSet::new()).err().unwrap().contains("format 2"));
 }
 
 #[test]
 fn transactions_are_limited_in_length_depth_and_size() {
+    let limits = NodeLimits::default();
     let puts = |count: usize, prefix: usize| {
         txn((0..count).map(|key| put(&format!("{prefix}/{key}"), 0, 0)))
     };
     let nested = |depth| (1..depth).fold(puts(1, 0), |inner, _| Request::RequestTxn(inner).into());
     let wide = |count| txn((0..count).map(|prefix| Request::RequestTxn(puts(63, prefix))));
-    assert_eq!([puts(128, 0), nested(16), wide(16)].map(|txn| validate(&txn)), [Ok(()); 3]);
-    assert_eq!(validate(&puts(129, 0)), Err(crate::Error::TooManyOperations));
     assert_eq!(
-        [nested(17), wide(17)].map(|txn| validate(&txn)),
+        [puts(128, 0), nested(16), wide(16)].map(|txn| validate(&txn, &limits)),
+        [Ok(()); 3]
+    );
+    assert_eq!(validate(&puts(129, 0), &limits), Err(crate::Error::TooManyOperations));
+    assert_eq!(
+        [nested(17), wide(17)].map(|txn| validate(&txn, &limits)),
         [Err(crate::Error::TooComplex); 2]
     );
 }
@@ -168,7 +177,8 @@ fn a_current_watch_gets_the_events_that_are_compacted_before_its_next_poll() {
     use crate::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
     use crate::watches::{Polled, Watches};
 
-    let (mut space, mut watches) = (KeySpace::new(), Watches::new(1 << 20));
+    let (mut space, mut watches) =
+        (KeySpace::new(StoreLimits::default()), Watches::new(1 << 20, NodeLimits::default()));
     let mut watch = |space: &KeySpace, start_revision: Option<i64>| {
         let view = View { history: &space.history, revision: space.history.revision() };
         if let Some(start_revision) = start_revision {
@@ -194,7 +204,7 @@ fn a_current_watch_gets_the_events_that_are_compacted_before_its_next_poll() {
 
 #[test]
 fn the_lease_for_read_indexes_takes_no_key() {
-    let (mut space, lease) = (KeySpace::new(), READ_INDEX.lease().get());
+    let (mut space, lease) = (KeySpace::new(StoreLimits::default()), READ_INDEX.lease().get());
     space.handle_granted(lease);
     assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
 }

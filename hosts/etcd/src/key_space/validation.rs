@@ -3,19 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::KeyRange;
-use crate::Error;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use crate::{Error, NodeLimits};
 
-/// The longest list of a transaction. A nested one has what its parent's longest list leaves.
-const MAX_OPERATIONS: usize = 128;
-pub(crate) const MAX_DEPTH: usize = 16;
-/// Operations and comparisons over all levels and branches.
-pub(crate) const MAX_NESTED_OPERATIONS: usize = 1_024;
-
-pub(crate) fn validate(txn: &TxnRequest) -> Result<(), Error> {
-    validate_level(txn, MAX_OPERATIONS, MAX_DEPTH, &mut 0)?;
+pub(crate) fn validate(txn: &TxnRequest, limits: &NodeLimits) -> Result<(), Error> {
+    let mut remaining = limits.nested_operations;
+    validate_level(txn, limits.operations, limits.depth, &mut remaining)?;
     Writes::of(&txn.success).and(Writes::of(&txn.failure)).map(drop)
 }
 
@@ -29,12 +24,13 @@ fn validate_level(
     txn: &TxnRequest,
     allowed: usize,
     depth: usize,
-    total: &mut usize,
+    remaining: &mut usize,
 ) -> Result<(), Error> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     require(longest <= allowed, Error::TooManyOperations)?;
-    *total += txn.compare.len() + txn.success.len() + txn.failure.len();
-    require(depth > 0 && *total <= MAX_NESTED_OPERATIONS, Error::TooComplex)?;
+    let count = txn.compare.len() + txn.success.len() + txn.failure.len();
+    require(depth > 0 && count <= *remaining, Error::TooComplex)?;
+    *remaining -= count;
     require(txn.compare.iter().all(|compare| !compare.key.is_empty()), Error::EmptyKey)?;
     txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.request {
         Some(Request::RequestRange(range)) => {
@@ -48,7 +44,7 @@ fn validate_level(
             require(!delete.key.is_empty(), Error::EmptyKey)
         }
         Some(Request::RequestTxn(nested)) => {
-            validate_level(nested, allowed - longest, depth - 1, total)
+            validate_level(nested, allowed - longest, depth - 1, remaining)
         }
         None => Err(Error::KeyNotFound),
     })

@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
+use super::KeyRange;
 use super::history::{History, Key, Version};
-use super::{KeyRange, MAX_RESPONSE_BYTES};
+use crate::NodeLimits;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{Compare, RangeRequest, RangeResponse};
@@ -26,10 +27,12 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Little enough to run on an async thread.
-    pub(crate) const SMALL: Self = Self { keys: 2_000, bytes: 2 << 20 };
+    pub(crate) fn small(limits: &NodeLimits) -> Self {
+        Self { keys: limits.small_read_keys, bytes: limits.small_read_bytes }
+    }
 
-    pub(crate) fn full(history: &History) -> Self {
-        Self { keys: history.indexed_keys() * 4 + 1_000_000, bytes: MAX_RESPONSE_BYTES }
+    pub(crate) fn full(history: &History, bytes: usize) -> Self {
+        Self { keys: history.indexed_keys() * 4 + history.limits().spare_visits, bytes }
     }
 
     pub(crate) fn visit(&mut self) -> Result<(), Refusal> {
@@ -37,9 +40,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Every member builds the response of a write, and keeps it until its commit ends.
     pub(crate) fn for_write(history: &History) -> Self {
-        Self { bytes: MAX_RESPONSE_BYTES / 8, ..Self::full(history) }
+        Self::full(history, history.limits().write_bytes)
     }
 
     pub(crate) fn send(&mut self, found: KeyValue) -> Result<KeyValue, Refusal> {

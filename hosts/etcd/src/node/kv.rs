@@ -1,6 +1,6 @@
 //! The KV service.
 
-use super::{APPLY_TIMEOUT, Node};
+use super::Node;
 use crate::Error;
 use crate::key_space::{self, Budget, validate, validate_put};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -43,7 +43,8 @@ impl Node {
 
     /// Runs a transaction. One that only reads does not enter the log.
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
-        validate(&request)?;
+        let limits = *self.limits();
+        validate(&request, &limits)?;
         let ranges = request.success.iter().chain(&request.failure).map(|operation| {
             let Some(Request::RequestRange(range)) = &operation.request else { return None };
             Some(range.serializable)
@@ -53,7 +54,7 @@ impl Node {
         };
         if serializable.into_iter().min() == Some(true) {
             self.catch_up().await?;
-        } else if self.wait_for_index(self.read_index().await?, APPLY_TIMEOUT).await
+        } else if self.wait_for_index(self.read_index().await?, limits.apply_timeout).await
             == Err(Error::Lagging)
         {
             // The log allows a smaller response, but another member may serve this one.
@@ -62,11 +63,11 @@ impl Node {
                 if error == Error::TooExpensive { Error::Lagging } else { error }
             });
         }
-        let mut budget = Budget::SMALL;
+        let mut budget = Budget::small(&limits);
         let mut result = self.read(|view, _| key_space::read(view, &request, &mut budget)).await?;
         if result == Err(Refusal::TooExpensive) {
             let full = self.read_large(move |view, _| {
-                key_space::read(view, &request, &mut Budget::full(view.history))
+                key_space::read(view, &request, &mut Budget::full(view.history, limits.read_bytes))
             });
             result = full.await?;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, Request, Response, Ttl};
 
-use super::{APPLY_TIMEOUT, Node};
+use super::Node;
 use crate::Error;
 use crate::key_space::READ_INDEX;
 use crate::proto::etcdserverpb::{
@@ -35,7 +35,8 @@ impl Node {
         let index = self.retry_write(|| self.0.handle.revoke(id)).await?;
         // Only the replica knows the revision. If it lags, the revoke has still succeeded.
         if self.0.replica.applied() < index {
-            let _ = self.0.handle.executor().timeout(APPLY_TIMEOUT, self.sync()).await;
+            let _ =
+                self.0.handle.executor().timeout(self.limits().apply_timeout, self.sync()).await;
         }
         let ended =
             self.0.replica.ended_at(request.id).filter(|_| self.0.replica.applied() >= index);

@@ -17,9 +17,6 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-/// Of the lease that a request without one gets, in seconds.
-const DEFAULT_TTL: i64 = 60;
-
 impl Node {
     /// Waits for a lock. If the future is dropped, it leaves the queue.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
@@ -40,7 +37,7 @@ impl Node {
         value: Vec<u8>,
     ) -> Result<Held, Error> {
         if lease == 0 {
-            lease = self.grant(LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+            lease = self.grant(LeaseGrantRequest { ttl: self.limits().lock_ttl, id: 0 }).await?.id;
         }
         let (queue, sign) = (Queue::new(name), if lease < 0 { "-" } else { "" });
         let key = [&queue.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();

@@ -15,7 +15,7 @@ use crate::key_space::{Budget, KeyRange, KeySpace, READ_INDEX, View};
 use crate::proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use crate::proto::store::command::Kind;
 use crate::proto::store::{Command, Reply};
-use crate::{Error, Replica};
+use crate::{Error, NodeLimits, Replica};
 
 mod cluster;
 mod election;
@@ -40,6 +40,8 @@ pub struct Settings {
     /// How many large reads run at a time on tokio's blocking threads. With 0 they run in the caller's task, as they
     /// must under the simulator. Default 0.
     pub blocking_reads: usize,
+    #[doc(hidden)]
+    pub limits: NodeLimits,
 }
 
 impl Default for Settings {
@@ -50,6 +52,7 @@ impl Default for Settings {
             progress_interval: Duration::from_secs(600),
             watch_batch_bytes: 1 << 20,
             blocking_reads: 0,
+            limits: NodeLimits::default(),
         }
     }
 }
@@ -119,7 +122,11 @@ impl Node {
     ///
     /// [`Error::Lagging`] if the leader responds, but this member does not catch up.
     pub async fn sync(&self) -> Result<(), Error> {
-        self.wait_for_index(self.read_index().await?, REQUEST_TIMEOUT).await
+        self.wait_for_index(self.read_index().await?, self.limits().request_timeout).await
+    }
+
+    fn limits(&self) -> &NodeLimits {
+        &self.0.settings.limits
     }
 
     fn header_at(&self, revision: i64) -> Option<ResponseHeader> {
@@ -162,7 +169,11 @@ impl Node {
 
     /// A read that may have to wait for a commit.
     async fn read<T>(&self, read: impl FnOnce(View<'_>, &KeySpace) -> T) -> Result<T, Error> {
-        let read = self.0.handle.executor().timeout(REQUEST_TIMEOUT, self.0.replica.read(read));
+        let read = self
+            .0
+            .handle
+            .executor()
+            .timeout(self.limits().request_timeout, self.0.replica.read(read));
         read.await.unwrap_or(Err(Error::Lagging))
     }
 
@@ -178,7 +189,7 @@ impl Node {
             .0
             .handle
             .executor()
-            .timeout(REQUEST_TIMEOUT, self.0.blocking_reads.clone().acquire_owned());
+            .timeout(self.limits().request_timeout, self.0.blocking_reads.clone().acquire_owned());
         let (turn, replica) = (turn.await.ok_or(Error::TooManyRequests)?, self.0.replica.clone());
         TokioRuntime::new().run_blocking(move || (replica.read_blocking(read), turn).0).await
     }
@@ -190,7 +201,7 @@ impl Node {
         read: impl Fn(View<'_>) -> T + Send + Sync + 'static,
     ) -> Result<T, Error> {
         let is_small = |view: View<'_>| {
-            let mut budget = Budget::SMALL;
+            let mut budget = Budget::small(self.limits());
             view.history.scan(range, view.revision).all(|_| budget.visit().is_ok())
         };
         match self.read(|view, _| is_small(view).then(|| read(view))).await? {
@@ -200,7 +211,7 @@ impl Node {
     }
 
     async fn propose(&self, kind: Kind) -> Result<TxnResponse, Error> {
-        if kind.encoded_len() > Self::MAX_REQUEST_BYTES {
+        if kind.encoded_len() > self.limits().request_bytes {
             return Err(Error::RequestTooLarge);
         }
         let command = Command { kind: Some(kind), quota: self.0.settings.quota };
@@ -235,7 +246,7 @@ impl Node {
         F: Future<Output = Result<T, CallError>>,
     {
         let executor = self.0.handle.executor();
-        let deadline = executor.now().saturating_add(REQUEST_TIMEOUT);
+        let deadline = executor.now().saturating_add(self.limits().request_timeout);
         loop {
             match call().await.map_err(|error| Error::of_call(&error)) {
                 Err(error) if retried.contains(&error) && executor.now() < deadline => {
@@ -253,7 +264,4 @@ impl fmt::Debug for Node {
     }
 }
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 const BACKOFF: Duration = Duration::from_millis(50);
-/// A member that has not applied a committed entry after this time leaves the request to the leader.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(1);

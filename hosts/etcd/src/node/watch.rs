@@ -23,7 +23,7 @@ impl Node {
         let stream = WatchStream {
             node: self.clone(),
             requests: requests.boxed().fuse(),
-            watches: Watches::new(self.0.settings.watch_batch_bytes),
+            watches: Watches::new(self.0.settings.watch_batch_bytes, *self.limits()),
             progress_at: self.next_progress(),
         };
         stream::try_unfold(

@@ -33,8 +33,8 @@ impl<B: Backend> KeyStore<B> {
 
     /// Replaces the replica by what is stored. Readers keep the old one until the new one is complete.
     fn reload(&mut self, applied: LogIndex, leases: BTreeSet<i64>) -> Result<(), BackendError> {
-        let loaded =
-            KeySpace::load(&self.inner.host_state()?, leases).map_err(BackendError::other)?;
+        let loaded = KeySpace::load(&self.inner.host_state()?, leases, self.replica.limits())
+            .map_err(BackendError::other)?;
         let mut space = self.replica.lock();
         let _old = std::mem::replace(&mut *space, loaded);
         self.replica.forget_ended();

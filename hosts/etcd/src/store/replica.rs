@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard, TryLockError}
 use lessor::LogIndex;
 use tokio::sync::Notify;
 
-use crate::Error;
 use crate::key_space::{KeySpace, View};
+use crate::{Error, StoreLimits};
 
 /// A member's copy of the key space. One [`KeyStore`](super::KeyStore) writes it, and [`Node`](crate::Node)s read it.
 /// They see a revision only after its commit.
@@ -28,16 +28,21 @@ struct Shared {
     changed: Notify,
     /// `revision` rose. Apart, so that grants wake no watcher.
     revised: Notify,
+    limits: StoreLimits,
 }
-
-const ENDED_LEASES: usize = 4_096;
 
 impl Replica {
     /// An empty replica, for one store.
     #[must_use]
     pub fn new() -> Self {
+        Self::with_limits(StoreLimits::default())
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limits(limits: StoreLimits) -> Self {
         Self(Arc::new(Shared {
-            space: RwLock::new(KeySpace::new()),
+            space: RwLock::new(KeySpace::new(limits)),
             applied: AtomicU64::new(0),
             revision: AtomicI64::new(1),
             cluster_id: AtomicU64::new(0),
@@ -45,6 +50,7 @@ impl Replica {
             ended: Mutex::default(),
             changed: Notify::new(),
             revised: Notify::new(),
+            limits,
         }))
     }
 
@@ -121,6 +127,10 @@ impl Replica {
         if self.0.is_closed.load(Ordering::Acquire) { Err(Error::Stopped) } else { Ok(()) }
     }
 
+    pub(super) fn limits(&self) -> StoreLimits {
+        self.0.limits
+    }
+
     pub(super) fn lock(&self) -> RwLockWriteGuard<'_, KeySpace> {
         self.0.space.write().expect("a panic in a commit ends the engine")
     }
@@ -133,7 +143,7 @@ impl Replica {
 
     pub(super) fn note_ended(&self, lease: i64, revision: i64) {
         let mut ended = self.0.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        if ended.len() == ENDED_LEASES {
+        if ended.len() == self.0.limits.ended_leases {
             ended.pop_front();
         }
         ended.push_back((lease, revision));
