@@ -68,7 +68,8 @@ impl Watches {
             next_id: 0,
             served_last: None,
             wants_progress: false,
-            batch_bytes,
+            // An empty response must not count as full, or no watch would move.
+            batch_bytes: batch_bytes.max(1),
             limits,
             ready,
         }

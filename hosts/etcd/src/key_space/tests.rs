@@ -208,3 +208,22 @@ fn the_lease_for_read_indexes_takes_no_key() {
     space.handle_granted(lease);
     assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
 }
+
+#[test]
+fn a_watch_with_a_batch_size_of_zero_gets_a_revision_at_a_time() {
+    use crate::proto::etcdserverpb::WatchCreateRequest;
+    use crate::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
+    use crate::watches::{Polled, Watches};
+
+    let mut space = KeySpace::new(StoreLimits::default());
+    let mut watches = Watches::new(0, NodeLimits::default());
+    let request =
+        WatchCreateRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
+    watches.handle_request(1, CreateRequest(request));
+    for key in ["a", "z", "a"] {
+        run(&mut space, [put(key, 1, 0)]);
+    }
+    while watches.advance(View { history: &space.history, revision: 4 }) == Polled::Responded {}
+    let responses = std::iter::from_fn(|| watches.poll_response()).filter(|it| !it.created);
+    assert_eq!(Vec::from_iter(responses.map(|it| it.events.len())), [1, 1]);
+}

@@ -57,10 +57,11 @@ impl Node {
         } else if self.wait_for_index(self.read_index().await?, limits.apply_timeout).await
             == Err(Error::Lagging)
         {
-            // The log allows a smaller response, but another member may serve this one.
+            // The log allows a smaller request and response, but another member may serve this one.
             let response = self.propose(Kind::Txn(request)).await;
             return response.map_err(|error| {
-                if error == Error::TooExpensive { Error::Lagging } else { error }
+                let is_too_large = matches!(error, Error::RequestTooLarge | Error::TooExpensive);
+                if is_too_large { Error::Lagging } else { error }
             });
         }
         let mut budget = Budget::small(&limits);
@@ -86,4 +87,29 @@ fn only(mut txn: TxnResponse) -> (Option<ResponseHeader>, Response) {
         txn.header,
         txn.responses.pop().and_then(|only| only.response).expect("an operation has a response"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use lessor::backend::MemoryBackend;
+    use lessor::driver::{Driver, LocalLog, TokioRuntime};
+
+    use super::*;
+    use crate::{Replica, Settings};
+
+    #[tokio::test]
+    async fn a_lagging_member_does_not_call_a_large_read_invalid() {
+        let (config, store) = (lessor::Config::default(), MemoryBackend::new());
+        let opened = Driver::open(&config, TokioRuntime::new(), store, LocalLog::new());
+        let (handle, driver) = opened.await.unwrap();
+        tokio::spawn(driver.run());
+        let mut settings = Settings::default();
+        settings.limits.apply_timeout = Duration::ZERO;
+        // No store writes this replica, so it lags for ever.
+        let node = Node::new(handle, Replica::new(), settings);
+        let request = RangeRequest { key: vec![1; Node::MAX_REQUEST_BYTES], ..Default::default() };
+        assert_eq!(node.range(request).await, Err(Error::Lagging));
+    }
 }
