@@ -87,6 +87,37 @@ coverage seeds="500":
     llvm-cov-19 report "${what[@]}"
     echo "line by line: $folder/html/index.html"
 
+# The test is instrumented too, since the crate's generic and async functions are compiled into it.
+# which regions of lessor-etcd its simulation enters, generated code aside (docs/ETCD.md)
+coverage-etcd seeds="100":
+    #!/usr/bin/env bash
+    set -euo pipefail
+    command -v llvm-cov-19 >/dev/null || {
+        echo "llvm-cov-19 is missing; run: apt-get install llvm-19" >&2
+        exit 1
+    }
+    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/coverage-etcd")
+    export RUSTC_WORKSPACE_WRAPPER=$folder/instrument
+    mkdir -p "$folder"
+    cat >"$RUSTC_WORKSPACE_WRAPPER" <<'END'
+    #!/usr/bin/env bash
+    case " $* " in
+    *" --crate-name lessor_etcd "* | *" --crate-name simulation "*) exec "$@" -C instrument-coverage -C opt-level=0 ;;
+    *) exec "$@" ;;
+    esac
+    END
+    chmod +x "$RUSTC_WORKSPACE_WRAPPER"
+    simulation=(cargo test --locked --package lessor-etcd --test simulation --target-dir "$folder")
+    program=$("${simulation[@]}" --no-run --message-format json-render-diagnostics |
+        sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
+    rm -f "$folder"/*.profraw
+    LLVM_PROFILE_FILE="$folder/%p.profraw" LESSOR_SIM_SEEDS={{ seeds }} "${simulation[@]}" the_key_space
+    llvm-profdata-19 merge -sparse "$folder"/*.profraw -o "$folder/all.profdata"
+    what=("$program" -instr-profile "$folder/all.profdata" hosts/etcd/src)
+    llvm-cov-19 show "${what[@]}" -format html -output-dir "$folder/html"
+    llvm-cov-19 report "${what[@]}"
+    echo "line by line: $folder/html/index.html"
+
 # runs the fuzz targets for FUZZ_SECONDS each, 60 by default, on the nightly toolchain (docs/TESTING.md)
 fuzz-targets:
     lessor/fuzz/run
@@ -153,7 +184,7 @@ bench-cluster:
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
 
-# injects known bugs of etcd's watches, and fails unless the simulation finds each (docs/ETCD.md)
+# injects the etcd host's known bugs, and fails unless the simulation finds each (docs/ETCD.md)
 etcd-bugs:
     hosts/etcd/bugs/run
 

@@ -1,40 +1,48 @@
-//! The key space, watches and locks on a simulated Raft cluster. `LESSOR_SIM_SEEDS=5000` runs more seeds.
+//! The whole API on a simulated Raft cluster. `LESSOR_SIM_SEEDS=5000` runs more seeds.
 //!
-//! A model follows the members' transactions in log order, and every response is compared with it. Each client runs
-//! its own [`Node`] on one member's replica, so a client's pause stands for that of a server's task.
+//! The [`Model`] runs the [`spec`] on the members' transactions in log order, and the [`checkers`] compare every
+//! response with the states that it had during the call. Each client runs its own `Node` on one member's replica, so a
+//! client's pause stands for that of a server's task.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lessor::MemberId;
-use lessor_etcd::{Node, Replica, Settings, with_tables};
+use lessor::{Instant, MemberId};
+use lessor_etcd::with_tables;
 use lessor_sim::Simulation;
 
+use self::client::{Client, Profile};
+use self::clients::{auditor, locker, observer, watcher, writer};
 use self::model::Model;
-use self::property::{Property, Violation};
+use self::property::Property;
 use self::store::ObservedStore;
 
-mod locker;
+mod checkers;
+mod client;
+mod clients;
+mod connection;
 mod model;
 mod property;
+mod requests;
+mod spec;
 mod store;
-mod watch_checker;
-mod watcher;
-mod writer;
+
+const MEMBERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
+const DURATION: Duration = Duration::from_secs(24);
+/// The simulator injects faults in the first two thirds of a run. The audit has the rest.
+const FAULTY: Duration = Duration::from_secs(DURATION.as_secs() * 2 / 3);
 
 #[test]
 fn the_key_space_keeps_its_properties() {
     let mut simulation = Simulation::new(State::default)
-        .store(with_tables, |state, member, inner| {
-            let replica = Replica::new();
-            state.replicas.insert(member, replica.clone());
-            ObservedStore::new(inner, replica, state.model.clone())
-        })
-        .clients(["writer-1", "writer-2"], writer::run)
-        .clients(["watcher-1", "watcher-2"], watcher::run)
-        .clients(["locker-1", "locker-2"], locker::run);
+        .store(with_tables, |state, member, inner| ObservedStore::new(inner, member, &state.model))
+        .clients(["writer-1", "writer-2"], async |it| writer::run(&Client::new(it)).await)
+        .clients(["watcher-1", "watcher-2"], async |it| watcher::run(&Client::new(it)).await)
+        .clients(["locker-1", "locker-2"], async |it| locker::run(&Client::new(it)).await)
+        .client("observer", async |it| observer::run(&Client::new(it)).await)
+        .client("auditor", async |it| auditor::run(&Client::new(it)).await);
     for property in Property::ALL {
         let holds = move |state: &State| {
             lock(&state.model).broken.as_ref().is_none_or(|it| it.0 != property)
@@ -42,80 +50,36 @@ fn the_key_space_keeps_its_properties() {
         simulation = simulation.invariant(&format!("{property:?}"), holds);
     }
     simulation
-        .finally("Progress", |state| state.writes > 0 && state.events > 0 && state.locks > 0)
-        .duration(Duration::from_secs(18))
-        .seeds(0..16)
+        .finally("Progress", |state| !state.started.is_empty() && state.pending.is_empty())
+        .duration(DURATION)
+        .seeds(0..5)
         .run();
 }
 
 #[derive(Default)]
 struct State {
-    /// Of each member's latest process.
-    replicas: BTreeMap<MemberId, Replica>,
     model: Arc<Mutex<Model>>,
-    writes: u64,
-    events: u64,
-    locks: u64,
+    /// When each client first ran, on its own clock.
+    started: BTreeMap<String, Instant>,
+    /// Drawn by the first client.
+    profile: Option<Profile>,
+    /// What must still happen before the run ends, by who waits for it.
+    pending: BTreeMap<String, &'static str>,
 }
 
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self { writes, events, locks, .. }, model) = (self, lock(&self.model));
-        write!(
-            f,
-            "revision {}, {writes} writes, {events} events, {locks} locks",
-            model.revision()
-        )?;
-        model.broken.iter().try_for_each(|Violation(_, what)| write!(f, ": {what}"))
+        let model = lock(&self.model);
+        write!(f, "revision {}", model.latest().revision())?;
+        match &model.broken {
+            Some(violation) => write!(f, ": {violation}"),
+            None => {
+                self.pending.iter().try_for_each(|(who, what)| write!(f, "; {who} awaits {what}"))
+            }
+        }
     }
 }
 
 fn lock(model: &Mutex<Model>) -> MutexGuard<'_, Model> {
     model.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
-type Client = lessor_sim::Client<State>;
-
-fn below(client: &Client, bound: i64) -> i64 {
-    (client.handle().executor().random() >> 1).cast_signed() % bound
-}
-
-fn pick<T: Clone>(client: &Client, choices: &[T]) -> T {
-    choices[usize::try_from(below(client, choices.len().try_into().unwrap())).unwrap()].clone()
-}
-
-fn millis(client: &Client, bound: i64) -> Duration {
-    Duration::from_millis(below(client, bound).unsigned_abs())
-}
-
-/// A node on any member's replica, even one that is cut off or has stopped.
-async fn connect(client: &Client) -> Node {
-    loop {
-        client.sleep(millis(client, 100)).await;
-        let member = MemberId(below(client, 3).unsigned_abs() + 1);
-        if let Some(replica) = client.state(|state| state.replicas.get(&member).cloned()) {
-            let mut settings = Settings::default();
-            (settings.member, settings.progress_interval) = (member, Duration::from_millis(400));
-            settings.watch_batch_bytes = pick(client, &[1, 60, 1 << 20]);
-            tracing::info!("connects to member {member}");
-            return Node::new(client.handle().clone(), replica, settings);
-        }
-    }
-}
-
-fn read_model<T>(client: &Client, read: impl FnOnce(&Model) -> T) -> T {
-    client.state(|state| read(&lock(&state.model)))
-}
-
-fn check(client: &Client, check: impl FnOnce(&mut Model) -> Result<(), Violation>) {
-    client.state(|state| lock(&state.model).check(check));
-}
-
-/// One of four keys, or a range of them.
-fn key_range(client: &Client) -> (Vec<u8>, Vec<u8>) {
-    (key(client), pick(client, &["", "", "d", "e"]).into())
-}
-
-fn key(client: &Client) -> Vec<u8> {
-    pick(client, &["a", "b", "c", "cc"]).into()
 }

@@ -1,5 +1,7 @@
 //! What is checked. docs/ETCD.md describes each property.
 
+use std::fmt;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Property {
     Linearizable,
@@ -15,10 +17,20 @@ pub(crate) enum Property {
     PrevKv,
     IsCreate,
     Filter,
+    Refusal,
+    Validation,
+    Quota,
+    Availability,
+    Monotonic,
+    Leases,
+    Membership,
+    Tenure,
+    Leader,
+    Stream,
 }
 
 impl Property {
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 23] = [
         Self::Linearizable,
         Self::KeyLifetime,
         Self::Agreement,
@@ -32,6 +44,16 @@ impl Property {
         Self::PrevKv,
         Self::IsCreate,
         Self::Filter,
+        Self::Refusal,
+        Self::Validation,
+        Self::Quota,
+        Self::Availability,
+        Self::Monotonic,
+        Self::Leases,
+        Self::Membership,
+        Self::Tenure,
+        Self::Leader,
+        Self::Stream,
     ];
 
     pub(crate) fn require(
@@ -45,6 +67,21 @@ impl Property {
 
 #[derive(Debug)]
 pub(crate) struct Violation(pub(crate) Property, pub(crate) String);
+
+/// Leaves out the fields that have their default, which are most of a message.
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_default =
+            |word: &&str| ["0", "false", "[]", "None"].contains(&word.trim_end_matches([',', ' ']));
+        let mut words = self.1.split_inclusive(' ').peekable();
+        while let Some(word) = words.next() {
+            if !word.ends_with(": ") || words.next_if(is_default).is_none() {
+                f.write_str(word)?;
+            }
+        }
+        Ok(())
+    }
+}
 
 pub(crate) fn violated(result: Result<(), Violation>) -> Option<Property> {
     result.err().map(|violation| violation.0)

@@ -1,49 +1,140 @@
-//! Shows each member's transactions to the model.
+//! Shows each member's transactions to the model, and reads in the middle of its commits.
 
 use std::sync::{Arc, Mutex};
 
-use lessor::backend::{Backend, BackendError, Stored};
-use lessor::{LogIndex, StateAt, Transaction};
-use lessor_etcd::{KeyStore, Replica};
+use futures_util::FutureExt as _;
+use lessor::backend::{Backend, BackendError, Stored, Undeleted};
+use lessor::{LogIndex, MemberId, StateAt, Transaction};
+use lessor_etcd::proto::etcdserverpb::RangeRequest;
+use lessor_etcd::{KeyStore, Replica, StoreLimits};
 
-use crate::lock;
 use crate::model::Model;
+use crate::{checkers, lock, spec};
 
 pub(crate) struct ObservedStore {
-    store: KeyStore<Box<dyn Backend>>,
-    replica: Replica,
+    store: KeyStore<ProbedStore>,
     model: Arc<Mutex<Model>>,
+    process: usize,
 }
 
 impl ObservedStore {
-    pub(crate) fn new(inner: Box<dyn Backend>, replica: Replica, model: Arc<Mutex<Model>>) -> Self {
-        Self { store: KeyStore::new(inner, replica.clone()), replica, model }
+    pub(crate) fn new(
+        inner: Box<dyn Backend>,
+        member: MemberId,
+        model: &Arc<Mutex<Model>>,
+    ) -> Self {
+        let replica = Replica::with_limits(limits(member));
+        let process = lock(model).add_process(member, replica.clone());
+        let inner = ProbedStore { inner, model: model.clone(), process };
+        Self { store: KeyStore::new(inner, replica), model: model.clone(), process }
     }
 
     fn check(&self) {
-        lock(&self.model)
-            .check(|model| model.check_member(self.replica.applied(), self.replica.revision()));
+        lock(&self.model).check(|model| model.check_process(self.process));
     }
+}
+
+/// The limits that are local differ from member to member.
+pub(crate) fn limits(member: MemberId) -> StoreLimits {
+    let mut limits = StoreLimits::default();
+    (limits.write_bytes, limits.spare_visits) = (spec::WRITE_BYTES, spec::SPARE_VISITS);
+    match member.0 {
+        1 => (limits.recent_changes, limits.ended_leases) = (3, 1),
+        2 => (limits.recent_bytes, limits.ended_leases) = (60, 3),
+        _ => {}
+    }
+    limits
 }
 
 impl Backend for ObservedStore {
     fn load(&mut self) -> Result<Stored, BackendError> {
-        self.store.load().inspect(|_| self.check())
+        let stored = self.store.load()?;
+        lock(&self.model).note_loaded(self.process, false);
+        self.check();
+        Ok(stored)
     }
 
     /// The entries are committed in the log, so the model may take them even if this commit fails.
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
-        if !transaction.reset {
+        let is_snapshot = transaction.reset;
+        if !is_snapshot {
             lock(&self.model).check(|model| model.follow(&transaction));
         }
-        self.store.commit(transaction).inspect(|()| self.check())
+        self.store
+            .commit(transaction)
+            .inspect_err(|_| lock(&self.model).note_stopped(self.process))?;
+        lock(&self.model).note_loaded(self.process, is_snapshot);
+        self.check();
+        Ok(())
     }
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
         self.store.take_replies()
     }
 
+    fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        self.store.host_state()
+    }
+
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
         self.store.whole_state()
+    }
+
+    fn undeleted(&self) -> Vec<Undeleted> {
+        self.store.undeleted()
+    }
+
+    fn delete_again(&mut self) -> Result<(), BackendError> {
+        self.store.delete_again()
+    }
+}
+
+impl Drop for ObservedStore {
+    fn drop(&mut self) {
+        lock(&self.model).note_stopped(self.process);
+    }
+}
+
+/// A simulated commit is one step, which no task can interrupt. This stands for the readers on a server's other threads.
+struct ProbedStore {
+    inner: Box<dyn Backend>,
+    model: Arc<Mutex<Model>>,
+    process: usize,
+}
+
+impl Backend for ProbedStore {
+    fn load(&mut self) -> Result<Stored, BackendError> {
+        self.inner.load()
+    }
+
+    fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        let probe = lock(&self.model).process(self.process).probe.upgrade();
+        if let Some(node) = probe {
+            let (key, range_end) = (vec![0], vec![0]);
+            let request = RangeRequest { key, range_end, serializable: true, ..Default::default() };
+            // It may also wait for the commit.
+            if let Some(Ok(response)) = node.range(request).now_or_never() {
+                lock(&self.model).check(|model| {
+                    checkers::kv::during_commit(model, transaction.after, &response)
+                });
+            }
+        }
+        self.inner.commit(transaction)
+    }
+
+    fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        self.inner.host_state()
+    }
+
+    fn whole_state(&mut self) -> Result<StateAt, BackendError> {
+        self.inner.whole_state()
+    }
+
+    fn undeleted(&self) -> Vec<Undeleted> {
+        self.inner.undeleted()
+    }
+
+    fn delete_again(&mut self) -> Result<(), BackendError> {
+        self.inner.delete_again()
     }
 }

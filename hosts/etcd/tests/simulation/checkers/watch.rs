@@ -5,41 +5,34 @@ use std::collections::BTreeSet;
 use lessor_etcd::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
 
-use crate::model::{Model, contains, sample};
+use crate::model::{Model, sample};
 use crate::property::Property::{
     Atomic, Bookmarkable, Filter, IsCreate, Ordered, PrevKv, Reliable, Resumable, Unique,
 };
 use crate::property::{Violation, violated};
+use crate::spec::{contains, kv};
 
 pub(crate) struct WatchChecker {
     /// Its start revision is where a client resumes: after the last event or progress notification.
     request: WatchCreateRequest,
     delivered: BTreeSet<(i64, Vec<u8>)>,
     bookmark: i64,
-    state: State,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum State {
-    Requested,
-    /// No event has come on this stream.
-    Created,
-    Running,
-    Cancelled,
+    /// Whether no event has come on this stream.
+    is_new: bool,
 }
 
 impl WatchChecker {
     pub(crate) fn new(request: WatchCreateRequest) -> Self {
-        Self { request, delivered: BTreeSet::new(), bookmark: 0, state: State::Requested }
+        Self { request, delivered: BTreeSet::new(), bookmark: 0, is_new: true }
     }
 
-    pub(crate) fn is_cancelled(&self) -> bool {
-        self.state == State::Cancelled
+    /// The request that creates or resumes it.
+    pub(crate) fn request(&self) -> &WatchCreateRequest {
+        &self.request
     }
 
-    pub(crate) fn resume(&mut self) -> WatchCreateRequest {
-        self.state = State::Requested;
-        self.request.clone()
+    pub(crate) fn is_current(&self, model: &Model) -> bool {
+        self.expected(model, i64::MAX).next().is_none()
     }
 
     pub(crate) fn check(
@@ -50,17 +43,19 @@ impl WatchChecker {
         let (revision, next) = (response.header.unwrap().revision, self.request.start_revision);
         if response.created {
             self.request.start_revision = if next == 0 { revision + 1 } else { next };
-            self.state = State::Created;
+            self.is_new = true;
         } else if response.canceled {
-            self.state = State::Cancelled;
             let compacted = response.compact_revision;
-            let is_right = next < compacted && compacted <= model.compacted;
+            let is_right = next < compacted && compacted <= model.latest().compacted;
             Resumable.require(is_right, || {
                 format!("a watch from {next} is cancelled by a compaction at {compacted}")
             })?;
-        } else if !response.events.is_empty() {
-            self.check_events(model, &response.events)?;
-        } else if matches!(self.state, State::Created | State::Running) {
+        } else {
+            if !response.events.is_empty() {
+                self.check_events(model, &response.events)?;
+            }
+            // The header of events is a progress notification too.
+            let next = self.request.start_revision;
             Ordered.require(revision + 1 >= next, || {
                 format!("a watch at {next} gets progress {revision}")
             })?;
@@ -68,7 +63,9 @@ impl WatchChecker {
             Bookmarkable.require(missed.is_none(), || {
                 format!("progress {revision} overtakes {missed:?}")
             })?;
-            (self.bookmark, self.request.start_revision) = (revision, revision + 1);
+            if response.events.is_empty() {
+                (self.bookmark, self.request.start_revision) = (revision, revision + 1);
+            }
         }
         Ok(())
     }
@@ -82,11 +79,13 @@ impl WatchChecker {
             let KeyValue { mod_revision: revision, key, .. } = kv(event).clone();
             let describe = || format!("a watch at {next} gets {event:?}");
             Filter.require(self.wants(event), describe)?;
-            Unique.require(self.delivered.insert((revision, key)), describe)?;
+            Unique.require(!self.delivered.contains(&(revision, key)), describe)?;
             Ordered.require(revision >= std::mem::replace(&mut last, revision), describe)?;
             Bookmarkable.require(revision > self.bookmark, describe)?;
             Resumable.require(revision >= next, describe)?;
         }
+        // Afterwards, because a transaction can change a key twice.
+        self.delivered.extend(events.iter().map(|it| (kv(it).mod_revision, kv(it).key.clone())));
         let expected = Vec::from_iter(self.expected(model, last));
         let place = |event: &Event| (kv(event).mod_revision, kv(event).key.clone(), event.r#type);
         let describe = || format!("a watch at {next} expected {expected:?}, got {events:?}");
@@ -96,9 +95,7 @@ impl WatchChecker {
             let revision = kv(missed).mod_revision;
             let property = match () {
                 () if events.iter().any(|event| kv(event).mod_revision == revision) => Atomic,
-                () if self.state == State::Created && revision < kv(&events[0]).mod_revision => {
-                    Resumable
-                }
+                () if self.is_new && revision < kv(&events[0]).mod_revision => Resumable,
                 () => Reliable,
             };
             return Err(Violation(property, describe()));
@@ -111,22 +108,22 @@ impl WatchChecker {
                 describe,
             )?;
             Reliable.require(expected.kv == event.kv, describe)?;
-            let is_compacted = event.prev_kv.is_none() && model.compacted >= kv(event).mod_revision;
+            let is_compacted =
+                event.prev_kv.is_none() && model.latest().compacted >= kv(event).mod_revision;
             let previous =
                 expected.prev_kv.as_ref().filter(|_| self.request.prev_kv && !is_compacted);
             PrevKv.require(event.prev_kv.as_ref() == previous, describe)?;
         }
-        (self.request.start_revision, self.state) = (last + 1, State::Running);
+        (self.request.start_revision, self.is_new) = (last + 1, false);
         Ok(())
     }
 
     /// The events that it has yet to get, up to a revision.
     fn expected<'a>(&self, model: &'a Model, until: i64) -> impl Iterator<Item = &'a Event> {
-        let revisions = self.request.start_revision..=until;
-        model
-            .events
-            .iter()
-            .filter(move |event| revisions.contains(&kv(event).mod_revision) && self.wants(event))
+        let events = model.latest().events(self.request.start_revision);
+        events
+            .take_while(move |event| kv(event).mod_revision <= until)
+            .filter(|event| self.wants(event))
     }
 
     /// A filter has the number of the event type that it drops.
@@ -136,10 +133,6 @@ impl WatchChecker {
     }
 }
 
-fn kv(event: &Event) -> &KeyValue {
-    event.kv.as_ref().unwrap()
-}
-
 #[test]
 fn canary_each_property() {
     let model = sample();
@@ -147,9 +140,10 @@ fn canary_each_property() {
         header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
         ..WatchResponse::default()
     };
+    let all = Vec::from_iter(model.latest().events(1));
     let events = |numbers: &[usize]| WatchResponse {
-        events: numbers.iter().map(|number| model.events[*number].clone()).collect(),
-        ..progress(5)
+        events: numbers.iter().map(|number| all[*number].clone()).collect(),
+        ..progress(kv(all[numbers[numbers.len() - 1]]).mod_revision)
     };
     let changed = |change: fn(&mut Event)| {
         let mut response = events(&[0, 1, 2]);

@@ -1,0 +1,139 @@
+//! The Lease service. The simulator's own properties check when a lease may expire.
+
+use lessor_etcd::Error;
+use lessor_etcd::proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
+    LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+
+use super::Call;
+use crate::model::{Model, sample};
+use crate::property::Property::{Leases, Quota};
+use crate::property::{Violation, violated};
+use crate::spec::{self, KeySpace, LEASE_BYTES, RESERVED_LEASE};
+use crate::store;
+
+const MIN_TTL: i64 = 2;
+pub(crate) const MAX_TTL: i64 = 9_000_000_000;
+
+pub(crate) fn grant(
+    model: &Model,
+    call: &Call,
+    request: LeaseGrantRequest,
+    result: &Result<LeaseGrantResponse, Error>,
+) -> Result<(), Violation> {
+    let describe = || format!("{request:?} got {result:?}");
+    if request.id == RESERVED_LEASE {
+        return Leases.require(*result == Err(Error::LeaseExists), describe);
+    }
+    // The member decides on the quota alone.
+    let (quota, is_refused) = (call.settings.quota, *result == Err(Error::NoSpace));
+    let mut local = call.local_states(model).iter();
+    Quota.require(local.any(|it| it.has_room(LEASE_BYTES, quota) != is_refused), describe)?;
+    let states = call.states(model);
+    let is_right = match result {
+        Ok(LeaseGrantResponse { id, ttl: granted, .. }) => {
+            let grants =
+                |it: &[KeySpace]| (ttl(&it[0], *id), ttl(&it[1], *id)) == (None, Some(*granted));
+            [0, *id].contains(&request.id)
+                && *granted == request.ttl.max(MIN_TTL)
+                && states.windows(2).any(grants)
+        }
+        Err(Error::LeaseExists) => states.iter().any(|it| ttl(it, request.id).is_some()),
+        Err(Error::TtlTooLarge) => request.ttl > MAX_TTL,
+        Err(_) => is_refused,
+    };
+    Leases.require(is_right, describe)
+}
+
+/// The header has the revision of the revoke, if the member has applied it and still remembers it.
+pub(crate) fn revoke(
+    model: &Model,
+    call: &Call,
+    id: i64,
+    result: &Result<LeaseRevokeResponse, Error>,
+) -> Result<(), Violation> {
+    let describe = || format!("the revoke of {id} got {result:?}");
+    let Ok(LeaseRevokeResponse { header }) = result else {
+        let is_missing = call.states(model).iter().any(|it| ttl(it, id).is_none());
+        return Leases.require(*result == Err(Error::LeaseNotFound) && is_missing, describe);
+    };
+    let states = &model.states;
+    let ends = (call.start + 1..states.len())
+        .filter(|at| states[*at].leases.len() < states[at - 1].leases.len());
+    let ends = Vec::from_iter(ends);
+    let own = ends.iter().filter(|at| ttl(&states[*at - 1], id) != ttl(&states[**at], id));
+    let own = Vec::from_iter(own.copied());
+    let is_remembered = own.last().is_some_and(|at| *at <= model.applied(call.process))
+        && model.process(call.process).loaded.is_some_and(|at| at <= call.start)
+        && ends.len() <= store::limits(call.settings.member).ended_leases;
+    let is_exact = |at: &usize| states[*at].revision() == header.unwrap().revision;
+    Leases.require(own.iter().any(|at| is_exact(at) || !is_remembered), describe)
+}
+
+/// A watch from after the header's revision sees the deletions when a renewed lease ends.
+pub(crate) fn keep_alive(
+    model: &Model,
+    call: &Call,
+    id: i64,
+    result: &Result<LeaseKeepAliveResponse, Error>,
+) -> Result<(), Violation> {
+    let is_right = result.as_ref().is_ok_and(|response| {
+        let fits = |it: &KeySpace| {
+            ttl(it, id).unwrap_or(0) == response.ttl
+                && it.revision() >= response.header.unwrap().revision
+        };
+        response.id == id && call.states(model).iter().any(fits)
+    });
+    Leases.require(is_right, || format!("the keep-alive of {id} got {result:?}"))
+}
+
+pub(crate) fn time_to_live(
+    model: &Model,
+    call: &Call,
+    request: LeaseTimeToLiveRequest,
+    result: &Result<LeaseTimeToLiveResponse, Error>,
+) -> Result<(), Violation> {
+    let (states, id) = (call.states(model), request.id);
+    let is_right = result.as_ref().is_ok_and(|response| {
+        let granted = (response.ttl >= 0).then_some(response.granted_ttl);
+        let has_keys = |it: &KeySpace| {
+            let keys = it.keys().filter(|kv| request.keys && granted.is_some() && kv.lease == id);
+            keys.map(|kv| &kv.key).eq(&response.keys)
+        };
+        // The keys are read first.
+        let first = states.iter().position(has_keys).unwrap_or(states.len());
+        response.id == id
+            && response.ttl >= -1
+            && states[first..].iter().any(|it| ttl(it, id) == granted)
+    });
+    Leases.require(is_right, || format!("{request:?} got {result:?}"))
+}
+
+pub(crate) fn leases(
+    model: &Model,
+    call: &Call,
+    result: &Result<LeaseLeasesResponse, Error>,
+) -> Result<(), Violation> {
+    let is_right = result.as_ref().is_ok_and(|response| {
+        call.states(model).iter().any(|state| {
+            let visible = state.leases.keys().filter(|id| **id != RESERVED_LEASE);
+            visible.eq(response.leases.iter().map(|it| &it.id))
+        })
+    });
+    Leases.require(is_right, || format!("the list of leases is {result:?}"))
+}
+
+fn ttl(state: &KeySpace, id: i64) -> Option<i64> {
+    state.leases.get(&id).copied().filter(|_| id != RESERVED_LEASE)
+}
+
+#[test]
+fn canary_wrong_keep_alives() {
+    let check = |start, revision, ttl| {
+        let response = LeaseKeepAliveResponse { header: spec::header(revision), id: 7, ttl };
+        violated(keep_alive(&sample(), &Call::at(start), 7, &Ok(response)))
+    };
+    assert_eq!([check(2, 3, 2), check(2, 3, 0)], [None; 2]);
+    assert_eq!([check(3, 3, 2), check(2, 4, 2), check(2, 3, 9)], [Some(Leases); 3]);
+}

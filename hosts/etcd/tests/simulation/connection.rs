@@ -1,0 +1,142 @@
+//! A node on one member's replica, whose calls can be delayed or cancelled at any await.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use lessor::{MemberId, Term};
+use lessor_etcd::{Error, Node, Settings};
+
+use crate::MEMBERS;
+use crate::checkers::{self, Call};
+use crate::client::Client;
+use crate::model::Permit;
+use crate::spec::SPARE_VISITS;
+
+pub(crate) struct Connection<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) node: Node,
+    pub(crate) settings: Settings,
+    /// Its index in the model.
+    pub(crate) process: usize,
+    /// The highest revision of a KV response.
+    revealed: Cell<i64>,
+    is_disturbed: bool,
+}
+
+impl<'a> Connection<'a> {
+    /// To any member, even one that is cut off or has stopped, and with any limits.
+    pub(crate) async fn any(client: &'a Client) -> Self {
+        let (settings, is_disturbed) = (draw_settings(client), client.one_in(2));
+        Self { is_disturbed, ..Self::open(client, settings).await }
+    }
+
+    pub(crate) async fn open(client: &'a Client, settings: Settings) -> Self {
+        loop {
+            client.pause(100).await;
+            if let Some((process, replica)) = client.model(|model| model.replica(settings.member)) {
+                tracing::info!("connects to member {}", settings.member);
+                let node = Node::new(client.handle().clone(), replica, settings.clone());
+                node.set_term(Term(checkers::TERM));
+                let revealed = Cell::new(0);
+                return Self { client, node, settings, process, revealed, is_disturbed: false };
+            }
+        }
+    }
+
+    /// What is known at the start of a call.
+    pub(crate) fn begin(&self) -> Call {
+        let (process, settings) = (self.process, self.settings.clone());
+        let (start, applied) = self.client.model(|it| (it.position(), it.applied(process)));
+        Call { start, process, applied, revealed: self.revealed.get(), settings }
+    }
+
+    pub(crate) fn reveal(&self, revision: i64) {
+        self.revealed.set(self.revealed.get().max(revision));
+    }
+
+    /// Makes a call that may write what `permit` names. Returns `None` if it was cancelled or the cluster was
+    /// unavailable.
+    pub(crate) async fn call<T>(
+        &self,
+        permit: Option<Permit>,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Option<(Call, Result<T, Error>)> {
+        let (client, call, began) = (self.client, self.begin(), self.client.executor().now());
+        if let Some(permit) = &permit {
+            client.model(|model| model.permit(permit));
+        }
+        let result = self.disturb(Box::pin(request)).await?;
+        let Err(error) = result else { return Some((call, result)) };
+        if let Some(permit) = permit.filter(|permit| permit.is_void_after(error)) {
+            client.check(|model| model.use_up(&permit));
+        }
+        let waited = client.executor().now().saturating_since(began);
+        client.check(|model| checkers::availability(model, &call, error, waited));
+        (!checkers::is_unavailable(error)).then_some((call, result))
+    }
+
+    /// Each time that the future is woken, it may have to wait, or be dropped.
+    pub(crate) async fn disturb<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        if !self.is_disturbed {
+            return Some(future.await);
+        }
+        let mut future = pin!(future);
+        loop {
+            if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+                return Some(output);
+            }
+            if self.client.one_in(50) {
+                return None;
+            }
+            let mut is_woken = false;
+            poll_fn(|_| {
+                if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+            match self.client.below(50) {
+                0 => return None,
+                1 => self.client.pause(1_500).await,
+                2..8 => self.client.pause(150).await,
+                _ => {}
+            }
+        }
+    }
+}
+
+pub(crate) fn default_settings(member: MemberId) -> Settings {
+    let mut settings = Settings::default();
+    (settings.member, settings.progress_interval) = (member, Duration::from_millis(400));
+    settings
+}
+
+/// Each limit is either small enough to be crossed, or the product's.
+fn draw_settings(client: &Client) -> Settings {
+    let mut settings = default_settings(client.pick(&MEMBERS));
+    // Members with different quotas must still agree.
+    settings.quota = client.profile().quota * client.pick(&[1, 1, 1, 1, 1, 1, 1, 2]);
+    settings.watch_batch_bytes = client.pick(&[0, 1, 60, 60, 1 << 20, 1 << 20]);
+    let limits = &mut settings.limits;
+    for (limit, small) in [
+        (&mut limits.request_bytes, [120, 140]),
+        (&mut limits.operations, [3, 5]),
+        (&mut limits.depth, [1, 2]),
+        (&mut limits.nested_operations, [4, 9]),
+        (&mut limits.read_bytes, [100, 600]),
+        (&mut limits.small_read_keys, [0, 2]),
+        (&mut limits.small_read_bytes, [0, 80]),
+        (&mut limits.stream_bytes, [774, 1_100]),
+        (&mut limits.changes_per_poll, [1, 3]),
+    ] {
+        *limit = client.pick(&[small[0], small[1], *limit, *limit, *limit]);
+    }
+    // As in the product, a small read has less than a large one.
+    limits.small_read_keys = limits.small_read_keys.min(SPARE_VISITS);
+    limits.small_read_bytes = limits.small_read_bytes.min(limits.read_bytes);
+    limits.request_timeout = client.pick(&[client.millis(1_000), limits.request_timeout]);
+    limits.apply_timeout = client.pick(&[client.millis(20), limits.apply_timeout]);
+    limits.lock_ttl = 2;
+    settings
+}

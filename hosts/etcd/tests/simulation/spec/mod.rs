@@ -1,0 +1,220 @@
+//! A naive key space that keeps a full copy of each revision, and shares no code with the product.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lessor_etcd::Error;
+use lessor_etcd::proto::etcdserverpb::request_op::Request;
+use lessor_etcd::proto::etcdserverpb::{Member, ResponseHeader, TxnRequest, TxnResponse};
+use lessor_etcd::proto::mvccpb::{Event, KeyValue};
+use lessor_etcd::proto::store::command::Kind;
+
+use self::txn::Run;
+pub(crate) use self::validation::defects;
+
+mod txn;
+mod validation;
+
+/// The limits on which all members must agree.
+pub(crate) const WRITE_BYTES: usize = 500;
+pub(crate) const SPARE_VISITS: usize = 6;
+/// Hidden from clients.
+pub(crate) const RESERVED_LEASE: i64 =
+    lessor::RequestId(u64::from_be_bytes(*b"readindx")).lease().get();
+/// What a version counts towards the quota besides its key and value, and what a lease counts.
+pub(crate) const VERSION_BYTES: u64 = 256;
+pub(crate) const LEASE_BYTES: u64 = 128;
+
+#[derive(Clone)]
+pub(crate) struct KeySpace {
+    /// From revision 1 on, including those that are compacted.
+    revisions: Vec<Arc<Revision>>,
+    pub(crate) compacted: i64,
+    /// With their TTL in seconds.
+    pub(crate) leases: BTreeMap<i64, i64>,
+    pub(crate) cluster_id: u64,
+    pub(crate) members: BTreeMap<u64, Member>,
+    /// How many writes the quota has refused.
+    pub(crate) refusals: u32,
+    /// The live bytes at the last of them, unless a write has grown since.
+    pub(crate) refused_at: Option<u64>,
+}
+
+#[derive(Clone, Default)]
+struct Revision {
+    keys: BTreeMap<Vec<u8>, KeyValue>,
+    events: Vec<Event>,
+}
+
+impl Default for KeySpace {
+    fn default() -> Self {
+        let (leases, cluster_id, members, refusals, refused_at) = Default::default();
+        let revisions = vec![Arc::default()];
+        Self { revisions, compacted: -1, leases, cluster_id, members, refusals, refused_at }
+    }
+}
+
+impl KeySpace {
+    pub(crate) fn revision(&self) -> i64 {
+        self.revisions.len().try_into().unwrap()
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &KeyValue> {
+        self.keys_at(self.revision())
+    }
+
+    pub(crate) fn keys_at(&self, revision: i64) -> impl Iterator<Item = &KeyValue> {
+        self.since(revision).iter().take(1).flat_map(|it| it.keys.values())
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&KeyValue> {
+        self.last().keys.get(key)
+    }
+
+    /// The events from a revision on, all with their previous value.
+    pub(crate) fn events(&self, revision: i64) -> impl Iterator<Item = &Event> {
+        self.since(revision).iter().flat_map(|it| &it.events)
+    }
+
+    /// The last values of the keys that were deleted from a revision on.
+    pub(crate) fn deleted(&self, revision: i64) -> impl Iterator<Item = &KeyValue> {
+        let deletions = self.events(revision).filter(|event| kv(event).version == 0);
+        deletions.filter_map(|event| event.prev_kv.as_ref())
+    }
+
+    /// The oldest key of a lock or election.
+    pub(crate) fn leader_at(&self, revision: i64, name: &[u8]) -> Option<&KeyValue> {
+        let prefix = [name, b"/"].concat();
+        let queue = self.keys_at(revision).filter(|kv| kv.key.starts_with(&prefix));
+        queue.min_by_key(|kv| kv.create_revision)
+    }
+
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.keys().map(bytes).sum::<u64>() + self.leases.len() as u64 * LEASE_BYTES
+    }
+
+    pub(crate) fn history_bytes(&self) -> u64 {
+        self.retained().map(bytes).sum::<u64>() - self.keys().map(bytes).sum::<u64>()
+    }
+
+    pub(crate) fn has_room(&self, bytes: u64, quota: u64) -> bool {
+        self.live_bytes() + bytes <= quota - quota / 16
+    }
+
+    /// Whether KV requests cannot tell the two apart, given that they have the same past.
+    pub(crate) fn reads_like(&self, other: &Self) -> bool {
+        (self.revision(), self.compacted) == (other.revision(), other.compacted)
+            && self.last().events == other.last().events
+    }
+
+    pub(crate) fn revoke(&mut self, lease: i64) {
+        self.leases.remove(&lease);
+        let mut run = Run::new(self, 0);
+        run.delete(|kv| kv.lease == lease);
+        self.push(run.into_revision());
+    }
+
+    pub(crate) fn read(&self, txn: &TxnRequest, bytes: usize) -> Result<TxnResponse, Error> {
+        Run::new(self, bytes).txn(txn)
+    }
+
+    /// The header of the response has only its revision.
+    pub(crate) fn execute(&mut self, command: &Kind, quota: u64) -> Result<TxnResponse, Error> {
+        match command {
+            Kind::Txn(txn) => return self.write(txn, quota),
+            Kind::Put(put) if !self.accepts(put.lease) => return Err(Error::LeaseNotFound),
+            Kind::Put(put) => return self.write(&Request::RequestPut(put.clone()).into(), quota),
+            Kind::Compact(it) if it.revision <= self.compacted => return Err(Error::Compacted),
+            Kind::Compact(it) if it.revision > self.revision() => {
+                return Err(Error::FutureRevision);
+            }
+            Kind::Compact(it) => self.compacted = it.revision,
+            Kind::Publish(publish) => {
+                if self.cluster_id == 0 {
+                    self.cluster_id = publish.cluster_id;
+                }
+                let member = publish.member.clone().unwrap();
+                let is_learner = self.members.get(&member.id).unwrap_or(&member).is_learner;
+                self.members.insert(member.id, Member { is_learner, ..member });
+            }
+            Kind::Membership(membership) => {
+                let known = std::mem::take(&mut self.members);
+                for member @ Member { id, is_learner, .. } in &membership.members {
+                    let member = known.get(id).unwrap_or(member).clone();
+                    self.members.insert(*id, Member { is_learner: *is_learner, ..member });
+                }
+            }
+        }
+        Ok(TxnResponse { header: header(self.revision()), ..TxnResponse::default() })
+    }
+
+    fn write(&mut self, txn: &TxnRequest, quota: u64) -> Result<TxnResponse, Error> {
+        let (mut run, before) = (Run::new(self, WRITE_BYTES), self.live_bytes());
+        let mut result = run.txn(txn);
+        let next = run.into_revision();
+        let growth =
+            next.keys.values().map(bytes).sum::<u64>().saturating_sub(self.keys().map(bytes).sum());
+        if result.is_ok() && growth > 0 {
+            self.refused_at = None;
+            if !self.has_room(growth, quota) {
+                (self.refusals, self.refused_at) = (self.refusals + 1, Some(before));
+                result = Err(Error::NoSpace);
+            }
+        }
+        if result.is_ok() {
+            self.push(next);
+        }
+        self.compact_automatically(quota / 16);
+        result
+    }
+
+    /// Where it stops is part of the format, since all members must stop there.
+    fn compact_automatically(&mut self, limit: u64) {
+        let mut target = limit;
+        while self.history_bytes() > target && self.compacted < self.revision() {
+            let ninth = self.events(self.compacted).take(9).last().unwrap();
+            self.compacted = kv(ninth).mod_revision.max(self.compacted + 1);
+            target = limit - (limit / 8).min(1 << 20);
+        }
+    }
+
+    fn accepts(&self, lease: i64) -> bool {
+        lease == 0 || lease != RESERVED_LEASE && self.leases.contains_key(&lease)
+    }
+
+    /// The versions and tombstones that reads and watches can still reach.
+    fn retained(&self) -> impl Iterator<Item = &KeyValue> {
+        let older = self.keys_at(self.compacted).filter(|kv| kv.mod_revision < self.compacted);
+        older.chain(self.events(self.compacted).map(kv))
+    }
+
+    fn push(&mut self, revision: Revision) {
+        if !revision.events.is_empty() {
+            self.revisions.push(Arc::new(revision));
+        }
+    }
+
+    fn last(&self) -> &Revision {
+        self.revisions.last().unwrap()
+    }
+
+    fn since(&self, revision: i64) -> &[Arc<Revision>] {
+        self.revisions.get(usize::try_from(revision - 1).unwrap_or(0)..).unwrap_or_default()
+    }
+}
+
+pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
+    if end.is_empty() { key == start } else { start <= key && (end == [0] || key < end) }
+}
+
+pub(crate) fn kv(event: &Event) -> &KeyValue {
+    event.kv.as_ref().unwrap()
+}
+
+pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
+    Some(ResponseHeader { revision, ..ResponseHeader::default() })
+}
+
+fn bytes(kv: &KeyValue) -> u64 {
+    (kv.key.len() + kv.value.len()) as u64 + VERSION_BYTES
+}
