@@ -13,6 +13,7 @@ use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 
 use super::seeds::fingerprint;
 use super::{deadline, pool};
+use crate::generate::recipe_steps;
 use crate::host::{Options, Testbed};
 use crate::scenario::{
     Action, Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault,
@@ -107,6 +108,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     fn run(mut self) -> Shrunk {
         while !self.is_over() {
             let before = self.best.clone();
+            self.each(explicit_recipes);
             self.steps();
             self.each(herds);
             self.each(members);
@@ -213,6 +215,19 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     }
 }
 
+/// A `recipes` step replaced by the operations that it draws, which can then be removed one by one.
+fn explicit_recipes(scenario: &Scenario) -> Vec<Scenario> {
+    let drawn =
+        scenario.steps.iter().enumerate().filter(|(_, step)| step.action.injects("recipes"));
+    let explicit = drawn.map(|(position, step)| {
+        let mut candidate = scenario.clone();
+        candidate.steps.splice(position..=position, recipe_steps(scenario, step.at));
+        candidate.steps.sort_by_key(|step| step.at);
+        candidate
+    });
+    explicit.collect()
+}
+
 /// Fewer herds, with fewer lessees that do less.
 fn herds(scenario: &Scenario) -> Vec<Scenario> {
     let mut simpler = Vec::new();
@@ -307,7 +322,11 @@ fn weaker(scenario: &Scenario, position: usize) -> Vec<Scenario> {
 
 fn weaker_than(action: &Action) -> Vec<Action> {
     if let Some(injection) = action.injection() {
-        return injection.simpler().iter().map(Injection::to_action).collect();
+        let mut simpler = injection.simpler();
+        if action.injects("recipe") || action.injects("client") {
+            simpler.extend(with_a_shorter_span(&injection));
+        }
+        return simpler.iter().map(Injection::to_action).collect();
     }
     let fault = |fault| vec![Action::Fault(fault)];
     match action {
@@ -365,6 +384,17 @@ fn weaker_than(action: &Action) -> Vec<Action> {
         }
         Action::Fault(fault) => weaker_fault(fault).into_iter().map(Action::Fault).collect(),
     }
+}
+
+/// A client's operation or fault with one of its times halved.
+fn with_a_shorter_span(injection: &Injection) -> impl Iterator<Item = Injection> {
+    ["hold", "cancel", "lasts"].into_iter().filter_map(|name| {
+        let Span(span) = injection.parameters.get(name)?.clone().try_into().ok()?;
+        let half = u64::try_from(span.as_millis() / 2).ok().filter(|half| *half > 0)?;
+        let mut shorter = injection.clone();
+        shorter.parameters[name] = Span(Duration::from_millis(half)).to_string().into();
+        Some(shorter)
+    })
 }
 
 /// A request of many items, with only one of them: any of the first few may be the one that matters.
@@ -458,6 +488,9 @@ fn settings(scenario: &Scenario) -> Vec<Scenario> {
     change(&|s| s.config.all.piece = default.piece);
     change(&|s| s.store = PartName::REDB);
     change(&|s| s.host = PartName::DRIVER);
+    if scenario.log_name == PartName::RAFT {
+        change(&|s| s.log_name = PartName::MODELLED);
+    }
     change(&|s| s.clocks = Clocks::default());
     change(&|s| s.disks = Disks::default());
     change(&|s| s.network = NetworkSettings::default());
@@ -516,6 +549,12 @@ fn shorter(scenario: &Scenario) -> Vec<Scenario> {
         if duration < scenario.duration {
             simpler.push(truncated(scenario, duration));
         }
+    }
+    // A liveness failure needs the ending, but not the wait for it.
+    let soon = Duration::from_secs(last.as_secs() + 1);
+    if let Some(ending) = scenario.ending.as_ref().filter(|ending| soon < ending.at) {
+        let ending = Some(Ending { at: soon, ..ending.clone() });
+        simpler.push(Scenario { ending, ..scenario.clone() });
     }
     simpler.extend(sooner(scenario));
     simpler

@@ -4,16 +4,29 @@ use serde::{Deserialize, Serialize};
 
 use super::injector::{Context, Injector};
 use super::operation::Operation;
+use crate::scenario::Scenario;
 use crate::scenario::client_fault::ClientFault;
+use crate::scenario::recipe::{CLIENTS, Recipe};
 
-/// Starts the built-in clients, which use locks, elections and watches.
+/// Gives the built-in clients operations that are drawn from the seed.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Recipes {}
 
 impl Injector for Recipes {
     fn on_wake(&mut self, context: &mut Context) {
-        context.operation = Some(Operation::StartClients);
+        context.operation = Some(Operation::DrawRecipes);
+    }
+}
+
+impl Injector for Recipe {
+    fn validate(&self, _: &Scenario) -> Result<(), String> {
+        let known = || format!("`client` must be one of {}", CLIENTS.join(", "));
+        self.client().map(drop).ok_or_else(known)
+    }
+
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Recipe(self.clone()));
     }
 }
 

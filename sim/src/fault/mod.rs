@@ -16,6 +16,7 @@ pub(crate) use self::registry::Registry;
 pub(crate) fn registry() -> Registry {
     Registry::default()
         .with::<crate::scenario::client_fault::ClientFault>("client")
+        .with::<crate::scenario::recipe::Recipe>("recipe")
         .with::<client::Recipes>("recipes")
         .with::<flap::Flap>("flap")
         .with::<load::Load>("load")

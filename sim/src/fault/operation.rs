@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use super::injector::{Context, Injector};
 use crate::scenario::client_fault::ClientFault;
+use crate::scenario::recipe::Recipe;
 use crate::scenario::{Fault, Scenario, unknown_member};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
-    StartClients,
+    DrawRecipes,
+    Recipe(Recipe),
     Client(ClientFault),
     Tune(Tuning),
     Impose(Condition),

@@ -6,7 +6,7 @@ use lessor::MemberId;
 
 use super::draw::Draw;
 use super::faults::Limits;
-use super::{inject, step};
+use super::{inject, recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::{Ending, FaultKind, PartName, Scenario, Span, Step};
 
@@ -18,10 +18,10 @@ pub(crate) fn add_recipes(scenario: &mut Scenario, clients: &[String]) {
         && at <= Duration::from_secs(30)
         && draw.chance(10)
     {
-        scenario
-            .steps
-            .push(step(Duration::ZERO, inject("recipes", MemberId(1), None, toml::Table::new())));
+        let recipes = recipe_steps(scenario, Duration::ZERO);
         scenario.steps.extend(client_faults(draw, clients, at));
+        scenario.steps.extend(delayed_awaits(draw, &recipes));
+        scenario.steps.extend(recipes);
         scenario.steps.sort_by_key(|step| step.at);
     }
 }
@@ -85,6 +85,31 @@ fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<St
             toml::Table::try_from(ClientFault { action, lasts, client, on, holder, skip });
         let at = if draw.chance(15) { Duration::ZERO } else { draw.moment(until) };
         step(at, inject("client", MemberId(1), None, parameters.expect("it is a struct")))
+    };
+    (0..count).map(fault).collect()
+}
+
+/// Faults at any `await` of any task, or at any request, soon after an operation begins.
+fn delayed_awaits(draw: &mut Draw, recipes: &[Step]) -> Vec<Step> {
+    use ClientAction::{Delay, Kill, Pause, Stall};
+    let count = draw.pick(&[0, 4, 8, 16]).min(recipes.len());
+    let fault = |_| {
+        let action = draw.weighted(&[(10, Stall), (10, Delay), (2, Pause), (1, Kill)]);
+        let (on, skip) =
+            if action == Delay { (ClientWindow::Request, 6) } else { (ClientWindow::Await, 60) };
+        // A request that outlasts its timeout is sent again, and its first copy still arrives.
+        let is_long = draw.chance(if action == Delay { 40 } else { 10 });
+        let lasts = if is_long { draw.span_ms(2_500, 4_900) } else { draw.span_ms(20, 1_000) };
+        let parameters = toml::Table::try_from(ClientFault {
+            action,
+            lasts: Span(lasts),
+            client: None,
+            on: Some(on),
+            holder: None,
+            skip: Some(draw.below(skip)),
+        });
+        let action = inject("client", MemberId(1), None, parameters.expect("it is a struct"));
+        step(draw.pick(recipes).at, action)
     };
     (0..count).map(fault).collect()
 }

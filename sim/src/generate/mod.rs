@@ -23,11 +23,13 @@ pub(crate) mod draw;
 mod faults;
 mod lessees;
 mod operations;
+mod recipes;
 mod succession;
 mod triggers;
 
 pub(crate) use self::clients::{add_recipes, for_application};
 pub(crate) use self::operations::{is_raft_seed, on_raft};
+pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::triggers::add_triggers;
 
 /// The scenario of a seed. Its name is `seed-` and the number.

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use lessor::backend::Stored;
-use lessor::driver::WatchEvent;
-use lessor::{LeaseId, LogIndex, MemberId, Term};
+use lessor::{LogIndex, MemberId, Term};
 use lessor_raft::simulation::Stats;
 use lessor_raft::{GroupError, Remedy, Status};
 
 use crate::model::State;
+pub use crate::model::recipe::RecipeEvent;
 
 #[derive(Debug)]
 pub enum ClusterEvent<'a> {
@@ -77,34 +77,6 @@ pub enum AdminCall {
     WrongProtocol,
     /// A call behind more silent connections than the member keeps.
     Flood,
-}
-
-/// A client has one session, and waits for or holds one thing at a time.
-#[derive(Debug)]
-pub enum RecipeEvent<'a> {
-    Opened(LeaseId),
-    Exited,
-    Waits {
-        is_election: bool,
-        /// A `try_lock` leaves the queue before it returns.
-        is_try: bool,
-    },
-    Queued,
-    Acquired(LogIndex),
-    /// It is about to release, or has stopped waiting.
-    Released,
-    /// What `Election::leader` returned to the leader.
-    ReadLeader(Option<LogIndex>),
-    Observed {
-        token: LogIndex,
-        is_intact: bool,
-    },
-    Watched {
-        key: &'a [u8],
-        is_prefix: bool,
-        index: LogIndex,
-        event: &'a WatchEvent,
-    },
 }
 
 /// What the [health record](super::health) says of a Raft cluster at one moment.

@@ -3,6 +3,8 @@
 pub mod clock;
 mod host_data;
 mod metrics;
+pub(crate) mod queue;
+pub(crate) mod recipe;
 mod state;
 mod store;
 pub(crate) mod text;

@@ -254,7 +254,12 @@ impl Report {
     #[must_use]
     pub fn causes(&self, events: &str, most: usize) -> Vec<&Line> {
         let causes = events::causes(events);
-        let is_one = |line: &&Line| causes.contains(&(line.at, line.words.clone()));
+        // No event names a client's operation as its cause.
+        let lease = self.violations.first().and_then(|violation| violation.lease);
+        let is_one = |line: &&Line| {
+            causes.contains(&(line.at, line.words.clone()))
+                || line.kind == "client" && lease.is_some_and(|lease| line.names(lease))
+        };
         let lines: Vec<_> = self.trace.lines().iter().filter(is_one).collect();
         if lines.is_empty() {
             return self.relevant(most);

@@ -31,6 +31,8 @@ pub(crate) enum ClientAction {
     Delay,
     /// Cuts it off, and holds its next resource call until just after the first one of its successor.
     Overtake,
+    /// Holds up the next task that wakes, while the process's other tasks run.
+    Stall,
 }
 
 /// A moment after which a client acts on what may no longer hold.
@@ -47,4 +49,6 @@ pub(crate) enum ClientWindow {
     Renew,
     /// It sends any other request.
     Request,
+    /// One of its tasks is about to continue from an `await`.
+    Await,
 }

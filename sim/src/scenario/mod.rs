@@ -18,6 +18,7 @@ mod fault;
 mod file;
 mod injection;
 mod part;
+pub(crate) mod recipe;
 mod settings;
 mod span;
 mod step;

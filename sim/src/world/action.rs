@@ -85,6 +85,8 @@ pub(crate) enum HostAction {
 pub(crate) enum ClientTask {
     Start(usize),
     Kill(usize),
+    /// A built-in client has a new operation.
+    Operate(usize),
     /// Ends the client's watches, because it now uses another member.
     Reconnect(usize),
     /// Lets the client's held calls reach the resource.

@@ -51,6 +51,8 @@ pub(super) enum Due {
 #[derive(Debug)]
 pub(super) enum ClientDue {
     Start(usize),
+    /// An operation that the `recipes` step has drawn.
+    Recipe(Box<crate::scenario::recipe::Recipe>),
     /// A request reaches the cluster.
     Arrive {
         client: usize,

@@ -6,16 +6,17 @@ use std::time::Duration;
 use lessor::driver::simulation::QUEUES;
 use lessor::{Item, MemberId, Request, RequestError, Response};
 
+use super::World;
 use super::action::{ClientTask, HostAction};
 use super::agenda::{ClientDue, Due};
 use super::calls::Caller;
-use super::{Phase, World};
 use crate::generate::draw::Draw;
-use crate::judge::{ClusterEvent, RecipeEvent};
+use crate::judge::RecipeEvent;
 use crate::model::clock::Clock;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
 
 mod faults;
+mod recipes;
 
 #[derive(Default)]
 pub(super) struct Clients {
@@ -26,13 +27,15 @@ pub(super) struct Clients {
     all: Vec<ClientState>,
     /// Faults that wait for their window.
     armed: Vec<ClientFault>,
-    /// Requests whose client awaits a response, and the item of a claim.
-    pending: BTreeMap<u64, (usize, Option<Item>)>,
+    /// Requests whose client awaits a response: the client, its member at the time, and the item of a claim.
+    pending: BTreeMap<u64, (usize, MemberId, Option<Item>)>,
     last_request: u64,
     /// The client that acquired last.
     holder: usize,
     /// The same by lock, election or item.
     holders: BTreeMap<Item, usize>,
+    /// Only if they are the built-in clients.
+    recipes: Option<recipes::Recipes>,
 }
 
 struct ClientState {
@@ -41,9 +44,13 @@ struct ClientState {
     random: (Draw, Draw),
     /// The member that it is connected to.
     member: MemberId,
+    /// The member whose redirect it has followed, until a request is served.
+    redirected_by: Option<MemberId>,
     is_up: bool,
     paused_until: Duration,
     cut_off_until: Duration,
+    /// For the next task that wakes.
+    stalled_until: Duration,
     /// Of its next request or resource call.
     delay: Duration,
     /// The same for a resource call that its successor can release.
@@ -63,20 +70,22 @@ impl World {
         self.start_clients();
     }
 
+    /// An application's clients start soon. A built-in client starts with its first operation.
     pub(super) fn start_clients(&mut self) {
-        if !self.clients.all.is_empty() {
-            return;
-        }
         for (client, name) in self.clients.names.clone().iter().enumerate() {
             let mut draw = Draw::stream(self.scenario.seed, &format!("links/{name}"));
-            self.plan_client(draw.span_ms(1, 200), ClientDue::Start(client));
+            if self.clients.recipes.is_none() {
+                self.plan_client(draw.span_ms(1, 200), ClientDue::Start(client));
+            }
             self.clients.all.push(ClientState {
                 clock: Clock::new(draw.span(0, 86_400), draw.rate(self.scenario.clocks.bound_ppm)),
                 member: draw.member(self.scenario.members),
                 random: (Draw::stream(self.scenario.seed, &format!("client/{name}")), draw),
+                redirected_by: None,
                 is_up: false,
                 paused_until: Duration::ZERO,
                 cut_off_until: Duration::ZERO,
+                stalled_until: Duration::ZERO,
                 delay: Duration::ZERO,
                 hold: Duration::ZERO,
                 successor: None,
@@ -104,10 +113,6 @@ impl World {
         self.clients.all[client].cut_off_until.saturating_sub(self.now)
     }
 
-    pub(crate) fn faults_are_over(&self) -> bool {
-        self.phase != Phase::Faulty
-    }
-
     /// The running member that serves a client. A refused connection makes it try the next.
     pub(crate) fn client_member(&mut self, client: usize) -> Option<MemberId> {
         let member = self.clients.all[client].member;
@@ -129,7 +134,7 @@ impl World {
         let claimed = claimed.filter(|item| !item.key().starts_with(QUEUES)).cloned();
         self.clients.last_request += 1;
         let id = self.clients.last_request;
-        self.clients.pending.insert(id, (client, claimed));
+        self.clients.pending.insert(id, (client, self.clients.all[client].member, claimed));
         let latency =
             self.client_latency(client) + std::mem::take(&mut self.clients.all[client].delay);
         self.plan_client(latency, ClientDue::Arrive { client, id, request });
@@ -149,11 +154,6 @@ impl World {
         self.note_until(client, what, text, None);
     }
 
-    pub(crate) fn recipe_event(&mut self, client: usize, event: &RecipeEvent<'_>) {
-        self.observe_cluster(
-            None,
-            &ClusterEvent::Recipe(&self.clients.names.clone()[client], event),
-        );
     }
 
     pub(crate) fn application_ends(&mut self, state: String) {
@@ -190,6 +190,7 @@ impl World {
                 self.client_note(client, "process", "starts");
                 self.actions.push_back(HostAction::Client(ClientTask::Start(client)));
             }
+            ClientDue::Recipe(recipe) => drop(self.start_recipe(*recipe)),
             ClientDue::Arrive { client, id, request } => match self.client_member(client) {
                 None => {
                     self.client_answered(
@@ -201,20 +202,30 @@ impl World {
                 member => self.ask(Caller::Client(client, id), member, request, false),
             },
             ClientDue::Respond(id, mut answer) => {
-                let Some((client, claimed)) = self.clients.pending.remove(&id) else { return };
+                let Some((client, member, claimed)) = self.clients.pending.remove(&id) else {
+                    return;
+                };
                 if answer == Err(RequestError::Stopped) {
                     // The member has stopped, not the client.
                     answer = Err(RequestError::NotPrimary { leader: None });
                 }
                 if let (Some(item), Ok(Response::Applied { index })) = (claimed, &answer) {
-                    self.client_acquires(client, &item, *index);
+                    self.client_acquires(client, &item, *index, None);
                 }
+                let state = &mut self.clients.all[client];
                 match answer {
-                    Ok(_) | Err(RequestError::Refused(_)) => {}
+                    // A late failure says nothing about the member that it has moved to.
+                    _ if state.member != member => {}
+                    Ok(_) | Err(RequestError::Refused(_)) => state.redirected_by = None,
                     Err(RequestError::NotPrimary { leader }) => self.reconnect(client, leader),
                     Err(_) => self.reconnect(client, None),
                 }
                 self.actions.push_back(HostAction::Client(ClientTask::Respond(id, answer)));
+            }
+            ClientDue::Finish if self.clients.recipes.is_some() => {
+                if let Some(pending) = self.pending_recipe() {
+                    self.recipe_event(0, &RecipeEvent::Pending(&pending));
+                }
             }
             ClientDue::Finish => self.actions.push_back(HostAction::Client(ClientTask::Finish)),
         }
@@ -230,9 +241,18 @@ impl World {
         }
     }
 
+    /// Follows one redirect, and if that fails goes on from the member that gave it. Otherwise an isolated member's stale
+    /// redirect could keep the client from ever reaching the others.
     fn reconnect(&mut self, client: usize, to: Option<MemberId>) {
-        let member = &mut self.clients.all[client].member;
-        if let Some(next) = to.or(self.machines.next_up(*member)).filter(|next| next != member) {
+        let ClientState { member, redirected_by, .. } = &mut self.clients.all[client];
+        let next = match (redirected_by.take(), to) {
+            (None, Some(_)) => {
+                *redirected_by = Some(*member);
+                to
+            }
+            (from, _) => self.machines.next_up(from.unwrap_or(*member)),
+        };
+        if let Some(next) = next.filter(|next| next != member) {
             *member = next;
             self.actions.push_back(HostAction::Client(ClientTask::Reconnect(client)));
         }

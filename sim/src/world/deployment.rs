@@ -154,7 +154,8 @@ impl World {
         until: Duration,
     ) -> bool {
         match operation {
-            Operation::StartClients => self.start_clients(),
+            Operation::DrawRecipes => return self.start_recipes(),
+            Operation::Recipe(recipe) => return self.start_recipe(recipe),
             Operation::Client(fault) => return self.inject_at_clients(fault),
             // All members must agree, so only before the first one starts.
             Operation::Tune(tuning) if self.armed.is_zero() => self.deployment.tuning = tuning,

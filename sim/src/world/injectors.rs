@@ -88,7 +88,12 @@ impl World {
             };
             let mut has_effect = call(&mut *active.injector, &mut context);
             // The cluster must not notice them.
-            let is_harmless = matches!(context.operation, Some(Operation::MakeMistakes));
+            let is_harmless =
+                matches!(context.operation, Some(Operation::MakeMistakes | Operation::Recipe(_)));
+            if let Some(Operation::Recipe(_)) = context.operation {
+                // A run has dozens, and each active injector is called with every event.
+                active.until = self.now;
+            }
             if let Some(operation) = context.operation {
                 has_effect |= self.operate(active.member, operation, active.until);
             }

@@ -33,6 +33,8 @@ mod own_store;
 #[cfg(madsim)]
 mod picture;
 #[cfg(madsim)]
+mod recipes;
+#[cfg(madsim)]
 mod recording;
 mod rooms;
 #[cfg(madsim)]

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use lessor::driver::simulation::{Proxy, ProxyCall, Watcher};
-use lessor::{RequestError, Response};
-use tokio::sync::oneshot;
+use lessor::driver::WeakHandle;
+use lessor::driver::simulation::{Proxy, ProxyCall, QUEUES, Watcher};
+use lessor::{LogIndex, MemberId, RequestError, Response};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::application::Run;
 use super::process::Process;
 use crate::host::seat::{Service, Services};
 use crate::host::{Shared, TRY_AGAIN, lock};
+use crate::judge::RecipeEvent;
 use crate::world::ClientTask;
 
 pub(in crate::host) struct Supervisor {
@@ -35,6 +37,7 @@ impl Supervisor {
                 );
             }
             ClientTask::Kill(client) => self.processes[&client].kill(),
+            ClientTask::Operate(client) => self.processes[&client].has_work.notify_one(),
             ClientTask::Reconnect(client) => self.processes[&client].reconnected.notify_waiters(),
             ClientTask::ReleaseCalls(client) => self.processes[&client].overtaken.notify_waiters(),
             ClientTask::Respond(id, answer) => {
@@ -53,6 +56,8 @@ impl Supervisor {
         let (mut proxy, handle) = Proxy::new(Arc::new(process.clone()));
         let (own, replies, client) = (process.clone(), self.replies.clone(), process.client);
         process.spawn_local(async move {
+            // Closed when the handle is stopped, which ends its watches as an engine would.
+            let running = Arc::new(Semaphore::new(0));
             while let Some(call) = proxy.recv().await {
                 match call {
                     ProxyCall::Request(request, reply) => {
@@ -60,10 +65,12 @@ impl Supervisor {
                         lock(&replies).insert(id, reply);
                     }
                     ProxyCall::Watch(watcher) => {
-                        own.spawn_local(relay(own.clone(), services.clone(), watcher));
+                        let (process, running) = (own.clone(), running.clone());
+                        own.spawn_local(relay(process, services.clone(), watcher, running));
                     }
                 }
             }
+            running.close();
         });
         let (main, shared) = ((self.run.start)(process.clone(), handle), process.shared.clone());
         process.spawn_local(async move {
@@ -75,7 +82,7 @@ impl Supervisor {
 }
 
 /// Serves a watch from the client's member. Once it has begun, a lost connection ends it as a lag does.
-async fn relay(process: Process, services: Services, watcher: Watcher) {
+async fn relay(process: Process, services: Services, watcher: Watcher, running: Arc<Semaphore>) {
     let Process { shared, client, reconnected, .. } = &process;
     let mut has_begun = false;
     loop {
@@ -85,8 +92,11 @@ async fn relay(process: Process, services: Services, watcher: Watcher) {
                 return None;
             };
             let mut events = watcher.open_at(&handle, CAPACITY).await.ok()?;
+            let (engine, mut first, mut count) = (handle.downgrade(), None, 0);
             drop(handle);
             while let Some(event) = events.recv().await {
+                first.get_or_insert(event.0);
+                count += 1;
                 let cut_off = shared.world().client_cut_off(*client);
                 if !cut_off.is_zero() {
                     shared.time.sleep(cut_off).await;
@@ -94,18 +104,35 @@ async fn relay(process: Process, services: Services, watcher: Watcher) {
                 has_begun = true;
                 watcher.sender.try_send(event).ok()?;
             }
-            Some(())
+            if count < CAPACITY && shared.world().checks_lags() {
+                return Some((engine, member, first?));
+            }
+            None
         };
         tokio::select! {
             biased;
             () = watcher.sender.closed() => return,
+            _ = running.acquire() => return,
             () = reconnected.notified() => {}
-            _ = from_member => {}
+            early_end = from_member => {
+                if let Some((engine, member, since)) = early_end {
+                    process.spawn_local(report_lag(process.clone(), engine, member, since));
+                }
+            }
         }
         if has_begun {
             return;
         }
         shared.time.sleep(TRY_AGAIN).await;
+    }
+}
+
+/// A member has ended a watch that was not full. That is a lag, unless its engine has ended.
+async fn report_lag(process: Process, engine: WeakHandle, member: MemberId, since: LogIndex) {
+    if let Some(handle) = engine.upgrade()
+        && handle.watch(QUEUES).await.is_ok()
+    {
+        process.announce(&RecipeEvent::LaggedEarly { member, since });
     }
 }
 

@@ -2,15 +2,22 @@
 
 use std::time::Duration;
 
-use lessor::{Item, LogIndex};
+use lessor::{Item, LeaseId, LogIndex};
 
 use super::{ClientState, Clients};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::world::{ClientTask, HostAction, World};
 
 impl World {
-    pub(crate) fn client_acquires(&mut self, client: usize, name: &Item, token: LogIndex) {
-        self.client_note(client, "acquire", &format!("acquires {name} with token {token}"));
+    pub(crate) fn client_acquires(
+        &mut self,
+        client: usize,
+        name: &Item,
+        token: LogIndex,
+        lease: Option<LeaseId>,
+    ) {
+        let lease = lease.map_or(String::new(), |lease| format!(" (lease {lease})"));
+        self.client_note(client, "acquire", &format!("acquires {name} with token {token}{lease}"));
         self.clients.holder = client;
         if let Some(previous) = self.clients.holders.insert(name.clone(), client) {
             self.clients.all[previous].successor = Some(client);
@@ -32,6 +39,18 @@ impl World {
             let fault = armed.remove(position);
             self.strike_client(client, &fault);
         }
+    }
+
+    /// Whether [`client_wakes`](Self::client_wakes) has anything to do.
+    pub(crate) fn watches_awaits(&self, client: usize) -> bool {
+        self.clients.all[client].stalled_until > self.now
+            || self.clients.armed.iter().any(|fault| fault.on == Some(ClientWindow::Await))
+    }
+
+    /// A task is about to continue from an `await`. Returns the time until which it must not.
+    pub(crate) fn client_wakes(&mut self, client: usize) -> Duration {
+        self.client_reaches(client, ClientWindow::Await);
+        std::mem::take(&mut self.clients.all[client].stalled_until)
     }
 
     /// A client calls the resource. Returns the time there, the longest time that it is then held, and the time back.
@@ -58,6 +77,7 @@ impl World {
 
     /// Returns whether there is such a client.
     pub(in crate::world) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
+        self.prepare_recipes();
         let Clients { names, all, holder, .. } = &self.clients;
         let client = fault
             .client
@@ -96,6 +116,10 @@ impl World {
                 (state.cut_off_until, state.hold, state.successor) =
                     (state.cut_off_until.max(until), lasts, None);
                 "next call held back, cut off"
+            }
+            ClientAction::Stall => {
+                state.stalled_until = until;
+                "one task stalled"
             }
             ClientAction::Kill => {
                 self.kill_client(client, Some(lasts));

@@ -1,17 +1,19 @@
-//! S28, mutual exclusion: no two live sessions hold one lock or lead one election, and a leader
-//! reads itself as the leader.
+//! S28, mutual exclusion: no two calls hold one lock or lead one election, and whoever reads the
+//! leader meanwhile gets the holder.
 //!
-//! S29, rising tokens: each holder's token is larger than those before. Observers see rising tokens,
-//! each with its leader's value.
+//! S29, rising tokens: each holder's token is larger than those before, and so is each token that an
+//! observer reports.
 //!
-//! S30, fairness: no client overtakes one that was queued before it called.
+//! S30, fairness: no call overtakes one that was queued before it began.
 
 use std::collections::BTreeMap;
 
 use lessor::LogIndex;
 
-use super::{Rule, Sessions};
-use crate::judge::{Check, PropertyDef, RecipeEvent};
+use super::{Active, Calls, Rule, fail};
+use crate::judge::{Check, PropertyDef};
+use crate::model::queue::Queue;
+use crate::model::recipe::{Method, Outcome};
 
 #[derive(Default)]
 pub(crate) struct Exclusion;
@@ -19,60 +21,60 @@ pub(crate) struct Exclusion;
 impl Rule for Exclusion {
     const PROPERTY: PropertyDef = PropertyDef::safety("S28", "mutual exclusion");
 
-    fn on_recipe(&mut self, sessions: &Sessions, client: &str, event: &RecipeEvent<'_>) -> Check {
-        let Some(own) = sessions.attempt(client) else { return Check::skip() };
-        match event {
-            RecipeEvent::Acquired(_) => {
-                match sessions.rivals(client, own).find(|(_, it)| it.token.is_some()) {
-                    Some((holder, _)) => {
-                        Check::fail("one holder", format_args!("{holder} and {client}"))
-                    }
-                    None => Check::pass(),
+    fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
+        let conflict = match (&call.call.method, outcome) {
+            (Method::Leader(queue), Outcome::Leader(leader)) => {
+                calls.rivals(call, queue).find(|rival| {
+                    rival.acquired.is_some_and(|(since, token)| {
+                        since < call.began && leader.is_none_or(|leader| leader.token != token)
+                    })
+                })
+            }
+            _ => match acquired(calls, call, outcome) {
+                Some((queue, _)) => {
+                    calls.rivals(call, queue).find(|rival| rival.acquired.is_some())
                 }
+                None => return Check::skip(),
+            },
+        };
+        match conflict.and_then(|holder| Some((holder, holder.acquired?.1))) {
+            Some((holder, token)) => {
+                let expected = format_args!("{holder} with token {token} as the only holder");
+                fail(expected, call, outcome, None)
             }
-            RecipeEvent::ReadLeader(token) if *token != own.token => {
-                Check::fail(format_args!("{client} as the leader"), format_args!("token {token:?}"))
-            }
-            _ => Check::skip(),
+            None => Check::pass(),
         }
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Tokens {
-    /// Of the lock and of the election.
-    acquired: [LogIndex; 2],
-    observed: BTreeMap<String, LogIndex>,
+    /// Each queue's last token and holder.
+    acquired: BTreeMap<Queue, (LogIndex, String)>,
+    /// The last token of each observation.
+    observed: BTreeMap<u64, LogIndex>,
 }
 
 impl Rule for Tokens {
     const PROPERTY: PropertyDef = PropertyDef::safety("S29", "rising tokens");
 
-    fn on_recipe(&mut self, sessions: &Sessions, client: &str, event: &RecipeEvent<'_>) -> Check {
-        let (last, token) = match (event, sessions.attempt(client)) {
-            (RecipeEvent::Acquired(token), Some(own)) => {
-                (&mut self.acquired[usize::from(own.is_election)], token)
+    fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
+        let (token, last) = match (&call.call.method, outcome, acquired(calls, call, outcome)) {
+            (_, _, Some((queue, token))) => {
+                (token, self.acquired.insert(queue.clone(), (token, call.to_string())))
             }
-            (RecipeEvent::Observed { is_intact: false, token }, _) => {
-                return Check::fail(
-                    format_args!("the value of the leader with token {token}"),
-                    "another",
-                );
-            }
-            (RecipeEvent::Observed { token, .. }, _) => {
-                (self.observed.entry(client.to_owned()).or_default(), token)
-            }
-            (RecipeEvent::Exited, _) => {
-                self.observed.remove(client);
-                return Check::skip();
+            (Method::Observe(_), Outcome::Leader(Some(leader)), _) => {
+                let last = self.observed.insert(call.id, leader.token);
+                (leader.token, last.map(|last| (last, "the leader observed before".to_owned())))
             }
             _ => return Check::skip(),
         };
-        if token <= last {
-            return Check::fail(format_args!("a token above {last} at {client}"), token);
+        match last.filter(|(last, _)| token <= *last) {
+            Some((last, of)) => {
+                fail(format_args!("a token above the {last} of {of}"), call, outcome, None)
+            }
+            None => Check::pass(),
         }
-        *last = *token;
-        Check::pass()
     }
 }
 
@@ -82,18 +84,29 @@ pub(crate) struct Fairness;
 impl Rule for Fairness {
     const PROPERTY: PropertyDef = PropertyDef::safety("S30", "fairness");
 
-    fn on_recipe(&mut self, sessions: &Sessions, client: &str, event: &RecipeEvent<'_>) -> Check {
-        let (RecipeEvent::Acquired(_), Some(own)) = (event, sessions.attempt(client)) else {
-            return Check::skip();
+    fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
+        let Some((queue, _)) = acquired(calls, call, outcome) else { return Check::skip() };
+        // A `try_lock` leaves the queue before it returns.
+        let waits = |rival: &&Active| {
+            rival.acquired.is_none() && !matches!(rival.call.method, Method::TryLock(_))
         };
-        let mut waiters = sessions
-            .rivals(client, own)
-            .filter(|(_, rival)| rival.token.is_none() && !rival.is_try);
-        match waiters.find(|(_, rival)| rival.queued.is_some_and(|queued| queued < own.called)) {
-            Some((first, _)) => {
-                Check::fail(format_args!("{first}, which was queued first"), client)
+        let mut waiters = calls.rivals(call, queue).filter(waits);
+        match waiters.find(|rival| rival.queued.is_some_and(|queued| queued < call.began)) {
+            Some(first) => {
+                let expected = format_args!("the turn of {first}, which was queued first");
+                fail(expected, call, outcome, None)
             }
             None => Check::pass(),
         }
     }
+}
+
+/// The queue and the token, if an intact call has acquired.
+fn acquired<'a>(
+    calls: &Calls,
+    call: &'a Active,
+    outcome: &Outcome<'_>,
+) -> Option<(&'a Queue, LogIndex)> {
+    let Outcome::Acquired(token) = outcome else { return None };
+    call.call.method.contends_for().filter(|_| calls.is_intact(call)).zip(Some(*token))
 }

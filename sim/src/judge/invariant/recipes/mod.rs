@@ -1,16 +1,23 @@
-//! Checkers of locks, elections and watches, from what the built-in clients report and from the log.
+//! Checkers of locks, elections and watches. They compare what the built-in clients report with the log's history
+//! between a call and its result, so no fault needs an allowance.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{Entry, LeaseId, LogIndex};
+use lessor::{Entry, LeaseId};
 
+use self::calls::{Active, Calls};
 use crate::judge::{
     Check, Checker, ClusterEvent, End, Event, Fact, Kind, PropertyDef, RecipeEvent, Scene,
 };
+use crate::model::recipe::Outcome;
+use crate::model::{Applied, State};
 use crate::scenario::Scenario;
 
+mod calls;
+mod history;
+pub(super) mod leader;
 pub(super) mod locks;
+pub(super) mod results;
 #[cfg(test)]
 mod tests;
 pub(super) mod watch;
@@ -19,14 +26,19 @@ pub(super) mod watch;
 pub(super) trait Rule: Default + Send + 'static {
     const PROPERTY: PropertyDef;
 
-    /// `sessions` is the state before the event.
-    fn on_recipe(&mut self, sessions: &Sessions, client: &str, event: &RecipeEvent<'_>) -> Check;
+    /// `calls` is the state before the result.
+    fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check;
+
+    /// Called with every event but a result.
+    fn on_recipe(&mut self, _calls: &Calls, _client: &str, _event: &RecipeEvent<'_>) -> Check {
+        Check::skip()
+    }
 
     fn on_entry(&mut self, _now: Duration, _entry: &Entry) {}
 
-    fn on_fact(&mut self, _sessions: &Sessions, _scene: &Scene<'_>, _fact: &Fact<'_>) {}
+    fn on_fact(&mut self, _calls: &Calls, _scene: &Scene<'_>, _fact: &Fact<'_>) {}
 
-    fn on_end(&mut self, _sessions: &Sessions, _end: &End) -> Check {
+    fn on_end(&mut self, _calls: &Calls, _end: &End) -> Check {
         Check::skip()
     }
 }
@@ -35,43 +47,17 @@ pub(super) trait Rule: Default + Send + 'static {
 #[derive(Default)]
 pub(super) struct Recipe<R> {
     applies: bool,
-    sessions: Sessions,
+    calls: Calls,
     rule: R,
-}
-
-/// The sessions whose client runs and whose lease the log has not revoked. Others have no guarantees but their tokens.
-#[derive(Default)]
-pub(super) struct Sessions {
-    now: Duration,
-    live: BTreeMap<String, Session>,
-    revoked: BTreeSet<LeaseId>,
-}
-
-struct Session {
-    lease: LeaseId,
-    attempt: Option<Attempt>,
-}
-
-#[derive(Clone, Copy)]
-struct Attempt {
-    is_election: bool,
-    is_try: bool,
-    called: Duration,
-    queued: Option<Duration>,
-    token: Option<LogIndex>,
 }
 
 impl<R: Rule> Recipe<R> {
     pub(super) fn new(scenario: &Scenario) -> Self {
-        Self {
-            applies: scenario.steps.iter().any(|step| step.action.injects("recipes")),
-            ..Self::default()
-        }
+        Self { applies: scenario.has_recipes(), ..Self::default() }
     }
 
-    fn on_agreed(&mut self, now: Duration, entry: &Entry, revoked: Option<LeaseId>) {
-        self.sessions.revoked.extend(revoked);
-        self.sessions.live.retain(|_, session| Some(session.lease) != revoked);
+    fn on_agreed(&mut self, now: Duration, entry: &Entry, applied: &Applied) {
+        self.calls.history.apply(entry, applied);
         self.rule.on_entry(now, entry);
     }
 }
@@ -84,72 +70,52 @@ impl<R: Rule> Checker for Recipe<R> {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
-        self.sessions.now = event.now;
+        self.calls.now = event.now;
         match event.kind {
             Kind::BeganAnew { entries, .. } => {
-                (self.sessions, self.rule) = Default::default();
+                (self.calls, self.rule) = Default::default();
+                let mut state = State::default();
                 for entry in entries {
-                    self.rule.on_entry(event.now, entry);
+                    self.on_agreed(event.now, entry, &state.apply(entry));
                 }
             }
-            Kind::Ended(end) => return self.rule.on_end(&self.sessions, end),
+            Kind::Ended(end) => return self.rule.on_end(&self.calls, end),
             _ => {}
         }
         Check::skip()
     }
 
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
-        self.rule.on_fact(&self.sessions, scene, fact);
+        self.rule.on_fact(&self.calls, scene, fact);
         // Not `Kind::Committed`: a crash can still take that entry from a local log.
         if let Fact::Agreed { entry, applied } = fact {
-            self.on_agreed(scene.now, entry, applied.revoked.as_ref().map(|(id, _)| *id));
+            self.on_agreed(scene.now, entry, applied);
         }
         Check::skip()
     }
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Recipe(client, event) = event else { return Check::skip() };
-        self.sessions.now = now;
-        let check = self.rule.on_recipe(&self.sessions, client, event);
-        self.sessions.update(client, event);
+        let ClusterEvent::Recipe(client, event) = *event else { return Check::skip() };
+        self.calls.now = now;
+        let check = match *event {
+            RecipeEvent::Returned(id, outcome, elapsed) => match self.calls.returns(id, elapsed) {
+                Some(call) => self.rule.on_result(&self.calls, &call, outcome),
+                // It began before a restore.
+                None => Check::skip(),
+            },
+            _ => self.rule.on_recipe(&self.calls, client, event),
+        };
+        self.calls.update(client, event);
         check
     }
 }
 
-impl Sessions {
-    fn attempt(&self, client: &str) -> Option<Attempt> {
-        self.live.get(client)?.attempt
-    }
-
-    fn is_live(&self, lease: LeaseId) -> bool {
-        self.live.values().any(|session| session.lease == lease)
-    }
-
-    /// The other clients' attempts at the same lock or election.
-    fn rivals(&self, client: &str, own: Attempt) -> impl Iterator<Item = (&String, Attempt)> {
-        let all = self.live.iter().filter_map(|(name, session)| Some((name, session.attempt?)));
-        all.filter(move |(name, attempt)| *name != client && attempt.is_election == own.is_election)
-    }
-
-    fn update(&mut self, client: &str, event: &RecipeEvent<'_>) {
-        match (event, self.live.get_mut(client).map(|session| &mut session.attempt)) {
-            (&RecipeEvent::Opened(lease), _) if !self.revoked.contains(&lease) => {
-                self.live.insert(client.to_owned(), Session { lease, attempt: None });
-            }
-            (RecipeEvent::Exited, _) => drop(self.live.remove(client)),
-            (&RecipeEvent::Waits { is_election, is_try }, Some(attempt)) => {
-                *attempt = Some(Attempt {
-                    is_election,
-                    is_try,
-                    called: self.now,
-                    queued: None,
-                    token: None,
-                });
-            }
-            (RecipeEvent::Queued, Some(Some(attempt))) => attempt.queued = Some(self.now),
-            (RecipeEvent::Acquired(token), Some(Some(attempt))) => attempt.token = Some(*token),
-            (RecipeEvent::Released, Some(attempt)) => *attempt = None,
-            _ => {}
-        }
-    }
+/// A failure that names the client, its call and the result. The trace focuses on `lease`, or else on the call's.
+fn fail(
+    expected: impl std::fmt::Display,
+    call: &Active,
+    outcome: &Outcome<'_>,
+    lease: Option<LeaseId>,
+) -> Check {
+    Check::fail(expected, format_args!("{call}: {outcome}")).with_lease(lease.or(call.call.lease))
 }

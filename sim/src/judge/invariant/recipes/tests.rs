@@ -1,42 +1,84 @@
-//! A canary for each rule, beside the nearest history that it must accept.
+//! A canary for each check, beside the nearest history that it must accept.
 
 use std::num::NonZeroU32;
 
-use lessor::driver::WatchEvent;
-use lessor::{Command, Config, Instant, MemberId, Proposal, Request, Term, Ttl};
+use lessor::concurrency::Error;
+use lessor::driver::{CallError, WatchEvent};
+use lessor::{
+    Command, Config, Instant, Item, LogIndex, MemberId, Proposal, Request, RequestError, Term,
+    Transaction, Ttl,
+};
 
 use super::super::harness::fails;
+use super::leader::CurrentLeader;
+use super::results::JustifiedResults;
 use super::*;
-use crate::judge::RecipeEvent::{Acquired, Opened, Queued, Released, Waits, Watched};
-use crate::model::State;
+use crate::model::queue::Queue;
+use crate::model::recipe::Outcome::{Acquired, Done, Failed, Refused, Watched};
+use crate::model::recipe::{Call, Leader, Method, Pending};
 
-/// Methods return whether the checker fails.
-struct Run<R>(Recipe<R>, u64);
+/// Clients `app-1` and `app-2`, with leases 1 and 2. Methods return whether the checker fails.
+struct Run<R> {
+    checker: Recipe<R>,
+    state: State,
+    last_call: u64,
+    /// Of the last result.
+    message: String,
+}
 
 impl<R: Rule> Run<R> {
-    /// Clients `a` and `b` are queued in this order, with leases 1 and 2, at index 2.
+    /// The log is at index 2.
     fn new() -> Self {
-        let mut run = Self(Recipe::default(), 0);
-        for (client, id) in [("a", lease(1)), ("b", lease(2))] {
-            run.commit(Command::Grant { id, ttl: Ttl::from_secs(5) });
-            assert!(
-                ![Opened(id), Waits { is_election: false, is_try: false }, Queued]
-                    .iter()
-                    .any(|it| run.tell(client, it))
-            );
+        let (checker, state, message) = Default::default();
+        let mut run = Self { checker, state, last_call: 0, message };
+        for client in [1, 2] {
+            run.commit(Command::Grant { id: lease(client), ttl: Ttl::from_secs(5) });
+            let open = run.begin(client, Method::Open(Ttl::from_secs(5)));
+            assert!(!run.returns(open, &Outcome::Opened(lease(client))));
         }
         run
     }
 
-    fn tell(&mut self, client: &str, event: &RecipeEvent<'_>) -> bool {
-        let now = Duration::from_secs(self.1);
-        fails::<Recipe<R>>(&self.0.on_cluster_event(now, &ClusterEvent::Recipe(client, event)))
+    fn tell(&mut self, client: i64, event: &RecipeEvent<'_>) -> bool {
+        let (now, client) = (Duration::from_secs(self.state.applied.0), format!("app-{client}"));
+        let check = self.checker.on_cluster_event(now, &ClusterEvent::Recipe(&client, event));
+        self.message = format!("{check:?}");
+        fails::<Recipe<R>>(&check)
+    }
+
+    fn begin(&mut self, client: i64, method: Method) -> (i64, u64) {
+        self.last_call += 1;
+        let call = Call { method, lease: Some(lease(client)) };
+        assert!(!self.tell(client, &RecipeEvent::Began(self.last_call, &call)));
+        (client, self.last_call)
+    }
+
+    fn queued(&mut self, (client, id): (i64, u64)) {
+        assert!(!self.tell(client, &RecipeEvent::Queued(id)));
+    }
+
+    fn end(&mut self, (client, id): (i64, u64)) {
+        assert!(!self.tell(client, &RecipeEvent::Ended(id)));
+    }
+
+    fn returns(&mut self, call: (i64, u64), outcome: &Outcome<'_>) -> bool {
+        self.returns_after(call, outcome, 0)
+    }
+
+    fn returns_after(&mut self, call: (i64, u64), outcome: &Outcome<'_>, secs: u64) -> bool {
+        self.tell(call.0, &RecipeEvent::Returned(call.1, outcome, Duration::from_secs(secs)))
+    }
+
+    /// Begins a call that returns at once.
+    fn call(&mut self, client: i64, method: Method, outcome: &Outcome<'_>) -> bool {
+        let call = self.begin(client, method);
+        self.returns(call, outcome)
     }
 
     fn event(&mut self, secs: u64, kind: Kind<'_>) -> bool {
         let event =
             Event { now: Duration::from_secs(secs), member: None, clock: Instant::ZERO, kind };
-        fails::<Recipe<R>>(&self.0.on_event(&event))
+        fails::<Recipe<R>>(&self.checker.on_event(&event))
     }
 
     /// A fact of a member with one permit.
@@ -54,19 +96,43 @@ impl<R: Rule> Run<R> {
             clock: Instant::ZERO,
             has_queue: true,
             latest: Instant::ZERO,
-            renewed_and_gone: &BTreeSet::new(),
+            renewed_and_gone: &std::collections::BTreeSet::new(),
             state: &State::default(),
             config: &config,
         };
-        assert!(!self.0.on_fact(&scene, fact).is_failure());
+        assert!(!self.checker.on_fact(&scene, fact).is_failure());
     }
 
-    fn commit(&mut self, command: Command) {
-        self.1 += 1;
-        let revoked = if let Command::Revoke { id } = command { Some(id) } else { None };
-        let proposal = Some(Proposal { term: Term(1), sequence: self.1, command });
-        let entry = Entry { index: LogIndex(self.1), term: Term(1), proposal };
-        self.0.on_agreed(Duration::from_secs(self.1), &entry, revoked);
+    fn commit(&mut self, command: Command) -> LogIndex {
+        let index = self.state.applied.0 + 1;
+        let proposal = Some(Proposal { term: Term(1), sequence: index, command });
+        let entry = Entry { index: LogIndex(index), term: Term(1), proposal };
+        self.checker.on_agreed(Duration::from_secs(index), &entry, &self.state.apply(&entry));
+        entry.index
+    }
+
+    fn claim(&mut self, client: i64, item: &Item) -> LogIndex {
+        self.commit(Command::Claim { id: lease(client), items: vec![item.clone()] })
+    }
+
+    fn detach(&mut self, client: i64, items: &[Item]) {
+        self.commit(Command::Detach { id: lease(client), items: items.to_vec() });
+    }
+
+    /// Returns the leader, with its ticket and its announcement.
+    fn elect(&mut self, client: i64) -> (Leader, [Item; 2]) {
+        let token = LogIndex(self.state.applied.0);
+        let items = [format!("ticket/{:020}", token.0), format!("leader/{:020}/v", token.0)]
+            .map(|path| Item::from(format!("lessor.queue/election/1:x/{path}")));
+        for item in &items {
+            self.claim(client, item);
+        }
+        (Leader { token, lease: lease(client), value: "v".into() }, items)
+    }
+
+    #[track_caller]
+    fn assert_names(&self, parts: &[&str]) {
+        assert!(parts.iter().all(|part| self.message.contains(part)), "{}", self.message);
     }
 }
 
@@ -74,62 +140,237 @@ fn lease(id: i64) -> LeaseId {
     LeaseId::new(id).unwrap()
 }
 
+fn lock() -> Queue {
+    Queue { is_election: false, name: "x".into() }
+}
+
+fn election() -> Queue {
+    Queue { is_election: true, ..lock() }
+}
+
+fn arrival(client: i64) -> Item {
+    format!("lessor.queue/lock/1:x/arrival/{client}.0").into()
+}
+
+fn ticket(token: LogIndex) -> Item {
+    format!("lessor.queue/lock/1:x/ticket/{:020}", token.0).into()
+}
+
 fn healthy_end() -> End {
     End { primary: Some(MemberId(1)), owed: true, ..End::default() }
 }
 
+const NO_LEADER: Outcome<'_> = Outcome::Leader(None);
+
 #[test]
-fn a_second_holder_needs_the_first_revoked() {
+fn second_holder_needs_the_first_revoked() {
     let mut run = Run::<locks::Exclusion>::new();
-    assert!(!run.tell("a", &Acquired(LogIndex(1))) && run.tell("b", &Acquired(LogIndex(2))));
+    assert!(!run.call(1, Method::Lock(lock()), &Acquired(LogIndex(1))));
+    assert!(!run.call(2, Method::Campaign(election(), "v".into()), &Acquired(LogIndex(2))));
+    let second = run.begin(2, Method::Lock(lock()));
+    assert!(run.returns(second, &Acquired(LogIndex(3))));
+    run.assert_names(&["app-1", "lease 1", "token #1", "app-2", "lease 2", r#"lock \"x\""#]);
     run.commit(Command::Revoke { id: lease(1) });
-    assert!(!run.tell("b", &Acquired(LogIndex(2))));
-    assert!(run.tell("b", &RecipeEvent::ReadLeader(None)));
+    assert!(!run.returns(second, &Acquired(LogIndex(3))));
+    assert!(run.call(2, Method::TryLock(lock()), &Acquired(LogIndex(4))), "of one session");
+    assert!(run.call(1, Method::Leader(election()), &NO_LEADER));
 }
 
 #[test]
-fn a_token_must_not_repeat() {
+fn evicted_holder_excludes_no_one() {
+    let mut run = Run::<locks::Exclusion>::new();
+    assert!(!run.call(1, Method::Lock(lock()), &Acquired(LogIndex(1))));
+    let evict = run.begin(1, Method::Evict);
+    run.end(evict);
+    assert!(!run.call(1, Method::Lock(lock()), &Acquired(LogIndex(2))));
+    assert!(run.call(2, Method::Lock(lock()), &Acquired(LogIndex(3))));
+}
+
+#[test]
+fn token_must_rise() {
     let mut run = Run::<locks::Tokens>::new();
-    assert!(!run.tell("a", &Acquired(LogIndex(4))) && run.tell("b", &Acquired(LogIndex(4))));
-    assert!(!run.tell("b", &Acquired(LogIndex(5))));
+    assert!(!run.call(1, Method::Lock(lock()), &Acquired(LogIndex(4))));
+    assert!(run.call(2, Method::Lock(lock()), &Acquired(LogIndex(4))));
+    assert!(!run.call(2, Method::Lock(lock()), &Acquired(LogIndex(5))));
+    let (observe, (leader, _)) = (run.begin(1, Method::Observe(election())), run.elect(2));
+    assert!(!run.returns(observe, &Outcome::Leader(Some(&leader))));
+    assert!(run.returns(observe, &Outcome::Leader(Some(&leader))));
 }
 
 #[test]
 fn only_a_cancelled_waiter_may_be_overtaken() {
     let mut run = Run::<locks::Fairness>::new();
-    assert!(run.tell("b", &Acquired(LogIndex(2))));
-    assert!(!run.tell("a", &Released) && !run.tell("b", &Acquired(LogIndex(2))));
+    let first = run.begin(1, Method::Lock(lock()));
+    run.queued(first);
+    let second = run.begin(2, Method::Lock(lock()));
+    assert!(run.returns(second, &Acquired(LogIndex(2))));
+    run.end(first);
+    assert!(!run.returns(second, &Acquired(LogIndex(2))));
 }
 
 #[test]
-fn a_watch_must_not_skip_a_change() {
-    for (next, is_wrong) in [("y", false), ("x", true)] {
-        let mut run = Run::<watch::WatchOrder>::new();
-        run.commit(Command::Attach { id: lease(1), items: vec!["y".into(), "x".into()] });
-        let mut report = |client, index, event| {
-            run.tell(
-                client,
-                &Watched { key: b"", is_prefix: true, index: LogIndex(index), event: &event },
-            )
-        };
-        assert!(
-            !report("a", 2, WatchEvent::Holders(Vec::new()))
-                && report("b", 3, WatchEvent::Holders(Vec::new()))
-        );
-        assert_eq!(report("a", 3, WatchEvent::Attached(next.into(), lease(1))), is_wrong);
+fn no_leader_needs_a_vacancy_during_the_call() {
+    for method in [Method::Leader, Method::Observe] {
+        let mut run = Run::<CurrentLeader>::new();
+        let early = run.begin(2, method(election()));
+        let (_, items) = run.elect(1);
+        assert!(!run.returns(early, &NO_LEADER));
+        assert!(run.call(2, method(election()), &NO_LEADER));
+        run.assert_names(&["app-2", "no leader", "lease 1"]);
+        let slow = run.begin(2, method(election()));
+        run.detach(1, &items);
+        run.elect(1);
+        assert!(!run.returns(slow, &NO_LEADER));
     }
 }
 
 #[test]
-fn neither_waiters_nor_their_items_may_remain() {
-    let end = healthy_end();
-    let mut run = Run::<wake_up::WakeUp>::new();
+fn leader_must_have_led_during_the_call() {
+    let mut run = Run::<CurrentLeader>::new();
+    let (first, items) = run.elect(1);
+    let slow = run.begin(2, Method::Leader(election()));
+    let other_value = Leader { value: "w".into(), ..first.clone() };
+    assert!(run.call(2, Method::Leader(election()), &Outcome::Leader(Some(&other_value))));
+    assert!(run.call(1, Method::Campaign(election(), "w".into()), &Acquired(first.token)));
+    run.detach(1, &items);
+    assert!(!run.returns(slow, &Outcome::Leader(Some(&first))));
+    // A delayed copy of the claim.
+    run.claim(1, &items[1]);
+    assert!(run.call(2, Method::Leader(election()), &Outcome::Leader(Some(&first))));
+    assert!(!run.call(2, Method::Leader(election()), &NO_LEADER));
+}
+
+#[test]
+fn observation_moves_forward() {
+    for (resigns, is_wrong) in [(true, false), (false, true)] {
+        let mut run = Run::<CurrentLeader>::new();
+        let observe = run.begin(2, Method::Observe(election()));
+        let (leader, items) = run.elect(1);
+        assert!(!run.returns(observe, &Outcome::Leader(Some(&leader))));
+        if resigns {
+            run.detach(1, &items);
+        }
+        assert_eq!(run.returns(observe, &NO_LEADER), is_wrong);
+        assert!(is_wrong || run.returns(observe, &NO_LEADER), "it reports only changes");
+    }
+}
+
+#[test]
+fn refusal_needs_a_rival_that_came_first() {
+    // Whether the rival arrives before or after, and how long the call takes.
+    for (before, after, secs, is_wrong) in [
+        (false, false, 5, true),
+        (true, false, 0, false),
+        (false, true, 0, true),
+        (false, true, 1, false),
+    ] {
+        let mut run = Run::<JustifiedResults>::new();
+        let call = run.begin(1, Method::TryLock(lock()));
+        if before {
+            run.claim(2, &arrival(2));
+            run.detach(2, &[arrival(2)]);
+        }
+        let token = run.claim(1, &arrival(1));
+        if after {
+            run.claim(2, &arrival(2));
+        }
+        run.queued(call);
+        run.claim(1, &ticket(token));
+        assert_eq!(run.returns_after(call, &Refused, secs), is_wrong, "{before} {after} {secs}");
+    }
+}
+
+#[test]
+fn error_needs_its_cause() {
+    let gone = CallError::from(RequestError::from(lessor::Error::LeaseNotFound));
+    let causes: [(Error, fn(&mut Run<JustifiedResults>)); 4] = [
+        (Error::SessionClosed, |run| _ = run.begin(1, Method::Close)),
+        (Error::LockLost, |run| _ = run.begin(1, Method::Evict)),
+        (Error::SessionLost(gone), |run| _ = run.commit(Command::Revoke { id: lease(1) })),
+        (Error::Call(RequestError::Stopped.into()), |run| _ = run.begin(1, Method::Stop)),
+    ];
+    for (error, cause) in causes {
+        let mut run = Run::new();
+        assert!(run.call(1, Method::Lock(lock()), &Failed(&error)), "{error}");
+        cause(&mut run);
+        assert!(!run.call(1, Method::Lock(lock()), &Failed(&error)), "{error}");
+        assert!(run.call(2, Method::Lock(lock()), &Failed(&error)), "{error}");
+    }
+    let mut run = Run::<JustifiedResults>::new();
+    let open = run.begin(1, Method::Open(Ttl::from_secs(5)));
+    let unavailable = Failed(&Error::Unavailable(RequestError::Unknown.into()));
+    assert!(run.returns_after(open, &unavailable, 29));
+    assert!(!run.returns_after(open, &unavailable, 30));
+}
+
+#[test]
+fn limits_hold_both_ways() {
+    let mut run = Run::<JustifiedResults>::new();
+    let named = |bytes| Method::Lock(Queue { name: vec![b'x'; bytes].into(), ..lock() });
+    assert!(!run.call(1, named(0), &Failed(&Error::EmptyName)));
+    assert!(run.call(1, named(1), &Failed(&Error::EmptyName)));
+    assert!(!run.call(1, named(1_024), &Acquired(LogIndex(1))));
+    assert!(run.call(1, named(1_025), &Acquired(LogIndex(1))));
+}
+
+#[test]
+fn release_returns_after_its_commit() {
+    let mut run = Run::<JustifiedResults>::new();
+    let token = LogIndex(2);
+    run.claim(1, &ticket(token));
+    let (unlock, close) =
+        (run.begin(1, Method::Unlock(lock(), token)), run.begin(2, Method::Close));
+    assert!(run.returns(unlock, &Done) && run.returns(close, &Done));
+    run.detach(1, &[ticket(token)]);
+    run.commit(Command::Revoke { id: lease(2) });
+    assert!(!run.returns(unlock, &Done) && !run.returns(close, &Done));
+    assert!(run.returns(close, &Outcome::StillValid));
+    assert!(run.call(2, Method::TryLock(lock()), &Refused), "a closed session must fail");
+}
+
+#[test]
+fn watch_must_not_skip_a_change() {
+    for (next, is_wrong) in [("y", false), ("x", true)] {
+        let mut run = Run::<watch::WatchOrder>::new();
+        run.commit(Command::Attach { id: lease(1), items: vec!["y".into(), "x".into()] });
+        let (all, none) =
+            (Method::Watch { key: "".into(), is_prefix: true }, WatchEvent::Holders(Vec::new()));
+        assert!(run.call(2, all.clone(), &Watched(LogIndex(3), &none)));
+        run.assert_names(&["app-2", "x of lease 1", "no holders at #3"]);
+        let watch = run.begin(1, all);
+        assert!(!run.returns(watch, &Watched(LogIndex(2), &none)));
+        let attached = WatchEvent::Attached(next.into(), lease(1));
+        assert_eq!(run.returns(watch, &Watched(LogIndex(3), &attached)), is_wrong);
+    }
+}
+
+#[test]
+fn early_lag_needs_a_snapshot() {
+    let mut run = Run::<watch::WatchOrder>::new();
+    let lag = |member, since| RecipeEvent::LaggedEarly {
+        member: MemberId(member),
+        since: LogIndex(since),
+    };
+    assert!(run.tell(1, &lag(1, 1)));
+    let (after, applied, digest, changes) =
+        (LogIndex(0), LogIndex(2), Default::default(), Vec::new());
+    let transaction = &Transaction { after, applied, digest, reset: true, changes };
+    run.fact(3, &Fact::Commit { transaction, revoked: &[], deletes: &[], difference: None });
+    assert!(!run.tell(1, &lag(1, 1)));
+    assert!(run.tell(1, &lag(1, 3)) && run.tell(1, &lag(2, 1)));
+}
+
+fn with_a_waiter() -> Run<wake_up::WakeUp> {
+    let mut run = Run::new();
+    assert!(!run.tell(1, &RecipeEvent::Pending(&Pending { text: "a waiter".into(), lease: None })));
+    run
+}
+
+#[test]
+fn nothing_may_stay_pending() {
+    let (end, mut run) = (healthy_end(), with_a_waiter());
     assert!(!run.event(10, Kind::Ended(&end)) && run.event(60, Kind::Ended(&end)));
-    assert!(
-        !run.tell("a", &Released) && !run.tell("b", &Released) && !run.event(60, Kind::Ended(&end))
-    );
-    run.commit(Command::Attach { id: lease(1), items: vec!["lessor.queue/left".into()] });
-    assert!(run.event(60, Kind::Ended(&end)));
+    assert!(!Run::<wake_up::WakeUp>::new().event(60, Kind::Ended(&end)));
 }
 
 #[test]
@@ -142,7 +383,7 @@ fn only_a_sessions_timeout_behind_a_full_queue_excuses_a_waiter() {
         (detach(9), detach(8), 41, true),
         (renew, detach(1), 41, true),
     ] {
-        let mut run = Run::<wake_up::WakeUp>::new();
+        let mut run = with_a_waiter();
         run.fact(30, &Fact::Sent { call: 1, request: &ahead });
         run.fact(30, &Fact::Sent { call: 2, request: &request });
         run.fact(secs, &Fact::GivenUp { call: 2, request: &request });

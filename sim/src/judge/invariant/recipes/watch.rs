@@ -1,22 +1,26 @@
 //! S31, watch order: a watch starts with the log's holders at its index, then reports exactly the
 //! log's changes to its items, in order, until it says that it lagged. Its index never falls.
+//! A member drops a watch only if its buffer is full, or for a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::driver::WatchEvent;
-use lessor::{Command, Entry, Item, LogIndex};
+use lessor::{Command, Entry, Item, LeaseId, LogIndex, MemberId};
 
-use super::{Rule, Sessions};
-use crate::judge::{Check, PropertyDef, RecipeEvent};
+use super::{Active, Calls, Rule, fail};
+use crate::judge::{Check, Fact, PropertyDef, RecipeEvent, Scene};
 use crate::model::State;
+use crate::model::recipe::{Method, Outcome, watch_event};
 
 #[derive(Default)]
 pub(crate) struct WatchOrder {
     state: State,
     changes: Vec<(LogIndex, Item, WatchEvent)>,
-    /// Each client's last index, and its position in `changes` once it has the holders.
-    cursors: BTreeMap<String, (LogIndex, Option<usize>)>,
+    /// Each watch's last index, and its position in `changes` once it has the holders.
+    cursors: BTreeMap<u64, (LogIndex, Option<usize>)>,
+    /// The highest index at which each member has stored a snapshot.
+    snapshots: BTreeMap<MemberId, LogIndex>,
 }
 
 impl Rule for WatchOrder {
@@ -51,23 +55,38 @@ impl Rule for WatchOrder {
         }
     }
 
-    fn on_recipe(&mut self, _: &Sessions, client: &str, event: &RecipeEvent<'_>) -> Check {
-        if let RecipeEvent::Exited = event {
-            self.cursors.remove(client);
+    fn on_fact(&mut self, _: &Calls, scene: &Scene<'_>, fact: &Fact<'_>) {
+        if let Fact::Commit { transaction, .. } = fact
+            && transaction.reset
+        {
+            let highest = self.snapshots.entry(scene.member).or_default();
+            *highest = transaction.applied.max(*highest);
         }
-        let RecipeEvent::Watched { key, is_prefix, index, event } = *event else {
+    }
+
+    fn on_recipe(&mut self, _: &Calls, client: &str, event: &RecipeEvent<'_>) -> Check {
+        let RecipeEvent::LaggedEarly { member, since } = *event else { return Check::skip() };
+        if self.snapshots.get(&member).is_some_and(|index| *index >= since) {
+            return Check::pass();
+        }
+        let expected = format_args!("{client}'s watch from {since} to continue");
+        Check::fail(expected, "a lag without a full buffer or a snapshot").with_member(member)
+    }
+
+    fn on_result(&mut self, _: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
+        let (Method::Watch { key, is_prefix }, &Outcome::Watched(index, event)) =
+            (&call.call.method, outcome)
+        else {
             return Check::skip();
         };
-        let (last, cursor) = self.cursors.entry(client.to_owned()).or_default();
+        let (last, cursor) = self.cursors.entry(call.id).or_default();
         if !(*last..=self.state.applied).contains(&index) {
-            return Check::fail(
-                format_args!("an index from {last} to {} at {client}", self.state.applied),
-                index,
-            );
+            let expected = format_args!("an index from {last} to {}", self.state.applied);
+            return fail(expected, call, outcome, None);
         }
         *last = index;
         let is_watched =
-            |item: &Item| if is_prefix { item.key().starts_with(key) } else { item.key() == key };
+            |item: &Item| if *is_prefix { item.key().starts_with(key.key()) } else { item == key };
         let known = &self.changes[..self.changes.partition_point(|(at, ..)| *at <= index)];
         let expected = match cursor.take() {
             Some(_) if *event == WatchEvent::Lagged => return Check::pass(),
@@ -87,12 +106,29 @@ impl Rule for WatchOrder {
                 Some(WatchEvent::Holders(holders.into_iter().collect()))
             }
         };
-        match expected {
-            Some(expected) if expected == *event => Check::pass(),
-            _ => Check::fail(
-                format_args!("{expected:?} at {client}, index {index}"),
-                format_args!("{event:?}"),
-            ),
+        match (expected, event) {
+            (Some(expected), _) if expected == *event => Check::pass(),
+            (Some(WatchEvent::Holders(expected)), WatchEvent::Holders(actual)) => {
+                // The lists may be long, so name the first difference.
+                let missing = expected.iter().find(|it| !actual.contains(it)).zip(Some("with"));
+                let extra = || actual.iter().find(|it| !expected.contains(it)).zip(Some("without"));
+                match missing.or_else(extra) {
+                    Some(((item, lease), with)) => {
+                        let expected = format_args!("holders {with} {item} of lease {lease}");
+                        fail(expected, call, outcome, Some(*lease))
+                    }
+                    None => fail("each holder once, in key order", call, outcome, None),
+                }
+            }
+            (Some(expected), _) => fail(watch_event(&expected), call, outcome, lease_of(&expected)),
+            (None, _) => fail("no event", call, outcome, lease_of(event)),
         }
+    }
+}
+
+fn lease_of(event: &WatchEvent) -> Option<LeaseId> {
+    match event {
+        WatchEvent::Attached(_, lease) | WatchEvent::Revoked(_, lease) => Some(*lease),
+        _ => None,
     }
 }

@@ -1,0 +1,128 @@
+//! The built-in clients' calls in progress, and their sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use lessor::{LeaseId, LogIndex};
+
+use super::history::History;
+use crate::judge::RecipeEvent;
+use crate::model::queue::Queue;
+use crate::model::recipe::{Call, Method, Outcome};
+
+#[derive(Default)]
+pub(crate) struct Calls {
+    pub(super) now: Duration,
+    pub(super) history: History,
+    /// Sessions on which `close` was called.
+    pub(super) closed: BTreeSet<LeaseId>,
+    /// Sessions whose tickets another caller has tried to detach.
+    pub(super) evicted: BTreeSet<LeaseId>,
+    /// Clients that have stopped their handle.
+    pub(super) stopped: BTreeSet<String>,
+    active: BTreeMap<u64, Active>,
+    /// Those of running processes.
+    sessions: BTreeMap<LeaseId, String>,
+    /// Orders events that have the same time.
+    sequence: u64,
+}
+
+/// A call, until what it returned is released.
+#[derive(Clone)]
+pub(crate) struct Active {
+    pub(super) id: u64,
+    pub(super) client: String,
+    pub(super) call: Call,
+    pub(super) began: Moment,
+    pub(super) queued: Option<Moment>,
+    pub(super) acquired: Option<(Moment, LogIndex)>,
+    /// On the client's clock, at its latest result.
+    pub(super) elapsed: Duration,
+    /// Whether another caller may have detached its ticket.
+    pub(super) is_evicted: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Moment {
+    sequence: u64,
+    /// The log's last committed entry.
+    pub(super) index: LogIndex,
+}
+
+impl Calls {
+    /// Whether the session's process runs and the log has not revoked its lease.
+    pub(super) fn is_live(&self, lease: LeaseId) -> bool {
+        self.sessions.contains_key(&lease) && !self.history.is_revoked(lease)
+    }
+
+    /// Whether nothing but the call itself can have removed its items. Others have no guarantees.
+    pub(super) fn is_intact(&self, call: &Active) -> bool {
+        !call.is_evicted && call.call.lease.is_some_and(|lease| self.is_live(lease))
+    }
+
+    /// The other intact calls that wait for or hold a lock or election, also those of the same session.
+    pub(super) fn rivals(&self, own: &Active, queue: &Queue) -> impl Iterator<Item = &Active> {
+        self.active.values().filter(move |other| {
+            other.id != own.id
+                && other.call.method.contends_for() == Some(queue)
+                && self.is_intact(other)
+        })
+    }
+
+    pub(super) fn returns(&self, id: u64, elapsed: Duration) -> Option<Active> {
+        self.active.get(&id).map(|call| Active { elapsed, ..call.clone() })
+    }
+
+    pub(super) fn update(&mut self, client: &str, event: &RecipeEvent<'_>) {
+        self.sequence += 1;
+        let now = Moment { sequence: self.sequence, index: self.history.applied() };
+        match *event {
+            RecipeEvent::Began(id, call) => self.begin(id, client, call, now),
+            RecipeEvent::Queued(id) => {
+                self.active.entry(id).and_modify(|call| call.queued = Some(now));
+            }
+            RecipeEvent::Returned(_, &Outcome::Opened(lease), _) => {
+                self.sessions.insert(lease, client.to_owned());
+            }
+            RecipeEvent::Returned(id, &Outcome::Acquired(token), _) => {
+                self.active.entry(id).and_modify(|call| call.acquired = Some((now, token)));
+            }
+            RecipeEvent::Ended(id) => drop(self.active.remove(&id)),
+            RecipeEvent::Exited => {
+                self.active.retain(|_, call| call.client != client);
+                self.sessions.retain(|_, owner| owner != client);
+                self.stopped.remove(client);
+            }
+            _ => {}
+        }
+    }
+
+    fn begin(&mut self, id: u64, client: &str, call: &Call, began: Moment) {
+        let of_session = |other: &Active| other.call.lease == call.lease;
+        // An eviction reads the tickets at some time before it ends, and its detach names only those.
+        let evicts = |other: &Active| matches!(other.call.method, Method::Evict);
+        let is_evicted = self.active.values().any(|other| of_session(other) && evicts(other));
+        match call.method {
+            Method::Close => self.closed.extend(call.lease),
+            Method::Stop => drop(self.stopped.insert(client.to_owned())),
+            Method::Evict => {
+                for other in self.active.values_mut().filter(|other| of_session(other)) {
+                    other.is_evicted = true;
+                }
+                self.evicted.extend(call.lease);
+            }
+            _ => {}
+        }
+        let (client, call, elapsed) = (client.to_owned(), call.clone(), Duration::ZERO);
+        let active =
+            Active { id, client, call, began, queued: None, acquired: None, elapsed, is_evicted };
+        self.active.insert(id, active);
+    }
+}
+
+impl fmt::Display for Active {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.client, self.call)
+    }
+}

@@ -1,0 +1,108 @@
+//! The parameters of the `recipe` step.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Scenario, Span};
+
+/// The names of the built-in clients.
+pub(crate) const CLIENTS: [&str; 3] = ["app-1", "app-2", "app-3"];
+
+/// One operation of a built-in client. Each default is the simplest case, so the shrinker can drop any parameter.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Recipe {
+    pub(crate) op: Op,
+    /// By default the first.
+    pub(crate) client: Option<String>,
+    /// Of the lock or election, or the watched key or prefix.
+    pub(crate) name: Option<String>,
+    /// Pads or truncates the name.
+    pub(crate) name_bytes: Option<u16>,
+    /// Pads or truncates a candidate's value.
+    pub(crate) value_bytes: Option<u16>,
+    /// Of the session that `open` opens, and of the process's later ones.
+    pub(crate) ttl: Option<Span>,
+    /// Cancels the call after this time.
+    pub(crate) cancel: Option<Span>,
+    /// Cancels the call after so many wake-ups of it and its background tasks.
+    pub(crate) cancel_at: Option<u16>,
+    /// How long to hold, observe or watch, at most until the faults end.
+    pub(crate) hold: Option<Span>,
+    pub(crate) release: Option<Release>,
+    /// Cancels and repeats each `recv` after this time, which doubles until an event arrives.
+    pub(crate) interrupt: Option<Span>,
+    /// A candidate observes its election, and leads until it has read and observed itself.
+    pub(crate) observe: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Op {
+    #[default]
+    Lock,
+    TryLock,
+    Campaign,
+    Leader,
+    Observe,
+    Watch,
+    WatchPrefix,
+    /// Opens a session, and drops the one before.
+    Open,
+    Close,
+    /// Detaches the tickets of the client's session, as a foreign caller could.
+    Evict,
+    /// Stops the client's handle. The process exits once all its calls have returned.
+    Stop,
+}
+
+/// How a holder lets go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Release {
+    /// `unlock` or `resign`.
+    #[default]
+    Unlock,
+    /// The same, cancelled after its first poll.
+    Cancel,
+    Drop,
+    /// Closes the session, and waits for `lost`.
+    Close,
+    /// Revokes the session's lease through the handle, and waits for `lost`.
+    Revoke,
+    /// Detaches the session's tickets through the handle, and waits for `lost`.
+    Evict,
+}
+
+impl Recipe {
+    /// The client's position in [`CLIENTS`].
+    pub(crate) fn client(&self) -> Option<usize> {
+        self.client.as_ref().map_or(Some(0), |name| CLIENTS.iter().position(|it| it == name))
+    }
+
+    pub(crate) fn name(&self) -> Vec<u8> {
+        let default = if self.op == Op::WatchPrefix { "" } else { "x" };
+        resized(self.name.as_deref().unwrap_or(default), self.name_bytes)
+    }
+}
+
+pub(crate) fn resized(text: &str, len: Option<u16>) -> Vec<u8> {
+    let mut bytes = text.as_bytes().to_vec();
+    bytes.resize(len.map_or(text.len(), usize::from), b'.');
+    bytes
+}
+
+impl Scenario {
+    /// When the built-in clients stop holding, observing and watching.
+    pub(crate) fn recipes_end(&self) -> Duration {
+        self.ending.as_ref().map_or(self.duration, |ending| ending.at)
+    }
+
+    /// Whether a step gives the built-in clients something to do.
+    pub(crate) fn has_recipes(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| step.action.injects("recipe") || step.action.injects("recipes"))
+    }
+}
