@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use lessor_etcd::Settings;
 use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use prost::Message as _;
 
 use super::watch::WatchChecker;
 use crate::model::{Model, sample};
@@ -103,7 +102,7 @@ impl StreamChecker {
     fn join(&mut self, response: &WatchResponse) -> Result<Option<WatchResponse>, Violation> {
         let may_split =
             self.watches.get(&response.watch_id).is_some_and(|it| it.request().fragment);
-        let bytes: usize = response.events.iter().map(|event| event.encoded_len()).sum();
+        let bytes: usize = response.events.iter().map(prost::Message::encoded_len).sum();
         let fits = response.events.len() <= 1 || bytes <= self.settings.watch_batch_bytes;
         let continues = self.partial.as_ref().is_none_or(|it| {
             (it.watch_id, it.header.unwrap().revision)

@@ -50,7 +50,7 @@ async fn follow(client: &Client, stream: &mut WatchStream<'_>) -> Option<()> {
             0..12 => stream.send(Sent::Progress),
             12..18 => stream.create(WatchChecker::new(requests::watch(client))),
             18..23 => {
-                stream.send(Sent::Cancel(client.pick(&[stream.checker.ids(), vec![1]].concat())))
+                stream.send(Sent::Cancel(client.pick(&[stream.checker.ids(), vec![1]].concat())));
             }
             23 => stream.send_request(None),
             24 => stream.requests = None,
