@@ -556,6 +556,12 @@ fn shorter(scenario: &Scenario) -> Vec<Scenario> {
         let ending = Some(Ending { at: soon, ..ending.clone() });
         simpler.push(Scenario { ending, ..scenario.clone() });
     }
+    // The audit may follow the last step at once.
+    if let Some(ending) = scenario.ending.as_ref().filter(|ending| ending.at > last + SECOND.0) {
+        let ending = Some(Ending { at: Duration::from_secs(last.as_secs() + 1), ..ending.clone() });
+        let earlier = Scenario { ending, ..scenario.clone() };
+        simpler.push(truncated(&earlier, Duration::from_secs(last.as_secs() + 2)));
+    }
     simpler.extend(sooner(scenario));
     simpler
 }

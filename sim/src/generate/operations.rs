@@ -12,7 +12,8 @@ use super::triggers::aim_at;
 use super::{ask, ask_of, faults, inject, lessees, step};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
-    Action, Ending, Fault, Injection, NetworkSettings, PartName, Scenario, Span, Step,
+    Action, Crash, CrashWhen, Ending, Fault, Injection, NetworkSettings, PartName, Scenario, Span,
+    Step, Unsynced,
 };
 
 /// Whether a campaign without `--log` runs this scenario on Raft.
@@ -44,10 +45,8 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
         // The log gets a disk of its own, so either can lose what the other keeps.
         scenario.store = PartName::JOURNAL;
     }
-    if !scenario.is_calm() && draw.chance(40) {
-        // While the cluster bootstraps.
-        let (on, limits) = (draw.pick(&[Window::Commit, Window::Vote]), limits(scenario.members));
-        scenario.steps.push(step(Duration::ZERO, aim_at(draw, on, &limits)));
+    if !scenario.is_calm() && draw.chance(50) {
+        disturb_bootstrap(draw, scenario);
     }
     let datagrams = draw.chance(30) || !scenario.runs_raft_host();
     let transport = if datagrams { custom_transport(draw, scenario.members) } else { Table::new() };
@@ -62,6 +61,22 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
         scenario
             .steps
             .push(step(draw.moment(until), inject(fault, member, Some(span), parameters)));
+    }
+}
+
+/// Members fail at their first vote or their first commit.
+fn disturb_bootstrap(draw: &mut Draw, scenario: &mut Scenario) {
+    let steps = &mut scenario.steps;
+    if scenario.store != PartName::JOURNAL && draw.chance(60) {
+        let vote = aim_at(draw, Window::Vote, &limits(scenario.members));
+        return steps.push(step(Duration::ZERO, vote));
+    }
+    for member in (1..=scenario.members.into()).map(MemberId) {
+        let when =
+            draw.pick(&[CrashWhen::DuringCommit, CrashWhen::AfterCommit, CrashWhen::AfterCommit]);
+        let crash = Crash { member, when, disk_operation: 1, unsynced: Unsynced::Tear };
+        steps.push(step(Duration::ZERO, Action::Fault(Fault::Crash(crash))));
+        steps.push(step(draw.span_ms(100, 1_000), Action::Fault(Fault::Restart { member })));
     }
 }
 
@@ -143,6 +158,11 @@ impl Plan<'_> {
     fn routine(&mut self) {
         let (leader, follower) = self.settle();
         self.add(0, inject("mistakes", leader, None, Table::new()));
+        // Each follower's first forwarded request meets the flood of connections that the operator opens.
+        for member in self.all().filter(|member| *member != leader) {
+            let (at_ms, item) = (self.draw.below(300).into(), "a".into());
+            self.add(at_ms, ask_of(Some(member), Request::LeaseOf { item }));
+        }
         self.add(1_500, inject("mistakes", follower, None, Table::new()));
         self.start += Duration::from_secs(3);
     }
@@ -288,6 +308,7 @@ impl Plan<'_> {
                         self.fault(0, Fault::SlowDisk { member, by, span });
                     }
                     self.start += Duration::from_secs(1);
+                    self.maybe_aim_at(Window::Reconfiguration, 100);
                     self.maybe_aim_at(Window::Reconfiguration, 100);
                     // Long enough for the status of a settled cluster.
                     self.start += Duration::from_secs(6);

@@ -59,6 +59,10 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Action {
         spec.faults = vec![draw.pick(&ends)];
         (spec.gap, spec.restart_after) = (None, Some(Span(draw.span_ms(50, 1_500))));
     }
+    if on == Window::Reconfiguration {
+        // A change takes several such entries.
+        spec.times = Some(2 + draw.below(6));
+    }
     spec.faults.retain(|fault| fault.is_possible_on(&PartName::RAFT));
     inject("trigger", member, None, toml::Table::try_from(spec).expect("it is a struct"))
 }

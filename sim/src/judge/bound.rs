@@ -39,6 +39,8 @@ pub(crate) enum Promise {
 pub(crate) struct Backlog {
     pub(crate) leases: usize,
     pub(crate) requests: usize,
+    /// Of the built-in clients. They may all wait for one lock.
+    pub(crate) operations: usize,
     /// For the whole log.
     pub(crate) transfer: Duration,
 }
@@ -98,11 +100,12 @@ impl Bounds {
                 let backlog = secs(4 * leases as u64 / u64::from(self.revoke_rate.max(1)));
                 (secs(10) + backlog + request).saturating_add(self.retry_interval)
             }
-            Promise::Recovery(Backlog { leases, requests, transfer }) => [
+            Promise::Recovery(Backlog { leases, requests, operations, transfer }) => [
                 self.of(Promise::Election),
                 self.of(Promise::Revoke { leases }),
                 self.of(Promise::MembershipChange { transfer }),
                 times(request, requests as u64 / u64::from(self.queue.max(1))),
+                times(request, 4 * operations as u64),
                 self.request_timeout,
                 // The longest backoff of a failed deletion.
                 secs(if self.has_host_keys { 300 } else { 0 }),

@@ -27,8 +27,6 @@ pub enum RecipeEvent<'a> {
     },
     /// The process has ended, with all its calls.
     Exited,
-    /// What is unfinished as the run ends.
-    Pending(&'a Pending),
 }
 
 #[derive(Clone, Debug)]

@@ -303,11 +303,6 @@ impl Scenario {
         self.steps.iter().any(|step| step.action.is_host_command())
     }
 
-    /// Whether it starts the built-in clients.
-    pub(crate) fn has_recipes(&self) -> bool {
-        self.steps.iter().any(|step| step.action.injects("recipes"))
-    }
-
     /// Whether its members carry out commands of the host: only the simulated host knows what they mean.
     pub(crate) fn carries_out_commands(&self) -> bool {
         self.host == PartName::DRIVER && [PartName::REDB, PartName::JOURNAL].contains(&self.store)

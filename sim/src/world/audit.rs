@@ -1,7 +1,8 @@
 //! Checks liveness when a scenario's time is up.
 //!
-//! A scenario with an `[ending]` is audited: its workload stops, a probe uses each healthy member, and the run goes on
-//! until nothing is pending, or fails at the bound. Any other run ends on time, and fails for what is overdue by then.
+//! A scenario with an `[ending]` is audited: its workload stops, and the run goes on until nothing is pending, or fails
+//! at the bound. Then a probe uses each healthy member, and the same must hold again. The probes come second because
+//! their traffic would make up for a lost timer. Any other run ends on time, and fails for what is overdue by then.
 
 use std::time::Duration;
 
@@ -21,11 +22,24 @@ use crate::scenario::PartName;
 pub(super) struct Audit {
     began: Duration,
     bound: Duration,
+    stage: Stage,
     probes: Vec<Probe>,
-    /// When the last probe was done. Requests and entries after that are of guards and checkpoints, which never end.
-    probed_at: Option<Duration>,
     /// When the lease that a probe has abandoned is due.
     abandoned_until: Duration,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    /// Waits for what the workload has left.
+    Draining,
+    Probing {
+        since: Duration,
+    },
+    /// Waits for what the probes have left. What arises later is of guards and checkpoints, which never end.
+    Probed {
+        since: Duration,
+        until: Duration,
+    },
 }
 
 impl World {
@@ -70,6 +84,19 @@ impl World {
         if !timeout.is_some_and(|timeout| self.vitals.bounds.allows_requests(timeout)) {
             return self.end_unchecked("network and disks are too slow for the request timeout");
         }
+        self.note_audit(format!("begins at members {}", text::list(&members, "none")));
+        self.phase = Phase::Audit;
+        self.audit = Some(Audit {
+            began: self.now,
+            bound: self.recovery_bound(),
+            stage: Stage::Draining,
+            probes: Vec::new(),
+            abandoned_until: Duration::ZERO,
+        });
+        self.agenda.plan(self.now, Due::Audit);
+    }
+
+    fn start_probes(&mut self, members: &[MemberId]) {
         let has_watch = !self.findings.unseen.contains(&Unseen::Handle);
         let awaits_expiry =
             self.scenario.config.slowest().min_ttl.as_duration() <= LONGEST_AWAITED_TTL;
@@ -80,16 +107,9 @@ impl World {
             let (member, item) = (probe.member, probe.item());
             self.actions.extend(has_watch.then_some(HostAction::Watch { number, member, item }));
         }
-        self.note_audit(format!("begins at members {}", text::list(&members, "none")));
-        self.phase = Phase::Audit;
-        self.audit = Some(Audit {
-            began: self.now,
-            bound: self.recovery_bound(),
-            probes,
-            probed_at: None,
-            abandoned_until: Duration::ZERO,
-        });
-        self.agenda.plan(self.now, Due::Audit);
+        if let Some(audit) = &mut self.audit {
+            (audit.stage, audit.probes) = (Stage::Probing { since: self.now }, probes);
+        }
     }
 
     /// Ends the run if nothing is pending, or if something is overdue.
@@ -97,25 +117,37 @@ impl World {
         self.update_health();
         let (members, now) = (self.audited_members(), self.now);
         let Some(audit) = &mut self.audit else { return };
-        if audit.probes.iter().all(Probe::is_done) {
-            audit.probed_at.get_or_insert(now);
+        if let Stage::Probing { since } = audit.stage
+            && audit.probes.iter().all(Probe::is_done)
+        {
+            audit.stage = Stage::Probed { since, until: now };
         }
-        let Audit { began, bound, probed_at, abandoned_until, .. } = *audit;
+        let Audit { began, bound, stage, abandoned_until, .. } = *audit;
+        let (from, until) = match stage {
+            Stage::Draining => (began, began),
+            Stage::Probing { since } => (since, now),
+            Stage::Probed { since, until } => (since, until),
+        };
         let is_awaited = |obligation: &Obligation| match obligation.property {
             WAKE_UP => obligation.since < began + LONGEST_AUDIT,
             property if property == Property::L1.into() => {
-                obligation.since <= probed_at.unwrap_or(now).max(abandoned_until)
+                obligation.since <= until.max(abandoned_until)
             }
-            _ => obligation.since <= probed_at.unwrap_or(now),
+            _ => obligation.since <= until,
         };
         let mut pending = self.obligations(&members);
         pending.retain(is_awaited);
         let Some(first) = pending.first() else {
+            if let Stage::Draining = stage {
+                self.start_probes(&members);
+                self.agenda.plan(now + POLL_INTERVAL, Due::Audit);
+                return;
+            }
             self.note_audit("nothing is pending".to_owned());
             return self.end_checked();
         };
         if let Some(since) = self.healthy_since(&members)
-            && let Err(broken) = (Healthy { since: since.max(began), bound }).check(now, &pending)
+            && let Err(broken) = (Healthy { since: since.max(from), bound }).check(now, &pending)
         {
             return self.report_violation(broken);
         }
@@ -125,7 +157,7 @@ impl World {
             return self.end_unchecked(&format!("still waiting for {}", first.expected));
         }
         self.promote_sole_member();
-        self.agenda.plan(now + POLL_INTERVAL.max((now - began) / 16), Due::Audit);
+        self.agenda.plan(now + POLL_INTERVAL.max((now - from) / 16), Due::Audit);
     }
 
     /// Fails if a log elects a leader long after the last fault. The world itself elects those of the modelled log.
@@ -162,7 +194,7 @@ impl World {
             audit.abandoned_until = self.now + 2 * ttl.as_duration();
         }
         let goes_on = audit.probes[number].handle_response(response);
-        let pause = POLL_INTERVAL.max((self.now - audit.began) / 8);
+        let pause = POLL_INTERVAL.max((self.now - audit.began) / 16);
         self.agenda.plan(if goes_on { self.now } else { self.now + pause }, Due::Probe(number));
     }
 
@@ -194,6 +226,7 @@ impl World {
         self.vitals.bounds.of(Promise::Recovery(Backlog {
             leases: self.watch.oracle.agreed_state().leases.len(),
             requests: self.calls.len(),
+            operations: self.unfinished_recipes(),
             transfer: self.vitals.record.catch_up(),
         }))
     }

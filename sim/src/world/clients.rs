@@ -68,6 +68,8 @@ impl World {
     pub(crate) fn start_application(&mut self) {
         self.clients.are_of_user = true;
         self.start_clients();
+        let left = self.scenario.duration.saturating_sub(self.now + Duration::from_millis(2));
+        self.plan_client(left, ClientDue::Finish);
     }
 
     /// An application's clients start soon. A built-in client starts with its first operation.
@@ -91,8 +93,6 @@ impl World {
                 successor: None,
             });
         }
-        let left = self.scenario.duration.saturating_sub(self.now + Duration::from_millis(2));
-        self.plan_client(left, ClientDue::Finish);
     }
 
     pub(crate) fn client_clock(&self, client: usize) -> Clock {
@@ -152,8 +152,6 @@ impl World {
     /// Adds a line to the trace and to the client's lane.
     pub(crate) fn client_note(&mut self, client: usize, what: &'static str, text: &str) {
         self.note_until(client, what, text, None);
-    }
-
     }
 
     pub(crate) fn application_ends(&mut self, state: String) {
@@ -221,11 +219,6 @@ impl World {
                     Err(_) => self.reconnect(client, None),
                 }
                 self.actions.push_back(HostAction::Client(ClientTask::Respond(id, answer)));
-            }
-            ClientDue::Finish if self.clients.recipes.is_some() => {
-                if let Some(pending) = self.pending_recipe() {
-                    self.recipe_event(0, &RecipeEvent::Pending(&pending));
-                }
             }
             ClientDue::Finish => self.actions.push_back(HostAction::Client(ClientTask::Finish)),
         }

@@ -10,6 +10,7 @@ use super::machine::Process;
 use super::report::Unseen;
 use crate::judge::Property;
 use crate::judge::obligation::{MEMBERSHIP_PROGRESS, Obligation, WAKE_UP};
+use crate::model::recipe::Pending;
 use crate::model::text;
 
 impl World {
@@ -39,7 +40,7 @@ impl World {
             pending.extend(primary.and_then(|primary| self.next_expiry(primary)));
         }
         pending.extend(members.iter().filter_map(|member| self.undeleted_keys(*member)));
-        pending.extend(primary.and_then(|primary| self.queued_item(primary)));
+        pending.extend(primary.and_then(|primary| self.unfinished_recipe(primary)));
         pending
     }
 
@@ -80,16 +81,18 @@ impl World {
         })
     }
 
-    /// Only the built-in clients are known to leave the queues. One that has died blocks them until its lease expires.
-    fn queued_item(&self, primary: MemberId) -> Option<Obligation> {
+    /// A client that has died blocks the others until its lease expires.
+    fn unfinished_recipe(&self, primary: MemberId) -> Option<Obligation> {
+        let Pending { text, lease } = self.pending_recipe()?;
         let state = self.watch.oracle.agreed_state();
-        let mut queued = state.holders.iter().filter(|(item, _)| item.key().starts_with(QUEUES));
-        let (item, lease) = queued.next().filter(|_| self.scenario.has_recipes())?;
-        let holders = queued.map(|(_, lease)| lease).chain([lease]);
-        let ttl = holders.map(|lease| state.leases[lease].ttl.as_duration()).max()?;
-        let since = self.config(primary).extend.saturating_add(ttl + self.scenario.duration);
-        let expected = format!("the item {item} of lease {lease} to leave its queue");
-        Some(Obligation::new(WAKE_UP, since, expected).about(*lease))
+        let queued = state.holders.iter().filter(|(item, _)| item.key().starts_with(QUEUES));
+        let ttl = queued.map(|(_, lease)| state.leases[lease].ttl.as_duration()).max();
+        let blocked =
+            ttl.map_or(Duration::ZERO, |ttl| self.config(primary).extend.saturating_add(ttl));
+        let since = self.scenario.recipes_end().saturating_add(blocked);
+        Some(
+            Obligation::new(WAKE_UP, since, format!("the clients to finish ({text})")).about(lease),
+        )
     }
 
     /// When a member's clock showed this, or will, at its present rate.

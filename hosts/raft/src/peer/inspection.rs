@@ -17,16 +17,8 @@ pub struct Stats {
     pub unsaved_bytes: u64,
     /// The size of the largest message received.
     pub largest_message: u64,
-    /// The index of the last entry.
-    pub last_index: u64,
-    /// Completed saves, each with an fsync.
-    pub saves: u64,
-    /// Messages of any kind.
-    pub messages_sent: u64,
-    /// Entries in messages, including those that the log had or rejected.
-    pub entries_received: u64,
-    /// Snapshot bytes in messages, less those that were spooled.
-    pub snapshot_bytes_dropped: u64,
+    /// The number of voters in its configuration.
+    pub voters: usize,
 }
 
 impl Peer {
@@ -39,11 +31,7 @@ impl Peer {
             unapplied_bytes: log.bytes_after(self.applied.0),
             unsaved_bytes: log.bytes_after(self.node.raft.raft_log.persisted),
             largest_message: self.largest_message,
-            last_index: log.last(),
-            saves: self.persistence.saves(),
-            messages_sent: self.outbox.messages_sent(),
-            entries_received: self.entries_received,
-            snapshot_bytes_dropped: self.receiver.bytes_dropped(),
+            voters: log.voters.members.voters.len(),
         }
     }
 

@@ -70,7 +70,6 @@ pub(crate) struct Peer {
     inline_snapshot: Option<u64>,
     disk_stalls: u64,
     largest_message: u64,
-    entries_received: u64,
 }
 
 impl Peer {
@@ -132,7 +131,6 @@ impl Peer {
             inline_snapshot: saved.inline_snapshot.map(|snapshot| snapshot.get_metadata().index),
             disk_stalls: 0,
             largest_message: 0,
-            entries_received: 0,
         };
         match first_event {
             // The leases must not know of a log that a power loss could take away.
@@ -245,7 +243,6 @@ impl Peer {
         if let Some(message) = message
             .filter(|message| (message.from, message.to) == (from.0, own.0) && message.term > 0)
         {
-            self.entries_received += message.entries.len() as u64;
             self.step(message)?;
         }
         self.track_leadership();

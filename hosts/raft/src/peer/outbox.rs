@@ -30,20 +30,14 @@ pub(crate) enum Output {
 pub(super) struct Outbox {
     pub(super) stores: Stores,
     queue: VecDeque<Output>,
-    messages_sent: u64,
 }
 
 impl Outbox {
     pub(super) fn new(stores: Stores) -> Self {
-        Self { stores, queue: VecDeque::new(), messages_sent: 0 }
-    }
-
-    pub(super) fn messages_sent(&self) -> u64 {
-        self.messages_sent
+        Self { stores, queue: VecDeque::new() }
     }
 
     pub(super) fn push(&mut self, output: Output) {
-        self.messages_sent += u64::from(matches!(output, Output::Send(..) | Output::SendBulk(..)));
         self.queue.push_back(output);
     }
 

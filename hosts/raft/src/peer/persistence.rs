@@ -127,10 +127,6 @@ impl Persistence {
         self.last_duration
     }
 
-    pub(super) fn saves(&self) -> u64 {
-        self.durable
-    }
-
     pub(super) fn check(&self, now: Tick) {
         let in_flight = u64::from(self.in_flight_since.is_some());
         assert_eq!(self.open_number, self.durable + in_flight + 1);

@@ -27,7 +27,6 @@ pub(super) struct SnapshotReceiver {
     state: State,
     /// Numbers the transfers, to match the results of jobs.
     transfer: u64,
-    bytes_dropped: u64,
 }
 
 enum State {
@@ -51,11 +50,7 @@ struct Download {
 
 impl SnapshotReceiver {
     pub(super) fn new(spools: Spools) -> Self {
-        Self { spools, state: State::Idle, transfer: 0, bytes_dropped: 0 }
-    }
-
-    pub(super) fn bytes_dropped(&self) -> u64 {
-        self.bytes_dropped
+        Self { spools, state: State::Idle, transfer: 0 }
     }
 
     /// Meanwhile the member must neither append nor campaign. It may vote, by the log that it has acknowledged.
@@ -85,7 +80,6 @@ impl SnapshotReceiver {
         outbox: &mut Outbox,
     ) {
         let Chunk { header, attempt, offset, data } = chunk;
-        self.bytes_dropped += data.len();
         let own = node.raft.id;
         let includes_us = header.voters.contains(&own) || header.learners.contains(&own);
         if header.id.0 != node.raft.term || !includes_us || self.is_installing() {
@@ -114,7 +108,6 @@ impl SnapshotReceiver {
         let (offset, gap_in) = match data.verify() {
             Some(data) if offset == download.received && !data.is_empty() => {
                 download.received += data.len() as u64;
-                self.bytes_dropped -= data.len() as u64;
                 return outbox.job(Job::Append {
                     transfer: self.transfer,
                     spool: download.spool.clone(),

@@ -3,29 +3,27 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use lessor::{MemberId, Request, Ttl};
+use lessor::{MemberId, Request};
 use lessor_raft::Config;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::group::{DAY, Group, lease};
+use crate::timing::{assert_timely, within};
 
 async fn say(group: &Group, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(&group.addresses[0].1).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut answer = Vec::new();
-    let _ = timeout(Duration::from_secs(10), stream.read_to_end(&mut answer))
-        .await
-        .expect("it hangs up");
+    let _ = within("a hang-up", stream.read_to_end(&mut answer)).await;
     String::from_utf8_lossy(answer.get(4..).unwrap_or_default()).into_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_are_refused_and_the_group_goes_on() {
     let group = Group::found(3).await;
-    let (leader, _) =
-        group.ask(Request::Grant { id: Some(lease(1)), ttl: Ttl::from_secs(60) }).await;
+    let (leader, _) = group.ask(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
 
     assert_eq!(say(&group, b"GET / HTTP/1.1\r\n\r\n").await, "", "it announces a gigabyte");
     let refused = say(&group, b"\x05\0\0\0hello").await;
@@ -45,9 +43,9 @@ async fn strangers_are_refused_and_the_group_goes_on() {
         idle.push_back(TcpStream::connect(&group.addresses[0].1).await.unwrap());
     }
     let answer = timeout(Duration::from_secs(3), say(&group, b"\x05\0\0\0hello")).await;
-    assert_eq!(answer.expect("there is room for another one"), refused);
+    assert_timely(answer.as_ref() == Ok(&refused), format_args!("no room for another: {answer:?}"));
     let (still, _) = group.ask(Request::Renew { id: lease(1) }).await;
-    assert_eq!(still, leader);
+    assert_timely(still == leader, "the leader has changed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -75,6 +75,12 @@ impl World {
         Some(Pending { text: format!("{queue} has no caller, but still {}", left.text), ..left })
     }
 
+    /// How many operations the built-in clients have yet to finish.
+    pub(in crate::world) fn unfinished_recipes(&self) -> usize {
+        let scripts = self.clients.recipes.iter().flat_map(|recipes| &recipes.scripts);
+        scripts.map(|script| script.running + script.due.len()).sum()
+    }
+
     /// The item that is most likely to block a waiter: one whose session has left the queue, or else the first.
     fn blocker(&self, recipes: &Recipes, queue: &Queue) -> Option<Pending> {
         let has_caller = |lease: LeaseId| {
@@ -218,9 +224,7 @@ impl Recipes {
                 (script.running, script.sessions) = Default::default();
                 None
             }
-            RecipeEvent::Queued(_) | RecipeEvent::LaggedEarly { .. } | RecipeEvent::Pending(_) => {
-                None
-            }
+            RecipeEvent::Queued(_) | RecipeEvent::LaggedEarly { .. } => None,
         }
     }
 

@@ -39,7 +39,13 @@ impl TruthfulStatus {
     }
 
     /// The first expectation that the status does not meet.
-    fn unmet(&self, now: Duration, member: MemberId, status: &Status) -> Option<&'static str> {
+    fn unmet(
+        &self,
+        now: Duration,
+        member: MemberId,
+        status: &Status,
+        voter_count: usize,
+    ) -> Option<&'static str> {
         let Status { leader, members, committed, applied, .. } = status;
         let (leads, voters) = (*leader == Some(member), &self.health.quorum);
         let is_settled = self.is_fast && self.health.is_settled;
@@ -71,6 +77,7 @@ impl TruthfulStatus {
                 (*leader, status.term) == (self.health.primary, self.term),
             ),
             ("a recent commit index", *committed >= self.old_commit),
+            ("the true number of voters", voter_count == voters.len()),
             ("the true voters", !leads || listed().eq(voters.iter().copied())),
             ("all members to vote and respond", members.iter().all(|of| of.votes && of.is_heard)),
         ];
@@ -117,10 +124,12 @@ impl Checker for TruthfulStatus {
                 self.health.clone_from(health);
                 Check::skip()
             }
-            ClusterEvent::Sample { member, status, .. } => match self.unmet(now, member, status) {
-                Some(expected) => Check::fail(expected, format_args!("{status:?}")),
-                None => Check::pass(),
-            },
+            ClusterEvent::Sample { member, status, stats } => {
+                match self.unmet(now, member, status, stats.voters) {
+                    Some(expected) => Check::fail(expected, format_args!("{status:?}")),
+                    None => Check::pass(),
+                }
+            }
             ClusterEvent::Failed { remedy, has_lost_its_log } => {
                 let expected = if has_lost_its_log { Remedy::Replace } else { Remedy::Restart };
                 if remedy == expected || remedy == Remedy::Restart && self.has_disk_errors {

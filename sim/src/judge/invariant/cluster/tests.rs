@@ -48,7 +48,10 @@ impl<C: Checker> Run<C> {
     }
 
     fn sample(&mut self, secs: u64, stats: Stats, status: &Status) -> bool {
-        self.cluster(secs, &ClusterEvent::Sample { member: ONE, stats, status })
+        self.cluster(
+            secs,
+            &ClusterEvent::Sample { member: ONE, stats: Stats { voters: 3, ..stats }, status },
+        )
     }
 }
 
@@ -231,6 +234,8 @@ fn canary_a_status_is_wrong() {
         lie(&mut status);
         assert!(run.sample(7, Stats::default(), &status), "{status:?}");
     }
+    let stats = Stats { voters: 4, ..Stats::default() };
+    assert!(run.cluster(7, &ClusterEvent::Sample { member: ONE, stats, status: &status() }));
 }
 
 #[test]

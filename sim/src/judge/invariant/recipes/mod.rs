@@ -7,7 +7,7 @@ use lessor::{Entry, LeaseId};
 
 use self::calls::{Active, Calls};
 use crate::judge::{
-    Check, Checker, ClusterEvent, End, Event, Fact, Kind, PropertyDef, RecipeEvent, Scene,
+    Check, Checker, ClusterEvent, Event, Fact, Kind, PropertyDef, RecipeEvent, Scene,
 };
 use crate::model::recipe::Outcome;
 use crate::model::{Applied, State};
@@ -37,10 +37,6 @@ pub(super) trait Rule: Default + Send + 'static {
     fn on_entry(&mut self, _now: Duration, _entry: &Entry) {}
 
     fn on_fact(&mut self, _calls: &Calls, _scene: &Scene<'_>, _fact: &Fact<'_>) {}
-
-    fn on_end(&mut self, _calls: &Calls, _end: &End) -> Check {
-        Check::skip()
-    }
 }
 
 /// Runs a [`Rule`] as a checker.
@@ -71,16 +67,12 @@ impl<R: Rule> Checker for Recipe<R> {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         self.calls.now = event.now;
-        match event.kind {
-            Kind::BeganAnew { entries, .. } => {
-                (self.calls, self.rule) = Default::default();
-                let mut state = State::default();
-                for entry in entries {
-                    self.on_agreed(event.now, entry, &state.apply(entry));
-                }
+        if let Kind::BeganAnew { entries, .. } = event.kind {
+            (self.calls, self.rule) = Default::default();
+            let mut state = State::default();
+            for entry in entries {
+                self.on_agreed(event.now, entry, &state.apply(entry));
             }
-            Kind::Ended(end) => return self.rule.on_end(&self.calls, end),
-            _ => {}
         }
         Check::skip()
     }

@@ -15,7 +15,7 @@ use super::results::JustifiedResults;
 use super::*;
 use crate::model::queue::Queue;
 use crate::model::recipe::Outcome::{Acquired, Done, Failed, Refused, Watched};
-use crate::model::recipe::{Call, Leader, Method, Pending};
+use crate::model::recipe::{Call, Leader, Method};
 
 /// Clients `app-1` and `app-2`, with leases 1 and 2. Methods return whether the checker fails.
 struct Run<R> {
@@ -154,10 +154,6 @@ fn arrival(client: i64) -> Item {
 
 fn ticket(token: LogIndex) -> Item {
     format!("lessor.queue/lock/1:x/ticket/{:020}", token.0).into()
-}
-
-fn healthy_end() -> End {
-    End { primary: Some(MemberId(1)), owed: true, ..End::default() }
 }
 
 const NO_LEADER: Outcome<'_> = Outcome::Leader(None);
@@ -358,35 +354,4 @@ fn early_lag_needs_a_snapshot() {
     run.fact(3, &Fact::Commit { transaction, revoked: &[], deletes: &[], difference: None });
     assert!(!run.tell(1, &lag(1, 1)));
     assert!(run.tell(1, &lag(1, 3)) && run.tell(1, &lag(2, 1)));
-}
-
-fn with_a_waiter() -> Run<wake_up::WakeUp> {
-    let mut run = Run::new();
-    assert!(!run.tell(1, &RecipeEvent::Pending(&Pending { text: "a waiter".into(), lease: None })));
-    run
-}
-
-#[test]
-fn nothing_may_stay_pending() {
-    let (end, mut run) = (healthy_end(), with_a_waiter());
-    assert!(!run.event(10, Kind::Ended(&end)) && run.event(60, Kind::Ended(&end)));
-    assert!(!Run::<wake_up::WakeUp>::new().event(60, Kind::Ended(&end)));
-}
-
-#[test]
-fn only_a_sessions_timeout_behind_a_full_queue_excuses_a_waiter() {
-    let detach = |id| Request::Detach { id: lease(id), items: Vec::new() };
-    let renew = Request::Renew { id: lease(9) };
-    for (ahead, request, secs, is_wrong) in [
-        (detach(9), detach(1), 41, false),
-        (detach(9), detach(1), 40, true),
-        (detach(9), detach(8), 41, true),
-        (renew, detach(1), 41, true),
-    ] {
-        let mut run = with_a_waiter();
-        run.fact(30, &Fact::Sent { call: 1, request: &ahead });
-        run.fact(30, &Fact::Sent { call: 2, request: &request });
-        run.fact(secs, &Fact::GivenUp { call: 2, request: &request });
-        assert_eq!(run.event(60, Kind::Ended(&healthy_end())), is_wrong, "{request} at {secs} s");
-    }
 }
