@@ -105,11 +105,15 @@ impl Probe {
 
     fn pass_watch_stage(&mut self) -> bool {
         let shows = |holder| !self.has_watch || self.watched == holder;
-        match self.stage {
-            Stage::WatchLock(id) if shows(Some(id)) => self.stage = Stage::Revoke(id),
-            Stage::WatchRelease if shows(None) => self.stage = Stage::Done,
-            _ => return false,
-        }
+        self.stage = if let Stage::WatchLock(id) = self.stage
+            && shows(Some(id))
+        {
+            Stage::Revoke(id)
+        } else if self.stage == Stage::WatchRelease && shows(None) {
+            Stage::Done
+        } else {
+            return false;
+        };
         true
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn watch(
                     WatchEvent::Holders(holders) => holders.first().map(|(_, lease)| *lease),
                     WatchEvent::Attached(_, lease) => Some(lease),
                     WatchEvent::Detached(_) | WatchEvent::Revoked(..) => None,
-                    _ => continue,
+                    WatchEvent::Lagged | _ => continue,
                 };
                 shared.tell(|world| world.probe_watched(probe, holder));
             }

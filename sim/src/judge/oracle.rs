@@ -307,13 +307,6 @@ impl Oracle {
             | Kind::LostOnTheWay { answer: None, .. }
             | Kind::Expected { .. } => {}
         }
-        if let Kind::SlowDisk(_)
-        | Kind::Struck { .. }
-        | Kind::Healed { .. }
-        | Kind::Log(Note::Lost { .. }) = event.kind
-        {
-            self.invariants.iter_mut().for_each(|invariant| invariant.observe_fault(event));
-        }
         for broken in self.checkers.check(Input::Event(event), &mut self.judged) {
             self.report_violation(now, member, broken);
         }

@@ -84,11 +84,11 @@ pub struct Leader {
 
 /// What keeps the built-in clients from being finished.
 #[derive(Clone, Debug)]
-pub struct Pending {
+pub(crate) struct Pending {
     /// Names the client, its call and the item that blocks it.
-    pub text: String,
+    pub(crate) text: String,
     /// The lease of that item, or else of the call.
-    pub lease: Option<LeaseId>,
+    pub(crate) lease: Option<LeaseId>,
 }
 
 impl Method {

@@ -10,7 +10,7 @@ use lessor::{
 };
 
 use super::{Broken, Fact, Invariant, Judgements, Property, Scene};
-use crate::judge::{Check, Checker, Event, Kind};
+use crate::judge::{Check, Checker};
 use crate::model::State;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,11 +99,6 @@ impl<I: Invariant> History<I> {
             Err(_) | Ok(()) if checks.iter().any(|(_, count)| count > 0) => Ok(Checked::Holds),
             Err(_) | Ok(()) => Ok(Checked::NotConcerned),
         }
-    }
-
-    pub(crate) fn fault(&mut self, kind: Kind<'_>) {
-        let (now, member) = (self.now, Some(self.member));
-        self.invariant.observe_fault(&Event { now, member, clock: self.latest, kind });
     }
 
     pub(crate) fn holds(&mut self, fact: Fact<'_>) {

@@ -61,7 +61,7 @@ pub trait Invariant: Send {
         true
     }
 
-    /// Notes a fault or the end of faults, for which there is no [`Fact`]. By default this does nothing.
+    /// Never called. A [`Checker`](super::Checker) sees faults in its `on_event`.
     fn observe_fault(&mut self, _event: &super::Event<'_>) {}
 
     /// Sees the scenario before it runs.

@@ -5,8 +5,8 @@ use std::num::NonZeroU32;
 use lessor::concurrency::Error;
 use lessor::driver::{CallError, WatchEvent};
 use lessor::{
-    Command, Config, Instant, Item, LogIndex, MemberId, Proposal, Request, RequestError, Term,
-    Transaction, Ttl,
+    Command, Config, Instant, Item, LogIndex, MemberId, Proposal, RequestError, Term, Transaction,
+    Ttl,
 };
 
 use super::super::harness::fails;
@@ -73,12 +73,6 @@ impl<R: Rule> Run<R> {
     fn call(&mut self, client: i64, method: Method, outcome: &Outcome<'_>) -> bool {
         let call = self.begin(client, method);
         self.returns(call, outcome)
-    }
-
-    fn event(&mut self, secs: u64, kind: Kind<'_>) -> bool {
-        let event =
-            Event { now: Duration::from_secs(secs), member: None, clock: Instant::ZERO, kind };
-        fails::<Recipe<R>>(&self.checker.on_event(&event))
     }
 
     /// A fact of a member with one permit.
@@ -279,7 +273,8 @@ fn refusal_needs_a_rival_that_came_first() {
 #[test]
 fn error_needs_its_cause() {
     let gone = CallError::from(RequestError::from(lessor::Error::LeaseNotFound));
-    let causes: [(Error, fn(&mut Run<JustifiedResults>)); 4] = [
+    type Cause = fn(&mut Run<JustifiedResults>);
+    let causes: [(Error, Cause); 4] = [
         (Error::SessionClosed, |run| _ = run.begin(1, Method::Close)),
         (Error::LockLost, |run| _ = run.begin(1, Method::Evict)),
         (Error::SessionLost(gone), |run| _ = run.commit(Command::Revoke { id: lease(1) })),
