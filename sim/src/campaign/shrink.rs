@@ -109,6 +109,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
         while !self.is_over() {
             let before = self.best.clone();
             self.each(explicit_recipes);
+            self.each(one_workload);
             self.steps();
             self.each(herds);
             self.each(members);
@@ -226,6 +227,26 @@ fn explicit_recipes(scenario: &Scenario) -> Vec<Scenario> {
         candidate
     });
     explicit.collect()
+}
+
+/// Without the built-in clients, or without all other clients. Their steps alternate in time, so removing halves is
+/// slow to part them.
+fn one_workload(scenario: &Scenario) -> Vec<Scenario> {
+    if !scenario.has_recipes() {
+        return Vec::new();
+    }
+    let without = |is_dropped: fn(&Action) -> bool| {
+        let mut candidate = scenario.clone();
+        candidate.steps.retain(|step| !is_dropped(&step.action));
+        candidate
+    };
+    let requests =
+        |action: &Action| matches!(action, Action::Ask { .. }) && action.injection().is_none();
+    vec![
+        without(|action| action.injects("recipe") || action.injects("client")),
+        Scenario { herds: Vec::new(), ..without(requests) },
+        without(|action| action.injects("client")),
+    ]
 }
 
 /// Fewer herds, with fewer lessees that do less.
