@@ -438,7 +438,7 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
     let early = Duration::from_millis(500);
     let ttl = draw.span_ms(500, 4_000);
     scenario.herds.push(Herd {
-        name: "owners".to_owned(),
+        name: OWNERS.to_owned(),
         leases: 1 + draw.weighted(&[(3, 0), (2, 5), (3, 40)]),
         first_lease: LeaseId::new(400_000).expect("it is not 0"),
         ttl: ttl.into(),
@@ -466,6 +466,14 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
         miss_the_log(draw, scenario, member, at, 710_000);
     }
 }
+
+/// Leaves only the leases of [`refuse_deletions`]. Any commit retries a deletion, so other clients hide a lost timer.
+pub(super) fn keep_only_owners(scenario: &mut Scenario) {
+    scenario.herds.retain(|herd| herd.name == OWNERS);
+    scenario.steps.retain(|step| matches!(step.action, Action::Fault(_)));
+}
+
+const OWNERS: &str = "owners";
 
 /// A member is cut off for some seconds, in which so much is granted that the others forget what it misses.
 pub(super) fn miss_the_log(

@@ -177,6 +177,9 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     lessees::guards(&mut stream("guards"), &mut scenario);
     lessees::stall_under_guards(&mut stream("stalls"), &mut scenario, unrest);
     lessees::bound_backlog(&mut scenario);
+    if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
+        faults::keep_only_owners(&mut scenario);
+    }
     if scenario.store == PartName::REDB && !scenario.steps.iter().any(is_disk_fault) {
         scenario.store = PartName::JOURNAL;
     }

@@ -8,7 +8,7 @@ use toml::{Table, toml};
 
 use super::draw::Draw;
 use super::faults::Limits;
-use super::triggers::aim_at;
+use super::triggers::{abort_at_reconfiguration, aim_at};
 use super::{ask, ask_of, faults, inject, lessees, step};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
@@ -87,7 +87,9 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
     let transport = if datagrams { custom_transport(draw, members) } else { Table::new() };
     let steps = vec![tune(max_log_bytes, draw.pick(&[5, 20, 10_000]), transport)];
     let start = draw.span_ms(500, 2_500);
-    let mut plan = Plan { draw, members, max_log_bytes, start, steps };
+    // An idle cluster hides what only an entry would reveal.
+    let is_idle = draw.chance(15);
+    let mut plan = Plan { draw, members, max_log_bytes, start, steps, is_idle };
     match plan.draw.below(10) {
         0 => plan.incident(),
         1..4 => plan.routine(),
@@ -99,7 +101,7 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
         4 | 5 => plan.catch_up(),
         _ => plan.procedure(),
     }
-    let Plan { start: until, mut steps, .. } = plan;
+    let Plan { start: until, mut steps, is_idle, members, .. } = plan;
     let needs_streams = |it: Injection| NEED_STREAMS.contains(&it.fault.as_str());
     steps.retain(|step| !datagrams || !step.action.injection().is_some_and(needs_streams));
 
@@ -121,8 +123,7 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
         jitter: draw.span_ms(0, 5),
         ..NetworkSettings::default()
     };
-    // An idle cluster hides what only an entry would reveal.
-    if draw.chance(20) {
+    if is_idle {
         return scenario.herds.clear();
     }
     scenario.herds = lessees::herds(draw, until);
@@ -143,6 +144,8 @@ struct Plan<'a> {
     /// Of the current episode.
     start: Duration,
     steps: Vec<Step>,
+    /// Whether the cluster has no clients.
+    is_idle: bool,
 }
 
 impl Plan<'_> {
@@ -158,11 +161,6 @@ impl Plan<'_> {
     fn routine(&mut self) {
         let (leader, follower) = self.settle();
         self.add(0, inject("mistakes", leader, None, Table::new()));
-        // Each follower's first forwarded request meets the flood of connections that the operator opens.
-        for member in self.all().filter(|member| *member != leader) {
-            let (at_ms, item) = (self.draw.below(300).into(), "a".into());
-            self.add(at_ms, ask_of(Some(member), Request::LeaseOf { item }));
-        }
         self.add(1_500, inject("mistakes", follower, None, Table::new()));
         self.start += Duration::from_secs(3);
     }
@@ -279,17 +277,39 @@ impl Plan<'_> {
     fn procedure(&mut self) {
         let (second, last) = (MemberId(2), MemberId(self.members.into()));
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
-        match self.draw.weighted(&[(2, 0), (2, 1), (2, 2), (3, 3), (3, 4), (3, 5)]) {
+        match self.draw.weighted(&[(2, 0), (2, 1), (2, 2), (3, 3), (2, 4), (4, 5), (3, 6)]) {
+            6 => {
+                // A follower fails at each step of a replacement. Its slow disk keeps the save behind the apply.
+                let (by, span) = (Span(self.draw.span_ms(100, 200)), Some(Span(EPISODE)));
+                self.add(0, ask_of(Some(MemberId(1)), Request::Promote));
+                self.load(0);
+                self.fault(1_000, Fault::SlowDisk { member: last, by, span });
+                let trigger = abort_at_reconfiguration(self.draw, last);
+                self.add(1_500, trigger);
+                // Three voters remain.
+                self.members = self.members.max(4);
+                self.fault(2_500, leave(second));
+                // Long enough for the status of a settled cluster.
+                self.start += Duration::from_secs(8);
+            }
             5 => {
                 // A member returns with an empty disk, or with a copy from before its last restart.
-                let gets_copy = self.draw.chance(70);
+                let gets_copy = self.draw.chance(60);
+                self.is_idle |= self.draw.chance(60);
+                self.start = self.start.max(Duration::from_secs(3));
+                if self.draw.chance(60) {
+                    self.add(1_500, ask_of(Some(second), Request::Promote));
+                } else {
+                    self.add(0, ask_of(Some(MemberId(1)), Request::Promote));
+                    self.start += Duration::from_secs(1);
+                }
                 if gets_copy {
                     self.fault(0, Fault::CopyDisk { member: second });
                     self.fault(200, Fault::Kill { member: second });
                     self.fault(400, Fault::Restart { member: second });
                 }
                 self.fault(7_500, Fault::Leave { member: second, loses_disk: true, gets_copy });
-                self.start += Duration::from_secs(4);
+                self.start += Duration::from_secs(6);
             }
             4 => {
                 // A healthy member is replaced or retired.
@@ -309,8 +329,6 @@ impl Plan<'_> {
                     }
                     self.start += Duration::from_secs(1);
                     self.maybe_aim_at(Window::Reconfiguration, 100);
-                    self.maybe_aim_at(Window::Reconfiguration, 100);
-                    // Long enough for the status of a settled cluster.
                     self.start += Duration::from_secs(6);
                 }
             }

@@ -67,6 +67,22 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Action {
     inject("trigger", member, None, toml::Table::try_from(spec).expect("it is a struct"))
 }
 
+/// A trigger that aborts this member whenever it has applied a membership change, before it can save that.
+pub(super) fn abort_at_reconfiguration(draw: &mut Draw, member: MemberId) -> Action {
+    let spec = TriggerSpec {
+        on: Window::Reconfiguration,
+        role: None,
+        snapshot: false,
+        hold: None,
+        gap: None,
+        restart_after: Some(Span(draw.span_ms(50, 200))),
+        times: Some(4 + draw.below(4)),
+        requests: Vec::new(),
+        faults: vec![Fault::Abort { member, by_handle: false }],
+    };
+    inject("trigger", member, None, toml::Table::try_from(spec).expect("it is a struct"))
+}
+
 fn window(draw: &mut Draw, log: &PartName) -> Window {
     if draw.chance(35) {
         return draw.pick(&[Window::Commit, Window::Deletion, Window::Idle]);

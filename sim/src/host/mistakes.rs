@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use lessor::MemberId;
 use lessor_raft::simulation::{Platform as _, Stream};
 use lessor_raft::{Admin, AdminError, GroupError, MemberState, Security};
@@ -89,10 +89,16 @@ impl Operator {
         Err(None)
     }
 
-    /// Succeeds if the member still takes a call, having closed the oldest of too many silent connections.
+    /// Succeeds if the member takes calls during and after a flood of silent connections, and closes the oldest.
     async fn flood(&self, at: MemberId) -> CallResult {
         let mut oldest = self.connect(at).await.ok_or(None)?;
-        let _others = join_all((0..FLOOD_CONNECTIONS).map(|_| self.connect(at))).await;
+        let others = async {
+            // So that they arrive between the call's connection and its handshake.
+            self.shared.time.sleep(Duration::from_millis(1)).await;
+            join_all((0..FLOOD_CONNECTIONS).map(|_| self.connect(at))).await
+        };
+        let (during, _others) = join(self.ask_status(at, GROUP, at), others).await;
+        during?;
         self.ask_status(at, GROUP, at).await?;
         tokio::select! {
             biased;

@@ -43,6 +43,8 @@ pub(crate) struct Backlog {
     pub(crate) operations: usize,
     /// For the whole log.
     pub(crate) transfer: Duration,
+    /// How long the faults have lasted.
+    pub(crate) age: Duration,
 }
 
 /// The settings of a scenario on which its bounds depend.
@@ -100,15 +102,15 @@ impl Bounds {
                 let backlog = secs(4 * leases as u64 / u64::from(self.revoke_rate.max(1)));
                 (secs(10) + backlog + request).saturating_add(self.retry_interval)
             }
-            Promise::Recovery(Backlog { leases, requests, operations, transfer }) => [
+            Promise::Recovery(Backlog { leases, requests, operations, transfer, age }) => [
                 self.of(Promise::Election),
                 self.of(Promise::Revoke { leases }),
                 self.of(Promise::MembershipChange { transfer }),
                 times(request, requests as u64 / u64::from(self.queue.max(1))),
                 times(request, 4 * operations as u64),
                 self.request_timeout,
-                // The longest backoff of a failed deletion.
-                secs(if self.has_host_keys { 300 } else { 0 }),
+                // The backoff of a deletion doubles for as long as it fails, up to five minutes.
+                secs(if self.has_host_keys { 300 } else { 0 }).min(age.saturating_mul(2)),
             ]
             .into_iter()
             .fold(Duration::ZERO, Duration::saturating_add),

@@ -228,6 +228,7 @@ impl World {
             requests: self.calls.len(),
             operations: self.unfinished_recipes(),
             transfer: self.vitals.record.catch_up(),
+            age: self.now,
         }))
     }
 

@@ -183,10 +183,17 @@ impl World {
                 || self.watch.oracle.applied(*member).is_some_and(|state| state.applied.0 > 0);
             voters.contains(member) || self.deployment.changing.contains(member) && has_state
         };
+        // A leader hands over if its disk hangs, provided that it runs and reaches the quorum.
+        let hands_over = |leader: MemberId| {
+            let connected_since =
+                self.vitals.record.connected_since(&[&quorum[..], &[leader]].concat());
+            self.machines.of(leader).hung_until > self.now
+                && connected_since.is_some_and(|since| since <= self.now)
+        };
         // Raft keeps a leader that is merely slow, or reaches only some.
         let is_degraded = |leader: MemberId| {
             !quorum.contains(&leader)
-                && self.machines.of(leader).hung_until <= self.now
+                && !hands_over(leader)
                 && self.machines.members().any(|other| other != leader && self.hears(leader, other))
         };
         if 2 * quorum.len() <= self.machines.members().filter(may_vote).count()
