@@ -305,7 +305,7 @@ mod tests {
         for seed in 0..60 {
             let disk = FaultyDisk::new();
             let (mut journal, _) = open(&disk);
-            for transaction in history(seed, 150) {
+            for transaction in history(seed, 900) {
                 journal.commit(transaction).expect("the disk is fine");
             }
             drop(journal);
@@ -335,7 +335,7 @@ mod tests {
             Change::Write(Write::PutLease(record))
         };
         let mut lessor = Lessor::new(&Config::default());
-        for (index, leases) in [(0, 1..4_001_u64), (1, 4_001..4_002)] {
+        for (index, leases) in [(0, 1..20_001_u64), (1, 20_001..20_002)] {
             for number in leases.clone() {
                 let grant = lessor::Command::Grant { id: id(number), ttl: Ttl::MAX };
                 lessor.apply(Instant::ZERO, grant).expect("the id is free");

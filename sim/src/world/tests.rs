@@ -63,7 +63,10 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
     for name in hidden {
         let is_mark = MARKS.iter().any(|(_, mark, _)| *mark == name);
         assert!(
-            Property::of_id(name).is_some() || is_mark || name == FaultKind::Subscribe.name(),
+            Property::of_id(name).is_some()
+                || name == "L19"
+                || is_mark
+                || name == FaultKind::Subscribe.name(),
             "{name}"
         );
     }

@@ -123,7 +123,8 @@ fn a_replay_that_is_stopped_is_not_called_clean() {
     // One that is wrong before is still wrong, and one that reaches its end is not stopped.
     let (_folder, wrong) = file("wrong.toml", WRONG);
     assert_eq!(sim(&["replay", &wrong, "--until", "6"]).0, 1);
-    assert!(sim(&["replay", CLEAN, "--until", "1d"]).1.contains("grant-renew-expire: clean\n"));
+    let (_, text, _) = sim(&["replay", CLEAN, "--until", "1d"]);
+    assert!(text.contains("grant-renew-expire: clean (liveness not checked)\n"), "{text}");
 }
 
 // Shards

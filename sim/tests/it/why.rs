@@ -35,7 +35,7 @@ fn what_decides_a_failure_is_found_and_the_same_each_time() {
 #[test]
 fn a_future_is_the_run_until_it_forks_and_another_one_then() {
     let (testbed, scenario) = (Testbed::new(), generate(5));
-    let at = Duration::from_secs(20);
+    let at = scenario.duration / 2;
     let fork = |seed| {
         let options = Options { fork: Some(Fork { at, seed }), ..Options::default() };
         testbed.replay_with(&scenario, &options).trace
