@@ -132,7 +132,10 @@ fn raft_messages_are_decoded_without_changing_the_hash() {
         );
         if transport == "streams" {
             assert_shows(&shown, &[&["handshake for Raft messages"], &["handshake accepted"]]);
-            assert_shows(&shown, &[&["RPC ", "grant a lease"], &["reply to RPC ", "Granted"]]);
+            assert_shows(
+                &shown,
+                &[&["RPC ", "grant a lease"], &["reply to RPC ", "granted lease"]],
+            );
             assert_shows(&shown, &[&["bytes of a frame"]]);
         }
     }

@@ -1,5 +1,6 @@
 //! What members send each other, as text for the simulator's traces.
 
+use lessor::Response;
 use raft::eraftpb::{self, ConfChange, EntryType, Message, MessageType};
 
 use super::handshake::Hello;
@@ -68,22 +69,10 @@ impl Frame {
                 Some("keepalive".to_owned())
             }
             Self::Message => Some(describe_message(frame)),
-            Self::Call => Call::decode(frame).map(|(id, call)| {
-                let Call::Request(request) = call else { return format!("RPC {id}: {call:?}") };
-                format!("RPC {id}: {request}")
-            }),
-            Self::Reply => Reply::decode(frame).map(|(id, reply)| {
-                let text = if let Reply::Response(Ok(response)) = &reply {
-                    format!("{response:?}")
-                } else if let Reply::Response(Err(error)) = &reply {
-                    error.to_string()
-                } else if let Reply::Backup(Ok(chunk)) = &reply {
-                    format!("{} bytes of a backup", chunk.len())
-                } else {
-                    format!("{reply:?}")
-                };
-                format!("reply to RPC {id}: {text}")
-            }),
+            Self::Call => Call::decode(frame).map(|(id, it)| format!("RPC {id}: {}", call(&it))),
+            Self::Reply => {
+                Reply::decode(frame).map(|(id, it)| format!("reply to RPC {id}: {}", reply(&it)))
+            }
         };
         text.unwrap_or_else(|| malformed(frame))
     }
@@ -99,6 +88,31 @@ pub fn describe_message(bytes: &[u8]) -> String {
         (Some(message), Some(control)) => format!("{message}, with {control}"),
         (Some(text), None) | (None, Some(text)) => text,
         (None, None) => "store identities".to_owned(),
+    }
+}
+
+fn call(call: &Call) -> String {
+    match call {
+        Call::Request(request) => request.to_string(),
+        Call::Status => "status".to_owned(),
+        Call::Cancel => "cancel".to_owned(),
+        Call::Add(member) => format!("add member {member}"),
+        Call::Remove(member) => format!("remove member {member}"),
+        Call::Backup { offset } => format!("backup from byte {offset}"),
+    }
+}
+
+/// The client's own line of the trace has the whole response.
+fn reply(reply: &Reply) -> String {
+    match reply {
+        Reply::Response(Ok(Response::Granted { id, .. })) => format!("granted lease {id}"),
+        Reply::Response(Ok(_)) | Reply::Changed(Ok(())) => "ok".to_owned(),
+        Reply::Response(Err(error)) => error.to_string(),
+        Reply::Status(Some(_)) => "status".to_owned(),
+        Reply::Status(None) => "starting or stopping".to_owned(),
+        Reply::Changed(Err(_)) => "change refused".to_owned(),
+        Reply::Backup(Ok(chunk)) => format!("{} bytes of a backup", chunk.len()),
+        Reply::Backup(Err(error)) => error.clone(),
     }
 }
 
