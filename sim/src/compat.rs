@@ -37,6 +37,14 @@ pub(crate) fn successor(id: &str) -> Option<&'static str> {
     RETIRED.iter().find(|(retired, _)| *retired == id).map(|(_, successor)| *successor)
 }
 
+impl Property {
+    /// Whether nothing checks or reports it any more, because another property covers it.
+    #[must_use]
+    pub fn is_retired(self) -> bool {
+        successor(self.id()).is_some()
+    }
+}
+
 impl From<Property> for PropertyDef {
     fn from(property: Property) -> Self {
         Self { id: property.id(), title: property.title(), is_liveness: property.is_liveness() }

@@ -13,6 +13,7 @@ use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
 use crate::judge::checker::{Checkers, Input, Registry};
 use crate::judge::fact::FactKind;
+use crate::judge::invariant::check_barrier;
 use crate::judge::{
     Broken, ClusterEvent, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property,
     PropertyDef, Scene, Unanswered, Violation,
@@ -125,8 +126,10 @@ impl Oracle {
                 self.judge(now, member, clock, &handed);
             }
             Kind::Log(note) => {
-                if let Note::Elected { term, leader, .. } = note {
-                    let (term, leader) = (*term, *leader);
+                if let Note::Elected { term, leader, barrier, .. } = **note {
+                    if let Err(broken) = check_barrier(self.log.last(), term, barrier) {
+                        self.report_violation(now, leader, broken);
+                    }
                     self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
                 }
             }

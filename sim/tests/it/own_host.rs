@@ -330,7 +330,8 @@ fn of_a_host_without_a_log_only_its_answers_are_expected() {
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     let held = report.judged.iter().filter(|(_, count)| *count > 0).map(|(of, _)| of);
     assert_eq!(held.collect::<Vec<_>>(), [] as [Property; 0]);
-    assert!(report.judged.iter().all(|(property, _)| report.hidden.contains(property.id())));
+    let mut current = Property::ALL.into_iter().filter(|property| !property.is_retired());
+    assert!(current.all(|property| report.hidden.contains(property.id())));
     // What it answers is compared with what the scenario expects.
     let report = replay(&testbed, STORY);
     assert_eq!(report.verdict(), Verdict::Safety);

@@ -107,13 +107,13 @@ fn every_property_is_judged() {
         judged.add(&report.judged);
     }
     for scenario in (0..GENERATED).map(lessor_sim::generate::generate) {
-        if judged.iter().all(|(_, count)| count > 0) {
+        if judged.iter().all(|(property, count)| count > 0 || property.is_retired()) {
             break;
         }
         judged.add(&Testbed::new().replay(&scenario).judged);
     }
     for (property, count) in judged.iter() {
-        assert!(count > 0, "{}, {}, was never judged", property.id(), property.title());
+        assert_eq!(count == 0, property.is_retired(), "{}, {}", property.id(), property.title());
     }
 }
 

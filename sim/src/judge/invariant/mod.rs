@@ -40,6 +40,7 @@ mod waiting;
 
 pub(crate) use self::cluster::{entry_bytes, message_bytes};
 pub(crate) use self::liveness::obligation;
+pub(crate) use self::replication::agreement::check_barrier;
 
 /// A checker of one or more [`Property`] variants. For a new property, implement
 /// [`Checker`](super::Checker).

@@ -1,5 +1,5 @@
 //! S5, agreement: members at the same index have applied the same entries and have equal digests. A
-//! term has one leader, and entries arrive without gaps. A standalone member restarts in a new
+//! term has one leader, which has all that was committed before, and entries arrive without gaps. A standalone member restarts in a new
 //! term.
 
 use std::collections::BTreeMap;
@@ -89,6 +89,22 @@ impl Invariant for Agreement {
             _ => Ok(()),
         }
     }
+}
+
+/// Leader completeness: the barrier of a new leader covers the last entry that an earlier term has committed.
+pub(crate) fn check_barrier(
+    last: Option<&Entry>,
+    term: Term,
+    barrier: LogIndex,
+) -> Result<(), Broken> {
+    let Some(Entry { index, .. }) = last.filter(|last| last.term < term && last.index > barrier)
+    else {
+        return Ok(());
+    };
+    let what = format!(
+        "expected the leader of term {term} to have the committed entry {index}, got barrier {barrier}"
+    );
+    Err(Broken::new(Property::S5, what))
 }
 
 #[cfg(test)]
