@@ -323,6 +323,10 @@ impl Recorded {
         let Some(mut member) = self.member.take() else { return };
         self.pass(now);
         self.inputs += 1;
+        if member.poll_timeout().is_some_and(|due| due < now) {
+            // The process was paused or starved, which a recording shows only by a late timer.
+            self.emit(Some(MEMBER), now, Kind::Scheduled);
+        }
         match &input {
             MemberInput::Committed(entries) => {
                 for entry in entries {
