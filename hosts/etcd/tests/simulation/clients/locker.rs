@@ -80,6 +80,6 @@ async fn acquire(connection: &Connection<'_>, name: &[u8], lease: i64) -> Option
             connection.campaign(name, lease).await
         }
     };
-    let patience = client.millis(client.pick(&[40, 600, 4_000, 4_000]));
-    client.executor().timeout(patience, Box::pin(acquire)).await?
+    let timeout = client.millis(client.pick(&[40, 600, 4_000, 4_000]));
+    client.executor().timeout(timeout, Box::pin(acquire)).await?
 }

@@ -69,7 +69,7 @@ impl<'a> Observer<'a> {
         response.ok().map(drop)
     }
 
-    async fn poll(&mut self, patience: Duration) -> Option<()> {
-        self.connection.client.executor().timeout(patience, self.next()).await.unwrap_or(Some(()))
+    async fn poll(&mut self, timeout: Duration) -> Option<()> {
+        self.connection.client.executor().timeout(timeout, self.next()).await.unwrap_or(Some(()))
     }
 }

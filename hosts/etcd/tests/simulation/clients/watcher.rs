@@ -115,12 +115,9 @@ impl<'a> WatchStream<'a> {
         }
     }
 
-    async fn poll(&mut self, patience: Duration) -> Option<()> {
+    async fn poll(&mut self, timeout: Duration) -> Option<()> {
         let executor = self.connection.client.executor();
-        executor
-            .timeout(patience, self.next())
-            .await
-            .map_or(Some(()), |response| response.map(drop))
+        executor.timeout(timeout, self.next()).await.map_or(Some(()), |response| response.map(drop))
     }
 
     fn send_request(&self, request_union: Option<RequestUnion>) {
