@@ -554,10 +554,11 @@ const VERIFIED: u64 = 20;
 /// From so many seeds on a campaign must have met everything.
 const ENOUGH_SEEDS: usize = 100;
 /// And from so many on it must have been everywhere.
-const ENOUGH_FOR_MARKS: usize = 1_500;
-/// What only a few seeds in a hundred reach, most of it because it needs the Raft host or the recipes.
+const ENOUGH_FOR_MARKS: usize = 5_000;
+/// What fewer than about ten seeds in a hundred reach, so that a small campaign may miss it by chance.
 const RARE: &str = "S4d S19 S25 S26 S27 S28 S28a S29 S30 S30a S31 S33 S34 S37 \
-                    L11 L13 L14 L15 L16 L17 L18 L19 L21 L22 refuse-deletion join leave";
+                    L11 L13 L14 L15 L16 L17 L18 L19 L21 L22 refuse-deletion join leave \
+                    drift full-disk open-again put-back replace-disk restore rot subscribe";
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,7 @@ use lessor::{Config, MemberId, Request};
 use self::draw::Draw;
 use self::faults::Limits;
 use crate::scenario::{
-    Action, Clocks, Configs, Delays, Disks, Ending, FaultKind, Injection, MemberClock,
+    Action, Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Injection, MemberClock,
     NetworkSettings, PartName, Scenario, Span, Step, Upkeep,
 };
 
@@ -182,6 +182,14 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     }
     if scenario.store == PartName::REDB && !scenario.steps.iter().any(is_disk_fault) {
         scenario.store = PartName::JOURNAL;
+    }
+    let rots = |step: &Step| matches!(step.action, Action::Fault(Fault::Rot { .. }));
+    if scenario.store == PartName::JOURNAL
+        && scenario.members <= 3
+        && scenario.steps.iter().any(rots)
+    {
+        // Most journals are too short to have a page that can rot.
+        scenario.store = PartName::REDB;
     }
     fit_duration(&mut scenario);
     scenario
