@@ -642,7 +642,7 @@ mod tests {
         blind.faults.insert("refuse-deletion".to_owned(), FaultCount { ordered: 9, effective: 0 });
         blind.acknowledged = 0;
         assert_eq!((blind.vacuous().len(), blind.verdict()), (3, Verdict::Vacuous));
-        let mut large = tally((0..1_500).map(|seed| outcome(seed % 100, "")));
+        let mut large = tally((0..5_000).map(|seed| outcome(seed % 100, "")));
         large.marks.insert("torn-write".to_owned(), 1);
         assert_eq!(large.verdict(), Verdict::Clean);
         large.marks.insert("two-leaders".to_owned(), 0);
