@@ -79,7 +79,7 @@ pub enum AdminCall {
     Flood,
 }
 
-/// What the [health record](super::health) says of a Raft cluster at one moment.
+/// What the health record says of a Raft cluster at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     /// A healthy, connected majority that no degraded leader holds up; otherwise empty.
