@@ -184,7 +184,8 @@ impl Seat {
     #[must_use]
     pub fn tap(&self) -> Tap {
         let (shared, exporter) = (self.shared.clone(), self.exporter.clone());
-        Tap { shared, member: self.member, exporter }
+        let process = shared.world().process_number(self.member);
+        Tap { shared, member: self.member, process, exporter }
     }
 
     /// From now on this handle answers the requests that are sent to the member.

@@ -5,6 +5,7 @@ use lessor::{Instant, Member, MemberId, MemberInput, Output};
 
 use super::Shared;
 use super::metrics::Exporter;
+use crate::world::World;
 
 /// Shows the testbed everything that a member is told and says.
 ///
@@ -15,23 +16,34 @@ use super::metrics::Exporter;
 pub struct Tap {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
+    pub(super) process: u64,
     pub(super) exporter: Exporter,
+}
+
+impl Tap {
+    /// A killed process may get one more turn. If the member has restarted by then, that must not count for the new one.
+    fn show(&self, show: impl FnOnce(&mut World)) {
+        let mut world = self.shared.world();
+        if world.process_number(self.member) == self.process {
+            show(&mut world);
+        }
+    }
 }
 
 impl Observer for Tap {
     fn before(&mut self, clock: Instant, input: &MemberInput) {
-        self.shared.world().before(self.member, clock, input);
+        self.show(|world| world.before(self.member, clock, input));
     }
 
     fn after(&mut self, clock: Instant, member: &Member) {
-        self.shared.world().after(self.member, clock, member);
+        self.show(|world| world.after(self.member, clock, member));
     }
 
     fn output(&mut self, output: &Output) {
-        self.shared.world().output(self.member, output);
+        self.show(|world| world.output(self.member, output));
     }
 
     fn idle(&mut self) {
-        self.shared.world().idle(self.member, self.exporter.shown().as_ref());
+        self.show(|world| world.idle(self.member, self.exporter.shown().as_ref()));
     }
 }
