@@ -355,10 +355,10 @@ async fn a_watch_at_a_follower_does_not_wait_for_a_heartbeat() {
     let mut handles = Vec::from_iter(group.handles.iter().flatten());
     // A member whose log is behind cannot win.
     let elected = async {
-        let mut patience = Duration::from_secs(2);
-        while !matches!(timeout(patience, handles[0].promote()).await, Ok(Ok(()))) {
+        let mut try_timeout = Duration::from_secs(2);
+        while !matches!(timeout(try_timeout, handles[0].promote()).await, Ok(Ok(()))) {
             handles.rotate_left(1);
-            patience += patience / 2;
+            try_timeout += try_timeout / 2;
         }
     };
     within("an election", elected).await;

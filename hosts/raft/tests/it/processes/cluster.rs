@@ -177,16 +177,16 @@ impl Cluster {
     /// Tries one member after another until one serves or refuses.
     pub(super) async fn ask(&self, request: &Request) -> Outcome {
         let served = async {
-            let (mut id, mut patience) = (self.serving.load(Relaxed), Duration::from_secs(1));
+            let (mut id, mut try_timeout) = (self.serving.load(Relaxed), Duration::from_secs(1));
             loop {
-                match timeout(patience, self.try_call(id, Op::Request(request.clone()))).await {
+                match timeout(try_timeout, self.try_call(id, Op::Request(request.clone()))).await {
                     Ok(Some(outcome @ (Ok(_) | Err(RequestError::Refused(_))))) => {
                         self.serving.store(id, Relaxed);
                         return outcome;
                     }
                     Ok(_) => {}
                     // The member may be paused, or the whole machine slow.
-                    Err(_) => patience += patience / 4,
+                    Err(_) => try_timeout += try_timeout / 4,
                 }
                 sleep(Duration::from_millis(10)).await;
                 id = self.running().into_iter().min_by_key(|other| *other <= id).unwrap_or(id);
