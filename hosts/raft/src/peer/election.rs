@@ -13,15 +13,17 @@ use super::{Node, Tick};
 /// Replaces the election timer of raft-rs, which uses the thread's RNG and so does not replay.
 pub(super) struct ElectionTimer {
     random: ChaCha8Rng,
-    /// The timeout, and the term and state for which it was sampled.
-    sampled: Option<(Tick, (u64, StateRole))>,
-    /// Candidacies that timed out since a leader was last known.
+    /// The timeout, and the term, state and kind of retry for which it was sampled.
+    sampled: Option<(Tick, (u64, StateRole, bool))>,
+    /// Elections that timed out since a leader was last known.
     failures: u32,
+    /// The last term with a known leader, or the term at start-up. Any later one is an undecided election.
+    decided: Option<u64>,
 }
 
 impl ElectionTimer {
     pub(super) fn new(random: ChaCha8Rng) -> Self {
-        Self { random, sampled: None, failures: 0 }
+        Self { random, sampled: None, failures: 0, decided: None }
     }
 
     /// Advances the timer of a member that does not lead. `fsync` is how long its last save took.
@@ -29,25 +31,29 @@ impl ElectionTimer {
         let voters = &node.store().voters.members.voters;
         let rank = voters.iter().filter(|id| **id < node.raft.id).count() as Tick;
         let raft = &mut node.raft;
-        let (shortest, state) = (raft.election_timeout() as Tick, (raft.term, raft.state));
+        let shortest = raft.election_timeout() as Tick;
         raft.election_elapsed = raft.election_elapsed.saturating_add(1);
         if raft.leader_id != INVALID_ID {
-            self.reset();
+            self.handle_leader(raft.term);
         }
+        // Random timeouts could split the vote a second time, and the backoff after that would outlast a keep-alive.
+        // So members first retry in the order of their IDs. That includes followers: a rejected candidate is one.
+        let is_first_retry = raft.term > *self.decided.get_or_insert(raft.term)
+            && self.failures == 0
+            && raft.state != StateRole::PreCandidate;
+        let is_electing = is_first_retry || raft.state == StateRole::Candidate;
+        let state = (raft.term, raft.state, is_first_retry);
         self.sampled.take_if(|(_, sampled_for)| *sampled_for != state);
         let (timeout, _) = *self.sampled.get_or_insert_with(|| {
-            let least = match raft.state {
+            let least = if is_electing {
                 // The group is down already, so a split vote is retried soon. But votes wait for fsync, and with a
                 // timeout below that no election would ever finish.
-                StateRole::Candidate => {
-                    ((shortest / 2) << self.failures.min(4)) + 2 * fsync.min(5 * shortest)
-                }
-                StateRole::PreCandidate => shortest / 2,
-                StateRole::Follower | StateRole::Leader => shortest,
+                ((shortest / 2) << self.failures.min(4)) + 2 * fsync.min(5 * shortest)
+            } else if raft.state == StateRole::PreCandidate {
+                shortest / 2
+            } else {
+                shortest
             };
-            // Random timeouts could split the vote a second time, and the backoff after that would outlast a
-            // keep-alive. So candidates first retry in the order of their IDs.
-            let is_first_retry = raft.state == StateRole::Candidate && self.failures == 0;
             let delay =
                 if is_first_retry { 3 * rank } else { self.random.next_u64() % least.max(2) };
             (least + delay, state)
@@ -58,14 +64,15 @@ impl ElectionTimer {
         // Even if this member cannot campaign, its callers must not wait for a leader that has gone silent.
         raft.leader_id = INVALID_ID;
         if may_campaign {
-            self.failures += u32::from(raft.state == StateRole::Candidate);
+            self.failures += u32::from(is_electing);
             (raft.election_elapsed, self.sampled) = (0, None);
             let _ = node.campaign();
         }
     }
 
-    pub(super) fn reset(&mut self) {
-        self.failures = 0;
+    /// Notes that `term` has a leader.
+    pub(super) fn handle_leader(&mut self, term: u64) {
+        (self.failures, self.decided) = (0, Some(term));
     }
 }
 

@@ -172,7 +172,7 @@ impl Peer {
         }
         self.receiver.handle_tick(&self.node);
         if self.leads() {
-            self.election.reset();
+            self.election.handle_leader(self.node.raft.term);
             self.node.tick();
             if self.roles.is_handing_over(term) && self.node.raft.lead_transferee.is_none() {
                 // The successor did not take over, so an election decides.

@@ -62,6 +62,10 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
+        Self::founded_by(&FOUNDERS, seed)
+    }
+
+    fn founded_by(founders: &[MemberId], seed: u64) -> Self {
         let mut world = Self {
             random: ChaCha8Rng::seed_from_u64(seed),
             machines: BTreeMap::new(),
@@ -74,8 +78,8 @@ impl World {
             changes: 0,
             ended: BTreeMap::new(),
         };
-        for member in 1..=3 {
-            world.start(member, FOUNDERS.into());
+        for member in founders {
+            world.start(member.0, founders.into());
         }
         world
     }
@@ -288,6 +292,18 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Returns the leader among the members that are not cut off.
+    fn run_until_elected(&mut self) -> u64 {
+        for _ in 0..200 {
+            let mut connected = self.machines.iter().filter(|(id, _)| self.cut_off != Some(**id));
+            if let Some((id, _)) = connected.find(|(_, machine)| machine.peer.members().is_ok()) {
+                return *id;
+            }
+            self.run(1);
+        }
+        panic!("no leader within 20 s");
     }
 
     /// Who leads at last, and the members of its group.
@@ -580,21 +596,26 @@ fn a_learner_that_never_got_a_snapshot_learns_of_its_removal() {
     assert_eq!(world.machine(4).peer.status().state, Some(MemberState::Removed));
 }
 
-/// All members tick at once here, so one failover in ten splits the vote.
+/// All members tick at once here, so one failover in ten splits the vote. From five members on, a candidate can also
+/// be rejected by a majority.
 #[test]
 fn split_vote_is_not_repeated() {
-    let mut world = World::new(1);
-    for failover in 0..500 {
-        world.cut_off = None;
-        world.run(30);
-        let (old, _) = world.group();
-        let term = world.machines[&old].peer.node.raft.term;
-        world.cut_off = Some(old);
-        // The longest election timeout, and one retry.
-        world.run(20 + 9);
-        let mut others = world.machines.iter().filter(|(member, _)| **member != old);
-        let leader = others.find(|(_, machine)| machine.peer.members().is_ok());
-        let (_, leader) = leader.unwrap_or_else(|| panic!("failover {failover} takes over 2.9 s"));
-        assert!(leader.peer.node.raft.term <= term + 2, "failover {failover} splits twice");
+    for size in [3, 5, 6] {
+        let founders: Vec<_> = (1..=size).map(MemberId).collect();
+        let mut world = World::founded_by(&founders, 1);
+        for failover in 0..300 {
+            world.cut_off = None;
+            world.run(10);
+            let old = world.run_until_elected();
+            let term = world.machines[&old].peer.node.raft.term;
+            world.cut_off = Some(old);
+            let start = world.machines[&old].peer.now();
+            let new = world.run_until_elected();
+            let new = &world.machines[&new].peer;
+            let case = format!("failover {failover} of {size} members");
+            // The longest election timeout, and one retry.
+            assert!(new.now() - start <= 20 + 9, "{case} takes over 2.9 s");
+            assert!(new.node.raft.term <= term + 2, "{case} splits twice");
+        }
     }
 }
