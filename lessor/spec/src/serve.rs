@@ -42,7 +42,8 @@ impl Specification {
             (Request::Promote, Some(_)) if self.core.primary => {
                 let promote = Input::Promote { extend: self.config.extend };
                 self.core.input(self.core.now, &promote);
-                self.sort_anew();
+                self.unsorted = self.core.leases.len();
+                self.sort_a_piece();
                 return self.answer(&task, Ok(Response::Done));
             }
             (Request::Promote, _) => self.must.campaigns += 1,
@@ -187,7 +188,8 @@ impl Specification {
                 }
                 Wish::Request { ticket, request: Request::Leases { order, after, limit } } => {
                     if task.stage != Stage::Order {
-                        self.sort_anew();
+                        // The order may not be there yet. Its first piece is made at once.
+                        self.unsorted = self.core.leases.len().saturating_sub(self.piece());
                         task.stage = Stage::Order;
                     }
                     let page = Response::Leases(self.page(order, after.as_ref(), limit));
@@ -205,9 +207,11 @@ impl Specification {
         }
     }
 
-    /// A page needs an order that may not be there yet. Its first piece is made at once.
-    fn sort_anew(&mut self) {
-        self.unsorted = self.core.leases.len().saturating_sub(self.piece());
+    /// The order grows only for a page that waits for nothing else.
+    pub(crate) fn sort_a_piece(&mut self) {
+        if self.sorts {
+            self.unsorted = self.unsorted.saturating_sub(self.piece());
+        }
     }
 
     fn is_ready(&self, task: &Task) -> bool {

@@ -429,7 +429,7 @@ impl Specification {
         self.timer_came = true;
         let now = self.core.now;
         self.timer = now;
-        self.unsorted = self.unsorted.saturating_sub(self.piece());
+        self.sort_a_piece();
         if let Some(held) = &mut self.held {
             held.over |= held.until <= now;
             self.tell_held();
