@@ -70,7 +70,8 @@ impl Operator {
 
     /// Rebuilds the cluster from one member: from its backup, or by `leave_group` on its store.
     pub(super) async fn rebuild(&self, member: MemberId, from_backup: bool) {
-        let (disk, persisted) = (FaultyDisk::new(), self.shared.world().persisted(member));
+        let (disk, persisted) =
+            (FaultyDisk::new(), self.shared.world().persisted(member, from_backup));
         let copy = if from_backup {
             self.within_timeout(self.admin(member).download()).await.and_then(Result::ok)
         } else {

@@ -186,8 +186,13 @@ impl World {
         true
     }
 
-    pub(crate) fn persisted(&self, member: MemberId) -> LogIndex {
-        self.watch.oracle.persisted(member).unwrap_or_default()
+    pub(crate) fn persisted(&self, member: MemberId, is_backup: bool) -> LogIndex {
+        let oracle = &self.watch.oracle;
+        if is_backup {
+            oracle.persisted(member).unwrap_or_default()
+        } else {
+            oracle.recoverable(member)
+        }
     }
 
     /// An index that the cluster has not reached.

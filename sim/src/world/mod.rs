@@ -458,6 +458,10 @@ impl World {
     }
 
     fn down(&mut self, member: MemberId) {
+        // It may not have saved what it has heard.
+        for other in self.members() {
+            self.machines.of_mut(other).heard_by.remove(&member);
+        }
         let machine = self.machines.of_mut(member);
         machine.process = Process::Down;
         machine.paused = false;

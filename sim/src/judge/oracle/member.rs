@@ -65,6 +65,7 @@ impl Oracle {
             recording,
             specification,
             persisted,
+            recoverable: persisted,
             ..Watched::default()
         };
         self.judge(now, member, clock, &Fact::Opened { stored, difference, rotten });
@@ -137,6 +138,9 @@ impl Oracle {
             MemberInput::Persisted(applied) => {
                 watched.persisted = *applied;
                 watched.undurable.persisted(*applied);
+                if *applied > watched.undurable.installed {
+                    watched.recoverable = *applied;
+                }
                 if self.local {
                     self.local_log_is_durable(now, *applied);
                 }

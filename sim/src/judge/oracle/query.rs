@@ -41,6 +41,11 @@ impl Oracle {
         self.members.get(&member).map(|watched| watched.persisted)
     }
 
+    /// The index up to which a member's disk has its state, in its store or in its log.
+    pub(crate) fn recoverable(&self, member: MemberId) -> LogIndex {
+        self.members.get(&member).map(|watched| watched.recoverable).unwrap_or_default()
+    }
+
     /// What a member has applied in memory.
     #[must_use]
     pub fn applied(&self, member: MemberId) -> Option<&State> {

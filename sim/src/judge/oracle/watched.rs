@@ -54,6 +54,9 @@ pub(super) struct Watched {
     pub(super) undurable: Undurable,
     /// The durable index.
     pub(super) persisted: LogIndex,
+    /// The part of it that its own disk can rebuild after a power loss. A snapshot counts once an entry follows it: a
+    /// replicated log syncs the store only with its next save.
+    pub(super) recoverable: LogIndex,
     /// The barrier of its latest term as leader.
     pub(super) barrier: LogIndex,
     /// Leases whose checkpoint was reset in the current delivery.
