@@ -19,11 +19,13 @@ pub(super) struct ElectionTimer {
     failures: u32,
     /// The last term with a known leader, or the term at start-up. Any later one is an undecided election.
     decided: Option<u64>,
+    /// A term whose election a peer has given up.
+    abandoned: Option<u64>,
 }
 
 impl ElectionTimer {
     pub(super) fn new(random: ChaCha8Rng) -> Self {
-        Self { random, sampled: None, failures: 0, decided: None }
+        Self { random, sampled: None, failures: 0, decided: None, abandoned: None }
     }
 
     /// Advances the timer of a member that does not lead. `fsync` is how long its last save took.
@@ -44,6 +46,7 @@ impl ElectionTimer {
         let is_electing = is_first_retry || raft.state == StateRole::Candidate;
         let state = (raft.term, raft.state, is_first_retry);
         self.sampled.take_if(|(_, sampled_for)| *sampled_for != state);
+        let fsync = if self.abandoned == Some(raft.term) { 0 } else { fsync };
         let (timeout, _) = *self.sampled.get_or_insert_with(|| {
             let least = if is_electing {
                 // The group is down already, so a split vote is retried soon. But votes wait for fsync, and with a
@@ -67,6 +70,14 @@ impl ElectionTimer {
             self.failures += u32::from(is_electing);
             (raft.election_elapsed, self.sampled) = (0, None);
             let _ = node.campaign();
+        }
+    }
+
+    /// A peer asks for pre-votes for the term after `term`, so its vote is not waiting for an fsync. If its log is
+    /// shorter, only this member can win, and one slow save long ago must not delay that.
+    pub(super) fn handle_pre_vote(&mut self, term: u64) {
+        if self.decided < Some(term) && self.abandoned.replace(term) != Some(term) {
+            self.sampled = None;
         }
     }
 

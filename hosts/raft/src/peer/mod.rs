@@ -425,6 +425,12 @@ impl Peer {
                     self.node.transfer_leader(from);
                 }
             }
+            (Type::MsgRequestPreVote, _) => {
+                if message.term > self.node.raft.term {
+                    self.election.handle_pre_vote(self.node.raft.term);
+                }
+                let _ = self.node.step(message);
+            }
             (Type::MsgSnapshot, _) => self.handle_chunk(message.from, Chunk::of_message(message)),
             (Type::MsgAppend, _) if self.receiver.is_installing() => {}
             (Type::MsgTimeoutNow, _) if is_restoring => {}
@@ -433,7 +439,6 @@ impl Peer {
             | (
                 Type::MsgAppend
                 | Type::MsgAppendResponse
-                | Type::MsgRequestPreVote
                 | Type::MsgRequestPreVoteResponse
                 | Type::MsgRequestVote
                 | Type::MsgRequestVoteResponse
