@@ -8,14 +8,14 @@ use bytes::Bytes;
 use lessor::driver::{LogError, Runtime, TokioRuntime};
 use lessor::{LogIndex, MemberId, Request, RequestError};
 
-use crate::codec::{OLDEST_PROTOCOL, PROTOCOL};
+use crate::codec::{NEWEST_PROTOCOL, OLDEST_PROTOCOL, PROTOCOL};
 use crate::recovery::strip_log;
 use crate::storage::backup::NewFile;
 use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::{Platform, TokioPlatform};
 use crate::transport::rpc::client::{Client, RpcError};
 use crate::transport::rpc::{Call, Reply};
-use crate::{GroupError, Security, Status};
+use crate::{GroupError, Roster, Security, Status};
 
 /// A client of one member. It authenticates as a peer does: with `Security::Tls` it needs a certificate of the group.
 ///
@@ -76,6 +76,19 @@ impl Admin {
         }
     }
 
+    /// The roster of whichever member listens at an address. Its [`member`](Roster::member) is that member's ID.
+    ///
+    /// # Errors
+    ///
+    /// Why it does not respond. Release 0.1.1 and earlier ones [refuse](crate::Refusal::is_other_protocol) the call.
+    pub async fn roster_at(security: &Security, group: &str, address: &str) -> io::Result<Roster> {
+        let client = Self::new(security, group, MemberId(0), address).connect(NEWEST_PROTOCOL);
+        let Reply::Roster(roster) = call(&client, Call::Roster).await? else {
+            return Err(unexpected());
+        };
+        roster.map(Roster::from).ok_or_else(not_running)
+    }
+
     /// The status of the member.
     ///
     /// # Errors
@@ -86,9 +99,7 @@ impl Admin {
         else {
             return Err(unexpected());
         };
-        status
-            .map(Status::from)
-            .ok_or_else(|| io::Error::other("the member is starting or stopping"))
+        status.map(Status::from).ok_or_else(not_running)
     }
 
     /// Calls [`Group::add`](crate::Group::add) at the member, which must lead.
@@ -97,7 +108,16 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn add(&self, member: MemberId) -> Result<(), AdminError> {
-        self.change(Call::Add(member)).await
+        self.change(PROTOCOL, Call::Add(member)).await
+    }
+
+    /// Calls [`Group::register`](crate::Group::register) at the member, which must lead.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Group`] or [`AdminError::Connection`].
+    pub async fn register(&self, member: MemberId, address: &str) -> Result<(), AdminError> {
+        self.change(NEWEST_PROTOCOL, Call::Register(member, address.to_owned())).await
     }
 
     /// Calls [`Group::remove`](crate::Group::remove) at the member, which must lead.
@@ -106,7 +126,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn remove(&self, member: MemberId) -> Result<(), AdminError> {
-        self.change(Call::Remove(member)).await
+        self.change(PROTOCOL, Call::Remove(member)).await
     }
 
     /// Makes the member the leader.
@@ -182,8 +202,8 @@ impl Admin {
         Ok(data.ok_or_else(|| io::Error::other("checksum mismatch in a backup chunk"))?)
     }
 
-    async fn change(&self, change: Call) -> Result<(), AdminError> {
-        let Reply::Changed(result) = call(&self.connect(PROTOCOL), change).await? else {
+    async fn change(&self, protocol: u16, change: Call) -> Result<(), AdminError> {
+        let Reply::Changed(result) = call(&self.connect(protocol), change).await? else {
             return Err(unexpected().into());
         };
         Ok(result.map_err(GroupError::from)?)
@@ -219,6 +239,10 @@ async fn call(client: &Client, call: Call) -> io::Result<Reply> {
             io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was lost before the reply")
         }
     })
+}
+
+fn not_running() -> io::Error {
+    io::Error::other("the member is starting or stopping")
 }
 
 fn unexpected() -> io::Error {

@@ -14,7 +14,10 @@ use crate::RaftError;
 use crate::directory::Directory;
 use crate::identity::Stores;
 
+/// Of the messages between peers.
 pub(crate) const PROTOCOL: u16 = 5;
+/// Protocol 6 only adds calls for admin clients, so only their handshakes name it.
+pub(crate) const NEWEST_PROTOCOL: u16 = 6;
 /// The oldest protocol that is still spoken.
 pub(crate) const OLDEST_PROTOCOL: u16 = 4;
 /// Field 100, length-delimited.

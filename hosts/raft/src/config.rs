@@ -26,9 +26,11 @@ pub struct Config {
     pub listen: Option<String>,
     /// The name of the group, which keeps the members of two groups apart. Default `leases`.
     pub group: String,
-    /// The unit of time of the group: a leader gives a sign with each tick, and after 10 to 20 of them without one
-    /// another member takes over. Default 100 ms. Make it longer than a message takes there and back.
+    /// The unit of time of the group: a leader sends a heartbeat with each tick. Default 100 ms. Make it longer than a
+    /// round trip.
     pub tick: Duration,
+    /// After so many ticks without a heartbeat, and at most twice as many, another member takes over. Default 10.
+    pub election_ticks: u32,
     /// Whether it joins a group that exists, with an empty store. It waits for [`add`](crate::Group::add). Default:
     /// it founds the group with the others of the list. Once it has a store, this has no effect.
     pub joins: bool,
@@ -74,6 +76,7 @@ impl Config {
             listen: None,
             group: "leases".to_owned(),
             tick: Duration::from_millis(100),
+            election_ticks: 10,
             joins: false,
             leases: lessor::Config::default(),
             forwards: true,

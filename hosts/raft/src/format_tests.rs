@@ -103,6 +103,15 @@ fn protocol_5_keeps_its_bytes_and_their_meaning() {
 }
 
 #[test]
+fn protocol_6_keeps_its_bytes_and_their_meaning() {
+    for (kind, bytes, expected) in frames("protocol-6.txt") {
+        let again =
+            if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
+        assert_eq!(again, Some((bytes, expected)));
+    }
+}
+
+#[test]
 fn the_frames_of_e71565a_keep_their_bytes_and_their_meaning() {
     for name in ["e71565a/wire-4.txt", "e71565a/wire-5.txt"] {
         for (kind, bytes, expected) in frames(name) {

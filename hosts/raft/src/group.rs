@@ -4,6 +4,7 @@ use lessor::{LogIndex, MemberId, Term};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::Roster;
 use crate::peer::Stats;
 
 /// The membership of a running group, seen from one of its members. Only the leader can change it.
@@ -20,15 +21,24 @@ pub(crate) enum Ask {
     Change(Change),
     Inspect(oneshot::Sender<Result<(Stats, Status), GroupError>>),
     Members(oneshot::Sender<Result<Vec<GroupMember>, GroupError>>),
+    Roster(oneshot::Sender<Result<Roster, GroupError>>),
     Status(oneshot::Sender<Result<Status, GroupError>>),
 }
 
-/// A group with this member, or without it. The answer comes when that is so.
+/// A membership change. The reply comes when its goal is reached.
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) member: MemberId,
-    pub(crate) belongs: bool,
+    pub(crate) goal: Goal,
     pub(crate) reply: oneshot::Sender<Result<(), GroupError>>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Goal {
+    Votes,
+    /// It is at least a learner, with this address.
+    Registered(String),
+    Removed,
 }
 
 /// How a member stands.
@@ -126,7 +136,17 @@ impl Group {
     ///
     /// [`GroupError::NotLeader`], [`GroupError::Removed`], [`GroupError::Zero`] or [`GroupError::Stopped`].
     pub async fn add(&self, member: MemberId) -> Result<(), GroupError> {
-        self.change(member, true).await
+        self.change(member, Goal::Votes).await
+    }
+
+    /// Adds a member that need not run yet, and returns when it is a learner with this peer address. It becomes a voter
+    /// when it has caught up. When it starts, it can find its ID in a [`Roster`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`add`](Self::add).
+    pub async fn register(&self, member: MemberId, address: &str) -> Result<(), GroupError> {
+        self.change(member, Goal::Registered(address.to_owned())).await
     }
 
     /// Removes a member for good, whether it runs or not. A voter is removed only if a quorum of the others saves
@@ -136,7 +156,7 @@ impl Group {
     ///
     /// See [`GroupError`].
     pub async fn remove(&self, member: MemberId) -> Result<(), GroupError> {
-        self.change(member, false).await
+        self.change(member, Goal::Removed).await
     }
 
     /// All members, in the order of their numbers.
@@ -146,6 +166,15 @@ impl Group {
     /// [`GroupError::NotLeader`] or [`GroupError::Stopped`].
     pub async fn members(&self) -> Result<Vec<GroupMember>, GroupError> {
         self.ask(Ask::Members).await
+    }
+
+    /// The members and their addresses, whether this one leads or not.
+    ///
+    /// # Errors
+    ///
+    /// [`GroupError::Stopped`].
+    pub async fn roster(&self) -> Result<Roster, GroupError> {
+        self.ask(Ask::Roster).await
     }
 
     /// How this member stands, whether it leads or not. [`status`](crate::status()) asks another one.
@@ -163,8 +192,8 @@ impl Group {
         self.ask(Ask::Inspect).await
     }
 
-    async fn change(&self, member: MemberId, belongs: bool) -> Result<(), GroupError> {
-        self.ask(|reply| Ask::Change(Change { member, belongs, reply })).await
+    async fn change(&self, member: MemberId, goal: Goal) -> Result<(), GroupError> {
+        self.ask(|reply| Ask::Change(Change { member, goal, reply })).await
     }
 
     async fn ask<T>(

@@ -40,6 +40,7 @@ mod metrics;
 mod open;
 mod peer;
 mod recovery;
+mod roster;
 mod startup;
 mod storage;
 mod transport;
@@ -49,13 +50,16 @@ pub use self::config::{Config, Settings};
 pub use self::error::{OpenError, RaftError, Remedy};
 pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
 pub use self::log::RaftLog;
-pub use self::open::{open, open_with_backend, open_with_group};
+pub use self::open::{StoreInfo, open, open_with, open_with_backend, open_with_group};
 pub use self::recovery::{compact, leave_group, leave_group_with_backend, restore};
+pub use self::roster::{Roster, RosterEntry, is_replacement_id, member_id};
 pub use self::transport::Transport;
-pub use self::transport::handshake::Security;
+pub use self::transport::handshake::{Refusal, Security};
+#[cfg(feature = "tls")]
+pub use self::transport::pem::TlsError;
 pub use self::transport::tcp::Tcp;
 #[cfg(feature = "tls")]
-pub use self::transport::tls::{Tls, TlsError};
+pub use self::transport::tls::Tls;
 
 /// The version of redb whose types appear in this crate's API.
 pub use redb;
@@ -72,6 +76,13 @@ pub mod simulation {
     pub use crate::transport::activity::Activity;
     pub use crate::transport::describe::{StreamDescriber, describe_message};
     pub use crate::transport::platform::{ByteStream, Callback, Listener, Platform, Stream};
+}
+
+/// What `lessor-server` shares with this crate. Not a stable API.
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod pem {
+    pub use crate::transport::pem::{PemFile, explain_handshake, provider};
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -12,7 +12,7 @@ use redb::Database;
 use tokio::sync::mpsc;
 
 use crate::config::Limits;
-use crate::group::{Ask, Change, Group};
+use crate::group::{Ask, Change, Goal, Group};
 use crate::peer::{Output, Peer, Tick};
 use crate::storage::disk::{Saved, Store};
 use crate::storage::snapshot::{Job, JobResult, Spools};
@@ -123,6 +123,11 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         self.group.clone()
     }
 
+    /// Whether the store had a log. Only valid before the log starts.
+    pub(crate) fn was_saved(&self) -> bool {
+        self.saved.is_some()
+    }
+
     fn with_peer(&mut self, call: impl FnOnce(&mut Peer)) {
         if let Some(peer) = &mut self.peer {
             call(peer);
@@ -151,6 +156,10 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
     }
 
     fn execute(&mut self, output: Output) -> Option<LogEvent> {
+        #[cfg(feature = "metrics")]
+        if let Output::Send(to, message) | Output::SendBulk(to, message) = &output {
+            self.metrics.traffic(*to).sent.increment(message.len() as u64);
+        }
         match output {
             Output::Event(event) => {
                 if let LogEvent::Role(role) = event {
@@ -169,7 +178,10 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             Output::Job(job) => self.jobs.push_back(*job),
             Output::Save(batch) => {
                 let store = self.store.clone();
-                self.saving = Some(Box::pin(self.runtime.run_blocking(move || store.save(&batch))));
+                let save = move || store.save(&batch);
+                #[cfg(feature = "metrics")]
+                let save = self.metrics.timed_save(save);
+                self.saving = Some(Box::pin(self.runtime.run_blocking(save)));
             }
         }
         None
@@ -200,16 +212,21 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                     self.changes.extend(poll_change(peer, since, change));
                 }
                 Ask::Members(reply) => drop(reply.send(peer.members())),
+                Ask::Roster(reply) => drop(reply.send(Ok(peer.roster()))),
                 Ask::Inspect(reply) => {
                     peer.check();
                     drop(reply.send(Ok((peer.stats(), peer.status()))));
                 }
                 Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
             },
-            (from, message) = self.transport.recv() => if let Err(error) = peer.handle_message(from, &message) {
-                let (store, why) = (self.store.clone(), error.to_string());
-                self.barring = Some((Box::pin(self.runtime.run_blocking(move || store.bar(&why))), error));
-            },
+            (from, message) = self.transport.recv() => {
+                #[cfg(feature = "metrics")]
+                self.metrics.traffic(from).received.increment(message.len() as u64);
+                if let Err(error) = peer.handle_message(from, &message) {
+                    let (store, why) = (self.store.clone(), error.to_string());
+                    self.barring = Some((Box::pin(self.runtime.run_blocking(move || store.bar(&why))), error));
+                }
+            }
             () = self.runtime.sleep_until(self.next_tick) => {}
         }
         Ok(())
@@ -219,6 +236,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         self.next_tick = self.runtime.now() + self.tick;
         let peer = self.peer.as_mut().expect("the log is running");
         while let Some(member) = self.transport.poll_unreachable() {
+            #[cfg(feature = "metrics")]
+            self.metrics.traffic(member).failures.increment(1);
             peer.handle_unreachable(member);
         }
         peer.handle_tick(&|to| self.transport.is_sending(to));
@@ -311,10 +330,10 @@ fn poll_change(peer: &mut Peer, since: Tick, change: Change) -> Option<(Tick, Ch
     if change.reply.is_closed() {
         return None;
     }
-    let outcome = if change.belongs {
-        peer.poll_add(change.member)
-    } else {
-        peer.poll_remove(change.member, since)
+    let outcome = match &change.goal {
+        Goal::Votes => peer.poll_add(change.member),
+        Goal::Registered(address) => peer.poll_register(change.member, address),
+        Goal::Removed => peer.poll_remove(change.member, since),
     };
     if outcome == Ok(false) {
         return Some((since, change));

@@ -1,8 +1,13 @@
 //! What an operator sees of a member's place in its group, through the facade `metrics`. docs/CLUSTER.md has the
 //! table.
 
+use std::collections::BTreeMap;
+
 use lessor::MemberId;
-use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use metrics::{
+    Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
+    gauge, histogram,
+};
 
 use crate::Status;
 use crate::peer::Stats;
@@ -20,6 +25,15 @@ pub(crate) struct Metrics {
     disk_stalls: Counter,
     snapshots_sent: Counter,
     log_bytes: Gauge,
+    saves: Histogram,
+    traffic: BTreeMap<MemberId, Traffic>,
+}
+
+/// The Raft messages to and from one peer.
+pub(crate) struct Traffic {
+    pub(crate) sent: Counter,
+    pub(crate) received: Counter,
+    pub(crate) failures: Counter,
 }
 
 impl Metrics {
@@ -39,6 +53,10 @@ impl Metrics {
         );
         describe_counter!(SNAPSHOTS_SENT, "Snapshot transfers that this member has started");
         describe_gauge!(LOG_BYTES, "The size of the uncompacted log");
+        describe_histogram!(SAVES, "How long a save of the log takes, with its fsync");
+        describe_counter!(SENT, "Bytes of Raft messages for a peer");
+        describe_counter!(RECEIVED, "Bytes of Raft messages from a peer");
+        describe_counter!(SEND_FAILURES, "Ticks in which messages for a peer may have been lost");
         Self {
             leader: None,
             changes: counter!(CHANGES),
@@ -50,6 +68,32 @@ impl Metrics {
             disk_stalls: counter!(DISK_STALLS),
             snapshots_sent: counter!(SNAPSHOTS_SENT),
             log_bytes: gauge!(LOG_BYTES),
+            saves: histogram!(SAVES),
+            traffic: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn traffic(&mut self, peer: MemberId) -> &Traffic {
+        self.traffic.entry(peer).or_insert_with(|| {
+            let labels = [("peer", peer.to_string())];
+            Traffic {
+                sent: counter!(SENT, &labels),
+                received: counter!(RECEIVED, &labels),
+                failures: counter!(SEND_FAILURES, &labels),
+            }
+        })
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the time goes only into a metric")]
+    pub(crate) fn timed_save<T, F: FnOnce() -> T>(
+        &self,
+        save: F,
+    ) -> impl FnOnce() -> T + use<T, F> {
+        let saves = self.saves.clone();
+        move || {
+            let (began, result) = (std::time::Instant::now(), save());
+            saves.record(began.elapsed());
+            result
         }
     }
 
@@ -77,6 +121,10 @@ const APPLIED: &str = "lessor_raft_applied";
 const DISK_STALLS: &str = "lessor_raft_disk_stalls_total";
 const SNAPSHOTS_SENT: &str = "lessor_raft_snapshots_sent_total";
 const LOG_BYTES: &str = "lessor_raft_log_bytes";
+const SAVES: &str = "lessor_raft_save_duration_seconds";
+const SENT: &str = "lessor_raft_sent_bytes_total";
+const RECEIVED: &str = "lessor_raft_received_bytes_total";
+const SEND_FAILURES: &str = "lessor_raft_send_failures_total";
 
 #[cfg(test)]
 mod tests {
@@ -127,6 +175,7 @@ mod tests {
                 (HAS_LEADER, &gauge(1.0)),
                 (CHANGES, &DebugValue::Counter(3)),
                 (LOG_BYTES, &gauge(512.0)),
+                (SAVES, &DebugValue::Histogram(Vec::new())),
                 (SNAPSHOTS_SENT, &DebugValue::Counter(1)),
                 (TERM, &gauge(3.0)),
             ]

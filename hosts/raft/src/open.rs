@@ -62,6 +62,31 @@ pub async fn open_with_backend<B: Backend>(
     config: Config,
     wrap: impl FnOnce(Box<dyn Backend>) -> B,
 ) -> Result<(Handle, Group), OpenError> {
+    open_with(config, |store, _| wrap(store)).await
+}
+
+/// What a member has found in its store.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct StoreInfo {
+    /// False for a new store, and for one that was [restored](crate::restore) or has [left](crate::leave_group) its
+    /// group. What the backend commits while it is first loaded becomes durable together with the new log.
+    pub has_log: bool,
+}
+
+/// Does the same as [`open_with_backend`], and tells `wrap` about the store.
+///
+/// # Errors
+///
+/// See [`OpenError`].
+///
+/// # Panics
+///
+/// As [`open`] does.
+pub async fn open_with<B: Backend>(
+    config: Config,
+    wrap: impl FnOnce(Box<dyn Backend>, StoreInfo) -> B,
+) -> Result<(Handle, Group), OpenError> {
     // Not the salt of the leases, which a program may have fixed.
     let seed = lessor::Config::default().with_drawn_keys().id_salt.unwrap_or(config.member.0);
     let startup = Startup::new(config.clone(), Arc::new(TokioPlatform::current()), seed)?;
@@ -77,8 +102,9 @@ pub async fn open_with_backend<B: Backend>(
     let open_log = move || startup.open_log(of_log, transport, database, spools);
     let (log, server) = runtime.run_blocking(open_log).await?;
     let (group, leases) = (log.group(), config.leases.with_drawn_keys());
+    let backend = wrap(Box::new(backend), StoreInfo { has_log: log.was_saved() });
 
-    let (handle, driver) = Driver::open(&leases, runtime, wrap(Box::new(backend)), log).await?;
+    let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
     // The handles report how it ends.
     drop(tokio::spawn(driver.run().instrument(span)));
     Ok((server.serve(handle), group))

@@ -77,6 +77,7 @@ pub fn restore(
     let mut source = File::open(backup).map_err(failed(backup))?;
     let copy = NewFile::create(store).map_err(failed(store))?;
     io::copy(&mut source, &mut copy.file()).map_err(failed(backup))?;
+    strip_trailer(copy.file()).map_err(failed(store))?;
     let leases = copy.open().map_err(failed(backup))?;
     let index = detach(prepare(leases), min_index).map_err(failed(backup))?;
     copy.persist().map_err(failed(store))?;
@@ -93,6 +94,12 @@ pub fn compact(path: impl AsRef<Path>) -> Result<(), OpenError> {
     let database = open_existing(path)?.database();
     let mut database = Arc::into_inner(database).expect("the backend is dropped");
     database.compact().map(drop).map_err(failed(path))
+}
+
+/// `etcdctl snapshot save` keeps a SHA-256 after the last page. Opening the store verifies every page anyway.
+fn strip_trailer(file: &File) -> io::Result<()> {
+    let len = file.metadata()?.len();
+    if len % 512 == 32 { file.set_len(len - 32) } else { Ok(()) }
 }
 
 fn open_existing(path: &Path) -> Result<RedbBackend, OpenError> {

@@ -37,7 +37,7 @@ impl Startup {
             member: config.member,
             founders: config.members.keys().copied().filter(|_| !config.joins).collect(),
             group: config.group_id(),
-            election_ticks: 10,
+            election_ticks: config.election_ticks,
             keep: 10_000,
             seed,
         };

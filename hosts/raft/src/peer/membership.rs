@@ -14,7 +14,7 @@ use super::{Output, Peer, Tick};
 use crate::codec::{self, Control};
 use crate::directory::Record;
 use crate::storage::disk::Voters;
-use crate::{GroupError, GroupMember, MemberState, RaftError, Status};
+use crate::{GroupError, GroupMember, MemberState, RaftError, Roster, RosterEntry, Status};
 
 impl Peer {
     /// Takes a step towards a group in which `member` votes. Returns whether that is reached.
@@ -27,6 +27,20 @@ impl Peer {
             self.propose_change(member.0, ConfChangeType::AddLearnerNode);
         }
         Ok(self.voters().votes(member.0) && self.is_settled())
+    }
+
+    /// Takes a step towards a group that has `member` and its address. Returns whether that is reached.
+    pub(crate) fn poll_register(
+        &mut self,
+        member: MemberId,
+        address: &str,
+    ) -> Result<bool, GroupError> {
+        self.poll_add(member)?;
+        // What the member says of itself counts more.
+        if self.contacts.address(member.0).is_none() {
+            self.contacts.handle_address(member.0, Some(address.to_owned()));
+        }
+        Ok(self.directory.address(member.0).is_some() && self.is_settled())
     }
 
     /// Takes a step towards a group without `member`, as requested at `since`. Returns whether that is reached.
@@ -75,6 +89,25 @@ impl Peer {
             behind: self.node.store().last().saturating_sub(matched(&self.node, id)),
         };
         Ok(BTreeSet::from_iter(self.voters().all()).into_iter().map(member).collect())
+    }
+
+    pub(crate) fn roster(&self) -> Roster {
+        let (voters, stores) = (self.voters(), &self.outbox.stores.by_member);
+        let entry = |id| RosterEntry {
+            member: MemberId(id),
+            votes: voters.votes(id),
+            address: self.directory.address(id).map(str::to_owned),
+            has_store: stores.contains_key(&id),
+        };
+        let unadded = stores.keys().copied().filter(|id| !voters.has(*id));
+        let retired = BTreeSet::from_iter(self.directory.removed().chain(unadded));
+        Roster {
+            member: self.settings.member,
+            leader: self.known_leader(),
+            committed: LogIndex(self.node.raft.raft_log.committed),
+            members: BTreeSet::from_iter(voters.all()).into_iter().map(entry).collect(),
+            retired: retired.into_iter().map(MemberId).collect(),
+        }
     }
 
     pub(crate) fn status(&self) -> Status {

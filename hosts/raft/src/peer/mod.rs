@@ -300,7 +300,7 @@ impl Peer {
     pub(crate) fn propose(&mut self, proposal: &Proposal) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
             leader.propose(codec::to_postcard(proposal));
-            if changes_items(&proposal.command) {
+            if is_awaited_at_followers(&proposal.command) {
                 let index = self.node.raft.raft_log.last_index() + leader.waiting_proposals();
                 leader.replication.announce_promptly(index);
             }
@@ -609,13 +609,13 @@ impl Peer {
     }
 }
 
-fn changes_items(command: &Command) -> bool {
+fn is_awaited_at_followers(command: &Command) -> bool {
     match command {
         Command::Attach { .. }
         | Command::Detach { .. }
         | Command::Claim { .. }
-        | Command::Revoke { .. } => true,
-        Command::Host(command) => !command.items.is_empty(),
+        | Command::Revoke { .. }
+        | Command::Host(_) => true,
         Command::Grant { .. } | Command::Checkpoint { .. } => false,
     }
 }

@@ -1,6 +1,7 @@
 //! Accepts connections, and reads their messages or serves their calls.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -14,14 +15,18 @@ use super::frame::Connection;
 use super::handshake::{Endpoint, Hello};
 use super::platform::{Listener, Stream, Task};
 use super::rpc::server::{self, Service};
+use crate::lock;
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
+const REMEMBERED_REFUSALS: usize = 16;
 
 pub(super) struct Acceptor {
     pub(super) endpoint: Endpoint,
     pub(super) own: Hello,
     pub(super) inbox: mpsc::Sender<(MemberId, Inbound)>,
     pub(super) service: Arc<OnceLock<Service>>,
+    /// The last reasons that were logged. A refused peer redials ten times a second.
+    pub(super) refusals: Mutex<VecDeque<String>>,
 }
 
 pub(super) enum Inbound {
@@ -55,8 +60,22 @@ impl Acceptor {
         }
     }
 
+    fn log_refusal(&self, why: String) {
+        let mut refusals = lock(&self.refusals);
+        if !refusals.contains(&why) {
+            warn!(why, "refused a connection");
+            refusals.push_front(why);
+            refusals.truncate(REMEMBERED_REFUSALS);
+        }
+    }
+
     async fn serve(self: Arc<Self>, stream: Stream, slot: Slot) {
-        let accept = self.endpoint.accept(stream, &self.own, || slot.set_class(Class::Handshaking));
+        let accept = self.endpoint.accept(
+            stream,
+            &self.own,
+            || slot.set_class(Class::Handshaking),
+            |why| self.log_refusal(why),
+        );
         let Ok((connection, hello)) = accept.await else { return };
         if hello.is_rpc {
             slot.set_class(if hello.is_admin() { Class::Admin } else { Class::Forwarding });

@@ -99,6 +99,8 @@ fn call(call: &Call) -> String {
         Call::Add(member) => format!("add member {member}"),
         Call::Remove(member) => format!("remove member {member}"),
         Call::Backup { offset } => format!("backup from byte {offset}"),
+        Call::Roster => "roster".to_owned(),
+        Call::Register(member, address) => format!("register member {member} at {address}"),
     }
 }
 
@@ -109,7 +111,8 @@ fn reply(reply: &Reply) -> String {
         Reply::Response(Ok(_)) | Reply::Changed(Ok(())) => "ok".to_owned(),
         Reply::Response(Err(error)) => error.to_string(),
         Reply::Status(Some(_)) => "status".to_owned(),
-        Reply::Status(None) => "starting or stopping".to_owned(),
+        Reply::Roster(Some(_)) => "roster".to_owned(),
+        Reply::Status(None) | Reply::Roster(None) => "starting or stopping".to_owned(),
         Reply::Changed(Err(_)) => "change refused".to_owned(),
         Reply::Backup(Ok(chunk)) => format!("{} bytes of a backup", chunk.len()),
         Reply::Backup(Err(error)) => error.clone(),

@@ -7,17 +7,44 @@ use std::{fmt, io};
 use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tracing::warn;
 
 use super::frame::Connection;
 use super::platform::{Platform, Stream, timeout};
-use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
+use crate::codec::{NEWEST_PROTOCOL, OLDEST_PROTOCOL, to_postcard};
 
 const MAGIC: &[u8] = b"lessor-raft\0";
 const MAX_HANDSHAKE_BYTES: u32 = 1_024;
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The waits before each repetition of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
+/// The beginnings of two refusals. Callers match them, so they are part of the protocol.
+const OTHER_PROTOCOL: &str = "protocol ";
+const OTHER_GROUP: &str = "this is a member of the group ";
+
+/// A member's reason for refusing a connection. It comes inside an [`io::Error`].
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Refusal(String);
+
+impl Refusal {
+    /// The refusal in an error, if it is one.
+    #[must_use]
+    pub fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+
+    /// The member's group has another name. The text gives both.
+    #[must_use]
+    pub fn is_other_group(&self) -> bool {
+        self.0.starts_with(OTHER_GROUP)
+    }
+
+    /// The member runs a release that does not have the call.
+    #[must_use]
+    pub fn is_other_protocol(&self) -> bool {
+        self.0.starts_with(OTHER_PROTOCOL)
+    }
+}
 
 /// Who may act as a member of a group, or administer it.
 #[derive(Clone, Default, Debug)]
@@ -38,6 +65,7 @@ pub(crate) struct Hello {
     group: String,
     /// 0 for an admin client.
     pub(super) from: MemberId,
+    /// From protocol 6 on, an admin client may give 0 for any member.
     to: MemberId,
     /// Where peers reach the sender.
     pub(super) address: String,
@@ -77,20 +105,20 @@ impl Hello {
             return Err("the handshake is not that of lessor-raft; check the address".into());
         };
         let protocol: u16 = postcard::from_bytes(bytes).unwrap_or_default();
-        if !(OLDEST_PROTOCOL..=PROTOCOL).contains(&protocol) {
+        if !(OLDEST_PROTOCOL..=NEWEST_PROTOCOL).contains(&protocol) {
             return Err(format!(
-                "protocol {protocol} is not supported, only {OLDEST_PROTOCOL} to {PROTOCOL}; upgrade the older side"
+                "{OTHER_PROTOCOL}{protocol} is not supported, only {OLDEST_PROTOCOL} to {NEWEST_PROTOCOL}; upgrade the older side"
             ));
         }
         let hello: Self = postcard::from_bytes(bytes).map_err(|_| "malformed handshake")?;
         let Self { group, from: own, .. } = self;
         if hello.group != *group {
             return Err(format!(
-                "this is a member of the group {group:?}, not of {:?}; check the addresses",
+                "{OTHER_GROUP}{group:?}, not of {:?}; check the addresses",
                 hello.group
             ));
         }
-        if hello.to != *own {
+        if hello.to != *own && !(hello.is_admin() && hello.to == MemberId(0)) {
             return Err(format!(
                 "this is member {own}, not member {}; check the addresses",
                 hello.to
@@ -147,7 +175,9 @@ impl Endpoint {
             connection.writer.send(&hello.encode()).await?;
             match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
                 Ok(refusal) if refusal.is_empty() => Ok(connection),
-                Ok(refusal) => Err(io::Error::other(String::from_utf8_lossy(&refusal))),
+                Ok(refusal) => {
+                    Err(io::Error::other(Refusal(String::from_utf8_lossy(&refusal).into())))
+                }
                 Err(error)
                     if error.kind() == io::ErrorKind::InvalidData && error.get_ref().is_none() =>
                 {
@@ -166,6 +196,7 @@ impl Endpoint {
         stream: Stream,
         own: &Hello,
         on_first_byte: impl FnOnce(),
+        on_refusal: impl Fn(String),
     ) -> io::Result<(Connection, Hello)> {
         let handshake = async {
             // Later reads bypass so small a buffer.
@@ -178,14 +209,13 @@ impl Endpoint {
             let stream = match &self.security {
                 Security::None => stream,
                 #[cfg(feature = "tls")]
-                Security::Tls(tls) => tls
-                    .accept(stream)
-                    .await
-                    .inspect_err(|error| warn!(%error, "refused a connection"))?,
+                Security::Tls(tls) => {
+                    tls.accept(stream).await.inspect_err(|error| on_refusal(error.to_string()))?
+                }
             };
             let mut connection = Connection::new(self.platform.clone(), stream);
             let hello = own.check(&connection.reader.read(MAX_HANDSHAKE_BYTES).await?);
-            let refusal = hello.as_ref().err().inspect(|why| warn!(why, "refused a connection"));
+            let refusal = hello.as_ref().err().inspect(|why| on_refusal((*why).clone()));
             connection.writer.send(refusal.map_or(&[], String::as_bytes)).await?;
             Ok((connection, hello.map_err(io::Error::other)?))
         };

@@ -10,6 +10,8 @@ mod dialer;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 mod outbound;
+#[cfg(feature = "tls")]
+pub(crate) mod pem;
 pub(crate) mod platform;
 pub(crate) mod rpc;
 pub(crate) mod tcp;

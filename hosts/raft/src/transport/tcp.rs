@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use lessor::MemberId;
 use tokio::sync::mpsc;
@@ -68,8 +68,13 @@ impl Tcp {
         let listener = endpoint.platform.listen(listen).await?;
         let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
         let ((sender, inbox), service) = (mpsc::channel(QUEUE), Arc::new(OnceLock::new()));
-        let acceptor =
-            Arc::new(Acceptor { endpoint, own, inbox: sender, service: service.clone() });
+        let acceptor = Arc::new(Acceptor {
+            endpoint,
+            own,
+            inbox: sender,
+            service: service.clone(),
+            refusals: Mutex::default(),
+        });
         let mut tcp = Self {
             _acceptor: Task::spawn(&*dialer.endpoint.platform, acceptor.run(listener)),
             route: Arc::new(Route::new(dialer.clone())),

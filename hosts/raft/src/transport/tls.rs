@@ -1,43 +1,39 @@
 //! Connections that only members with a certificate of the group can open.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::pem::{PemFile, TlsError, explain_handshake, provider};
 use super::platform::Stream;
+use crate::lock;
 
 /// The certificate of a member, for TLS 1.3 between the members of a group.
 ///
 /// Both sides of each connection show a certificate, and it must be signed by an authority of the group. That of a
 /// member must name its address as the others have it: the host name, or the IP address.
 ///
-/// Set [`Config::security`](crate::Config::security) to `Security::Tls(Tls::load(…)?)`.
-#[derive(Clone, Debug)]
-pub struct Tls {
+/// Set [`Config::security`](crate::Config::security) to `Security::Tls(Tls::load(…)?)`, and keep a clone to
+/// [`reload`](Self::reload) it.
+#[derive(Clone)]
+pub struct Tls(Arc<Mutex<Loaded>>);
+
+struct Loaded {
+    /// The authorities, the certificate and the key.
+    files: [PemFile; 3],
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
 
-/// Why the certificates of a member cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[error("{}: {reason}", path.display())]
-pub struct TlsError {
-    path: PathBuf,
-    reason: String,
-}
-
 impl Tls {
     /// Reads three PEM files: the certificates of all authorities that the group trusts, the certificate of this
-    /// member with the chain to its authority, and its private key. They are not read again later: to replace one,
-    /// open the member again.
+    /// member with the chain to its authority, and its private key.
     ///
     /// Let an authority sign for this group alone. Whoever has a certificate of it can act as a member.
     ///
@@ -49,34 +45,27 @@ impl Tls {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, TlsError> {
-        let (authorities, certificate, key) =
-            (authorities.as_ref(), certificate.as_ref(), key.as_ref());
-        let mut roots = RootCertStore::empty();
-        for authority in certificates(authorities)? {
-            roots.add(authority).map_err(|error| unusable(authorities, &error))?;
+        let [authorities, certificate, key] =
+            [authorities.as_ref(), certificate.as_ref(), key.as_ref()].map(PemFile::read);
+        Ok(Self(Arc::new(Mutex::new(Loaded::new([authorities?, certificate?, key?])?))))
+    }
+
+    /// Reads the files again, and returns whether they have changed. New connections of all clones then use them, and
+    /// open ones are kept. This blocks.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be used, or the new certificate is outside its validity period. Then the old ones stay in use.
+    pub fn reload(&self) -> Result<bool, TlsError> {
+        let old = lock(&self.0).files.clone();
+        let [authorities, certificate, key] = old.each_ref().map(PemFile::reread);
+        let files = [authorities?, certificate?, key?];
+        if files == old {
+            return Ok(false);
         }
-        let roots = Arc::new(roots);
-        let chain = certificates(certificate)?;
-        let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unread(key, &error))?;
-        #[expect(deprecated, reason = "aws-lc takes eight times as long to build")]
-        let provider = Arc::new(ring::default_provider());
-        // The default versions would include 1.2 if any crate in the build enables it.
-        let client = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&TLS13])
-            .map_err(|error| unusable(certificate, &error))?
-            .with_root_certificates(roots.clone())
-            .with_client_auth_cert(chain.clone(), secret.clone_key())
-            .map_err(|error| unusable(key, &error))?;
-        let members = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-            .build()
-            .map_err(|error| unusable(authorities, &error))?;
-        let server = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])
-            .map_err(|error| unusable(certificate, &error))?
-            .with_client_cert_verifier(members)
-            .with_single_cert(chain, secret)
-            .map_err(|error| unusable(key, &error))?;
-        Ok(Self { client: Arc::new(client), server: Arc::new(server) })
+        files[1].check_validity()?;
+        *lock(&self.0) = Loaded::new(files)?;
+        Ok(true)
     }
 
     /// Opens a connection to the member at an address.
@@ -84,34 +73,41 @@ impl Tls {
         let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.client.clone()).connect(name, stream).await?;
-        Ok(Box::new(stream))
+        let connector = TlsConnector::from(lock(&self.0).client.clone());
+        Ok(Box::new(connector.connect(name, stream).await.map_err(explain_handshake)?))
     }
 
     /// Takes a connection of a member.
     pub(crate) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
-        Ok(Box::new(TlsAcceptor::from(self.server.clone()).accept(stream).await?))
+        let acceptor = TlsAcceptor::from(lock(&self.0).server.clone());
+        Ok(Box::new(acceptor.accept(stream).await.map_err(explain_handshake)?))
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match read {
-        Ok(none) if none.is_empty() => Err(unread(path, &pem::Error::NoItemsFound)),
-        read => read.map_err(|error| unread(path, &error)),
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").finish_non_exhaustive()
     }
 }
 
-fn unread(path: &Path, error: &pem::Error) -> TlsError {
-    let reason = if let pem::Error::NoItemsFound = error {
-        "it has no certificate or key; name a file in PEM".to_owned()
-    } else {
-        format!("cannot be read as PEM: {error}")
-    };
-    TlsError { path: path.to_owned(), reason }
-}
-
-fn unusable(path: &Path, error: &dyn std::error::Error) -> TlsError {
-    let reason = format!("cannot be used: {error}; have it signed again, with its own key");
-    TlsError { path: path.to_owned(), reason }
+impl Loaded {
+    fn new(files: [PemFile; 3]) -> Result<Self, TlsError> {
+        let [authorities, certificate, key] = &files;
+        let (roots, identity) = (authorities.authorities()?, certificate.identity(key)?);
+        // The default versions would include 1.2 if any crate in the build enables it.
+        let client = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("ring has cipher suites for it")
+            .with_root_certificates(roots.clone())
+            .with_client_cert_resolver(identity.clone());
+        let members = WebPkiClientVerifier::builder_with_provider(roots, provider())
+            .build()
+            .map_err(|error| authorities.error(error))?;
+        let server = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("ring has cipher suites for it")
+            .with_client_cert_verifier(members)
+            .with_cert_resolver(identity);
+        Ok(Self { files, client: Arc::new(client), server: Arc::new(server) })
+    }
 }

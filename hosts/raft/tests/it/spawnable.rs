@@ -24,18 +24,28 @@ fn open<B: Backend>(config: Config, wrap: fn(Box<dyn Backend>) -> B) {
         lessor_raft::open(config.clone()),
         lessor_raft::open_with_group(config.clone()),
         lessor_raft::open_with_backend(config.clone(), |store| store),
+        lessor_raft::open_with(config.clone(), |store, _| store),
         lessor_raft::open_with_backend(config, wrap),
     );
 }
 
 fn group(group: Group) {
-    spawn!(group.add(ID), group.remove(ID), group.members(), group.status());
+    spawn!(
+        group.add(ID),
+        group.remove(ID),
+        group.members(),
+        group.status(),
+        group.roster(),
+        group.register(ID, "address")
+    );
 }
 
 fn admin(admin: Admin, security: Security) {
     spawn!(
         lessor_raft::status(&security, "group", ID, "address"),
         admin.status(),
+        Admin::roster_at(&security, "group", "address"),
+        admin.register(ID, "address"),
         admin.add(ID),
         admin.remove(ID),
         admin.promote(),

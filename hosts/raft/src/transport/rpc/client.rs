@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Reply};
-use crate::lock;
 use crate::transport::QUEUE;
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, Task};
+use crate::{Refusal, lock};
 
 /// Dropping it closes the connection, and fails the calls in flight.
 pub(crate) struct Client {
@@ -64,7 +64,10 @@ impl Client {
             let reply = reply.await;
             cancel.id.take();
             reply.map_err(|_| match connect_error.get() {
-                Some(error) => RpcError::NotSent(io::Error::new(error.kind(), error.to_string())),
+                Some(error) => RpcError::NotSent(match Refusal::of(error) {
+                    Some(refusal) => io::Error::other(refusal.clone()),
+                    None => io::Error::new(error.kind(), error.to_string()),
+                }),
                 None if is_queued => RpcError::NoReply,
                 None => RpcError::NotSent(io::ErrorKind::NotConnected.into()),
             })

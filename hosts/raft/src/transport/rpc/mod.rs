@@ -5,7 +5,7 @@ use lessor::{LogIndex, MemberId, Request, RequestError, Response, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{Checksummed, to_postcard};
-use crate::{GroupError, GroupMember, MemberState, Status};
+use crate::{GroupError, GroupMember, MemberState, Roster, RosterEntry, Status};
 
 pub(crate) mod client;
 pub(crate) mod forward;
@@ -24,6 +24,9 @@ pub(crate) enum Call {
     Backup {
         offset: u64,
     },
+    // Protocol 6.
+    Roster,
+    Register(MemberId, String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,6 +37,19 @@ pub(crate) enum Reply {
     // Protocol 5.
     Changed(Result<(), GroupErrorRecord>),
     Backup(Result<Checksummed, String>),
+    // Protocol 6.
+    /// `None` while the member starts or stops.
+    Roster(Option<RosterRecord>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RosterRecord {
+    member: MemberId,
+    leader: Option<MemberId>,
+    committed: LogIndex,
+    /// ID, whether it votes, its address, and whether its store is known.
+    members: Vec<(MemberId, bool, Option<String>, bool)>,
+    retired: Vec<MemberId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -106,6 +122,27 @@ impl From<StatusRecord> for Status {
             behind,
         });
         Self { member, leader, term, committed, applied, members: members.collect(), state }
+    }
+}
+
+impl From<Roster> for RosterRecord {
+    fn from(Roster { member, leader, committed, members, retired }: Roster) -> Self {
+        let members = members.into_iter().map(|of| (of.member, of.votes, of.address, of.has_store));
+        Self { member, leader, committed, members: members.collect(), retired }
+    }
+}
+
+impl From<RosterRecord> for Roster {
+    fn from(RosterRecord { member, leader, committed, members, retired }: RosterRecord) -> Self {
+        let entry =
+            |(member, votes, address, has_store)| RosterEntry { member, votes, address, has_store };
+        Self {
+            member,
+            leader,
+            committed,
+            members: members.into_iter().map(entry).collect(),
+            retired,
+        }
     }
 }
 

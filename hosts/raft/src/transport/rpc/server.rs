@@ -89,7 +89,14 @@ async fn dispatch(service: Option<&Service>, call: Call, backup: &OnceCell<Spool
         (Call::Remove(member), Some(service)) => {
             Reply::Changed(service.group.remove(member).await.map_err(Into::into))
         }
-        (Call::Add(_) | Call::Remove(_), None) => {
+        (Call::Register(member, address), Some(service)) => {
+            Reply::Changed(service.group.register(member, &address).await.map_err(Into::into))
+        }
+        (Call::Roster, Some(service)) => {
+            Reply::Roster(service.group.roster().await.ok().map(Into::into))
+        }
+        (Call::Roster, None) => Reply::Roster(None),
+        (Call::Add(_) | Call::Remove(_) | Call::Register(..), None) => {
             Reply::Changed(Err(GroupErrorRecord::NotLeader(None)))
         }
         (Call::Backup { offset }, Some(service)) => {

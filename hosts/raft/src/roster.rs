@@ -1,0 +1,106 @@
+//! Who is in a group, as any member knows it, and how members with names get their IDs.
+
+use std::hash::Hasher as _;
+
+use lessor::{LogIndex, MemberId};
+use siphasher::sip::SipHasher13;
+
+/// Replacement IDs have this bit, and none above it. IDs that are derived from a name have 32 bits.
+const REPLACEMENT: u64 = 1 << 62;
+
+/// The membership of a group, as one of its members knows it. A follower's can trail the leader's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Roster {
+    /// The member that was asked.
+    pub member: MemberId,
+    /// The leader, if it knows one.
+    pub leader: Option<MemberId>,
+    /// Its commit index. Of two rosters, the one with the higher index is newer.
+    pub committed: LogIndex,
+    /// Voters and learners, in the order of their IDs. Empty while it waits to join.
+    pub members: Vec<RosterEntry>,
+    /// IDs that a new store cannot take: they were removed, or another store has used them without joining.
+    pub retired: Vec<MemberId>,
+}
+
+/// A member in a [`Roster`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct RosterEntry {
+    /// Its ID.
+    pub member: MemberId,
+    /// Whether it counts for a quorum.
+    pub votes: bool,
+    /// Its peer address, once that is committed.
+    pub address: Option<String>,
+    /// Whether the group has seen its store. If so, it refuses any other under this ID.
+    pub has_store: bool,
+}
+
+impl Roster {
+    /// The member with this ID.
+    #[must_use]
+    pub fn get(&self, member: MemberId) -> Option<&RosterEntry> {
+        self.members.iter().find(|entry| entry.member == member)
+    }
+
+    /// The member with this peer address.
+    #[must_use]
+    pub fn at(&self, address: &str) -> Option<&RosterEntry> {
+        self.members.iter().find(|entry| entry.address.as_deref() == Some(address))
+    }
+
+    /// An ID that the group has never used, for a member at this address. It is the same for every caller, so the
+    /// member and whoever adds it agree.
+    #[must_use]
+    pub fn replacement_id(&self, address: &str) -> MemberId {
+        let candidate = |generation| {
+            let mut hasher = SipHasher13::new_with_keys(generation, 0);
+            hasher.write(address.as_bytes());
+            MemberId(REPLACEMENT | (hasher.finish() % REPLACEMENT))
+        };
+        let mut candidates = (0..).map(candidate);
+        let unused = candidates.find(|id| !self.retired.contains(id) && self.get(*id).is_none());
+        unused.expect("a roster is finite")
+    }
+}
+
+/// The first ID of a member with this name: a positive decimal number itself, and otherwise a hash. The result never
+/// changes between releases.
+#[must_use]
+pub fn member_id(name: &str) -> MemberId {
+    let number = name.parse().ok().filter(|number| *number > 0);
+    MemberId(number.unwrap_or_else(|| crc32fast::hash(name.as_bytes()).max(1).into()))
+}
+
+/// Whether an ID has the form of a [`Roster::replacement_id`].
+#[must_use]
+pub fn is_replacement_id(member: MemberId) -> bool {
+    member.0 / REPLACEMENT == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_of_names_never_change() {
+        assert_eq!(
+            ["7", "default", "0", ""].map(|name| member_id(name).0),
+            [7, 3_814_588_639, 4_108_050_209, 1]
+        );
+    }
+
+    #[test]
+    fn replacement_ids_are_not_reused() {
+        let (member, committed, members, retired) = (MemberId(1), LogIndex(9), vec![], vec![]);
+        let mut roster = Roster { member, leader: None, committed, members, retired };
+        let first = roster.replacement_id("a:1");
+        assert!(is_replacement_id(first) && !is_replacement_id(member_id("a")));
+        assert_eq!(roster.replacement_id("a:1"), first);
+        assert_ne!(roster.replacement_id("b:1"), first);
+        roster.retired.push(first);
+        assert_ne!(roster.replacement_id("a:1"), first);
+    }
+}
