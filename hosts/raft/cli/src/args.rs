@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-use lessor::MemberId;
 
 /// Administers a group of lease engines.
 #[derive(Parser)]
@@ -34,8 +33,8 @@ pub(crate) enum Command {
     /// Moves the leadership, and waits until the successor leads
     Transfer {
         /// The successor [default: the voter with the longest log]
-        #[arg(long, value_name = "ID")]
-        to: Option<MemberId>,
+        #[arg(long, value_name = "MEMBER")]
+        to: Option<String>,
         #[command(flatten)]
         leader: LeaderArgs,
     },
@@ -44,8 +43,8 @@ pub(crate) enum Command {
         /// The file to create
         file: PathBuf,
         /// The member to copy; a follower may lag [default: the leader]
-        #[arg(long, value_name = "ID")]
-        from: Option<MemberId>,
+        #[arg(long, value_name = "MEMBER")]
+        from: Option<String>,
         #[command(flatten)]
         leader: LeaderArgs,
     },
@@ -78,15 +77,15 @@ pub(crate) enum MemberCommand {
         after_help = "Example:\n  lessor-raft member add 4 1=10.0.0.1:7400 2=10.0.0.2:7400 3=10.0.0.3:7400"
     )]
     Add {
-        /// An ID that the group has never had
-        id: MemberId,
+        /// Its name or ID; a removed ID cannot return
+        member: String,
         #[command(flatten)]
         leader: LeaderArgs,
     },
     /// Removes a member for good; if it leads, it hands over first
     Remove {
-        /// The member to remove
-        id: MemberId,
+        /// Its name or ID
+        member: String,
         #[command(flatten)]
         leader: LeaderArgs,
     },
@@ -103,9 +102,9 @@ pub(crate) struct LeaderArgs {
 
 #[derive(Args)]
 pub(crate) struct GroupArgs {
-    /// The members of the group, with their peer addresses
-    #[arg(required = true, value_name = "MEMBER=ADDRESS", value_parser = member)]
-    pub(crate) members: Vec<(MemberId, String)>,
+    /// The members of the group, by name or ID, with their peer addresses; `--initial-cluster` of lessor-server fits
+    #[arg(required = true, value_name = "MEMBER=ADDRESS", value_delimiter = ',', value_parser = member)]
+    pub(crate) members: Vec<(String, String)>,
     /// The name of the group
     #[arg(long, default_value = "leases")]
     pub(crate) group: String,
@@ -120,9 +119,9 @@ pub(crate) struct GroupArgs {
     pub(crate) key: Option<PathBuf>,
 }
 
-fn member(text: &str) -> Result<(MemberId, String), String> {
-    let (member, address) =
-        text.split_once('=').ok_or("write the member's number, `=` and its address")?;
-    let member = member.parse().map_err(|_| format!("\"{member}\" is no number of a member"))?;
-    Ok((member, address.to_owned()))
+fn member(text: &str) -> Result<(String, String), &'static str> {
+    let named = text.split_once('=').filter(|(member, _)| !member.is_empty());
+    let (member, address) = named.ok_or("write the member's name or ID, `=` and its address")?;
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest.trim_end_matches('/'));
+    Ok((member.to_owned(), address.to_owned()))
 }

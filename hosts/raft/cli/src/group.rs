@@ -3,36 +3,46 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lessor::MemberId;
 use lessor_raft::{Admin, AdminError, GroupError, Security, Tls};
 use tokio::time::{sleep, timeout};
 
 use crate::Failure;
 use crate::args::GroupArgs;
+use crate::names::Names;
 use crate::report::{self, Found};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub(crate) struct Group(Vec<(MemberId, String, Admin)>);
+pub(crate) struct Group {
+    members: Vec<(MemberId, String, Admin)>,
+    pub(crate) names: Names,
+}
 
 impl Group {
-    pub(crate) fn new(args: GroupArgs) -> Result<Self, Failure> {
+    pub(crate) async fn new(args: GroupArgs) -> Result<Self, Failure> {
         let security = match (args.authorities, args.certificate, args.key) {
             (Some(authorities), Some(certificate), Some(key)) => {
                 Security::Tls(Tls::load(authorities, certificate, key).map_err(Failure::input)?)
             }
             _ => Security::None,
         };
-        let member = |(id, address): (MemberId, String)| {
+        let ask = async |(_, address): &(String, String)| {
+            let roster = Admin::roster_at(&security, &args.group, address);
+            timeout(STATUS_TIMEOUT, roster).await.ok()?.ok()
+        };
+        let names = Names::new(&args.members, &join_all(args.members.iter().map(ask)).await);
+        let member = |(id, (_, address)): (MemberId, (String, String))| {
             let admin = Admin::new(&security, &args.group, id, &address);
             (id, address, admin)
         };
-        Ok(Self(args.members.into_iter().map(member).collect()))
+        Ok(Self { members: names.listed().zip(args.members).map(member).collect(), names })
     }
 
     pub(crate) fn member(&self, id: MemberId) -> Result<&Admin, Failure> {
-        let found = self.0.iter().find(|(member, ..)| *member == id).map(|(.., admin)| admin);
+        let found = self.members.iter().find(|(member, ..)| *member == id).map(|(.., admin)| admin);
         found.ok_or_else(|| {
             Failure::input(format!("the address of member {id} is needed; add {id}=ADDRESS"))
         })
@@ -40,7 +50,7 @@ impl Group {
 
     pub(crate) async fn statuses(&self) -> Vec<Found> {
         let mut found = Vec::new();
-        for (id, address, admin) in &self.0 {
+        for (id, address, admin) in &self.members {
             let status = match timeout(STATUS_TIMEOUT, admin.status()).await {
                 Ok(status) => status.map_err(|error| error.to_string()),
                 Err(_) => Err("timed out".to_owned()),

@@ -13,6 +13,7 @@ use self::group::Group;
 
 mod args;
 mod group;
+mod names;
 mod report;
 
 #[tokio::main(flavor = "current_thread")]
@@ -26,7 +27,7 @@ async fn main() -> ExitCode {
 async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Status { group, json } => {
-            let found = Group::new(group)?.statuses().await;
+            let found = Group::new(group).await?.statuses().await;
             if json {
                 println!("{:#}", report::as_json(&found));
             } else {
@@ -37,8 +38,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        Command::Member(MemberCommand::Add { id, leader }) => {
-            let group = Group::new(leader.group)?;
+        Command::Member(MemberCommand::Add { member, leader }) => {
+            let group = Group::new(leader.group).await?;
+            let id = group.names.id(&member);
             let advice = format!(
                 "member {id} may be a learner now: check that it runs, then repeat this or remove it"
             );
@@ -46,8 +48,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
                 .await?;
             println!("member {id} votes");
         }
-        Command::Member(MemberCommand::Remove { id, leader }) => {
-            let group = Group::new(leader.group)?;
+        Command::Member(MemberCommand::Remove { member, leader }) => {
+            let group = Group::new(leader.group).await?;
+            let id = group.names.id(&member);
             if within(leader.timeout, SEE_STATUS, group.remove(id)).await? {
                 println!("member {id} is removed; stop it and delete its store");
             } else {
@@ -57,14 +60,15 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             }
         }
         Command::Transfer { to, leader } => {
-            let successor =
-                within(leader.timeout, SEE_STATUS, Group::new(leader.group)?.transfer(to)).await?;
+            let group = Group::new(leader.group).await?;
+            let to = to.map(|member| group.names.id(&member));
+            let successor = within(leader.timeout, SEE_STATUS, group.transfer(to)).await?;
             println!("member {successor} leads");
         }
         Command::Backup { file, from, leader } => {
-            let group = Group::new(leader.group)?;
+            let group = Group::new(leader.group).await?;
             let from = match from {
-                Some(from) => from,
+                Some(member) => group.names.id(&member),
                 None => within(leader.timeout, SEE_STATUS, group.leader()).await?,
             };
             let index = group.member(from)?.backup(&file).await.map_err(|error| {

@@ -15,7 +15,11 @@ pub(crate) fn leader(found: &[Found]) -> Option<MemberId> {
 
 pub(crate) fn as_table(found: &[Found]) -> String {
     let width = found.iter().map(|(_, address, _)| address.len()).max().unwrap_or(0).max(7);
-    let mut table = format!("member  {:<width$}  role      term   applied    behind\n", "address");
+    let digits = found.iter().map(|(id, ..)| id.to_string().len()).max().unwrap_or(0).max(6);
+    let mut table = format!(
+        "{:<digits$}  {:<width$}  role      term   applied    behind\n",
+        "member", "address"
+    );
     let leader = leader(found);
     let answers = found.iter().filter_map(|(_, _, answer)| answer.as_ref().ok());
     let of_leader: Vec<_> = answers.flat_map(|status| &status.members).collect();
@@ -23,7 +27,7 @@ pub(crate) fn as_table(found: &[Found]) -> String {
         let status = match answer {
             Ok(status) => status,
             Err(why) => {
-                table += &format!("{member:<6}  {address:<width$}  {why}\n");
+                table += &format!("{member:<digits$}  {address:<width$}  {why}\n");
                 continue;
             }
         };
@@ -38,7 +42,7 @@ pub(crate) fn as_table(found: &[Found]) -> String {
         let behind = seen.map_or("-".to_owned(), |seen| seen.behind.to_string());
         let (term, applied) = (status.term.0, status.applied.0);
         table += &format!(
-            "{member:<6}  {address:<width$}  {role:<8}  {term:>4}  {applied:>8}  {behind:>8}\n"
+            "{member:<digits$}  {address:<width$}  {role:<8}  {term:>4}  {applied:>8}  {behind:>8}\n"
         );
     }
     match leader {

@@ -1,12 +1,13 @@
 //! The program beside a group whose members run in this process.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
 use lessor::driver::Handle;
 use lessor::{LeaseId, MemberId};
-use lessor_raft::Config;
+use lessor_raft::{Config, member_id};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -105,7 +106,7 @@ async fn status_shows_the_leader_and_members_that_do_not_respond() {
     assert!(
         site.run("status 10.0.0.1:7400", 2)
             .await
-            .contains("write the member's number, `=` and its address")
+            .contains("write the member's name or ID, `=` and its address")
     );
 }
 
@@ -134,6 +135,38 @@ async fn an_operator_replaces_the_leader() {
     assert!(site.run("member add 1 ALL", 1).await.contains("cannot be reused"));
     first.stop().await.unwrap();
     eventually("a renew", async || second.renew(lease).await.ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_follows_its_member_through_a_replacement() {
+    let mut site = Site::new(2);
+    let [a, b] = [0, 1].map(|at| site.members[at].1.clone());
+    let named = format!("a=http://{a},b=http://{b}");
+    site.members[0].0 = member_id("a");
+    let open = async |member: MemberId, address: &str, joins| {
+        let members = [site.members[0].clone(), (member, address.to_owned())];
+        let path = site.directory.path().join(member.to_string());
+        let mut config = Config::new(member, path, BTreeMap::from(members));
+        config.joins = joins;
+        lessor_raft::open_with_group(config).await.unwrap()
+    };
+    let (first, group) = open(member_id("a"), &a, false).await;
+    grant(&first).await;
+    let (second, _) = open(member_id("b"), &b, true).await;
+    site.run_timely(&format!("member add b {named}")).await;
+    site.run_timely(&format!("member remove {:x} {named}", member_id("b").0)).await;
+    second.stop().await.unwrap();
+
+    let replacement = group.roster().await.unwrap().replacement_id(&b);
+    eventually("a free port", async || TcpListener::bind(&b).ok()).await;
+    let (third, _) = open(replacement, &b, true).await;
+    let added = site.run_timely(&format!("member add b {named}")).await;
+    assert_eq!(added, format!("member {replacement} votes\n"));
+    eventually("its address", async || group.roster().await.ok()?.at(&b).cloned()).await;
+    site.run_timely(&format!("status {named}")).await;
+    site.run_timely(&format!("member remove b {named}")).await;
+    assert_eq!(group.roster().await.unwrap().members.len(), 1);
+    third.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,47 @@
+//! Finds the IDs of members that are given by name. A name keeps its first ID until its member is replaced.
+
+use lessor::MemberId;
+use lessor_raft::{Roster, is_replacement_id, member_id};
+
+/// The IDs of the members on the command line, and what the group knows of others.
+pub(crate) struct Names {
+    listed: Vec<(String, MemberId)>,
+    newest: Option<Roster>,
+}
+
+impl Names {
+    /// `rosters` has the response of each member, if any.
+    pub(crate) fn new(members: &[(String, String)], rosters: &[Option<Roster>]) -> Self {
+        let newest = rosters.iter().flatten().max_by_key(|roster| roster.committed);
+        let resolve = |((name, address), own): (&(String, String), &Option<Roster>)| {
+            let first = member_id(name);
+            let there =
+                own.as_ref().map(|own| own.member).or_else(|| Some(newest?.at(address)?.member));
+            let is_gone = newest.is_some_and(|roster| roster.get(first).is_none());
+            (name.clone(), there.filter(|id| is_gone && is_replacement_id(*id)).unwrap_or(first))
+        };
+        Self { listed: members.iter().zip(rosters).map(resolve).collect(), newest: newest.cloned() }
+    }
+
+    /// In the order of the command line.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = MemberId> {
+        self.listed.iter().map(|(_, id)| *id)
+    }
+
+    /// Takes a name, a decimal ID, or the ID of a current member in hexadecimal, as `etcdctl` shows it.
+    pub(crate) fn id(&self, member: &str) -> MemberId {
+        if let Some((_, id)) = self.listed.iter().find(|(name, _)| name == member) {
+            return *id;
+        }
+        let is_current =
+            |id: &MemberId| self.newest.as_ref().is_some_and(|it| it.get(*id).is_some());
+        let hexadecimal = u64::from_str_radix(member.trim_start_matches("0x"), 16).map(MemberId);
+        // A short number is decimal even if it is no member: `remove 10` must not hit member 16.
+        let is_decimal = member.len() < 7 && member.parse::<u64>().is_ok();
+        let id = member_id(member);
+        hexadecimal
+            .ok()
+            .filter(|it| !is_decimal && !is_current(&id) && is_current(it))
+            .unwrap_or(id)
+    }
+}
