@@ -35,6 +35,7 @@ mod limits;
 mod node;
 pub mod proto;
 mod store;
+mod subscriptions;
 mod watches;
 
 pub use self::error::Error;

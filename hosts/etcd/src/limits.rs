@@ -35,6 +35,8 @@ pub struct NodeLimits {
     pub apply_timeout: Duration,
     /// Of the lease that a lock or campaign without one gets, in seconds.
     pub lock_ttl: i64,
+    /// A keep-alive reports the whole TTL only if it was renewed within this time.
+    pub renew_age: Duration,
 }
 
 impl Default for NodeLimits {
@@ -47,11 +49,12 @@ impl Default for NodeLimits {
             read_bytes: MAX_READ_BYTES,
             small_read_keys: 2_000,
             small_read_bytes: 2 << 20,
-            stream_bytes: 8 << 20,
+            stream_bytes: 64 << 20,
             changes_per_poll: 10_000,
             request_timeout: Duration::from_secs(7),
             apply_timeout: Duration::from_secs(1),
             lock_ttl: 60,
+            renew_age: Duration::from_millis(250),
         }
     }
 }
@@ -71,6 +74,8 @@ pub struct StoreLimits {
     pub recent_bytes: usize,
     /// For how many ended leases the revision is remembered. At least 1.
     pub ended_leases: usize,
+    /// How many compacted rows a commit removes, besides two for each of its changes.
+    pub removed_rows: usize,
 }
 
 impl Default for StoreLimits {
@@ -81,6 +86,7 @@ impl Default for StoreLimits {
             recent_changes: 4_096,
             recent_bytes: 4 << 20,
             ended_leases: 4_096,
+            removed_rows: 1_024,
         }
     }
 }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use prost::Message as _;
+use twox_hash::XxHash64;
 
 use super::KeyRange;
+use super::erased::Erased;
 use crate::StoreLimits;
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
@@ -53,11 +55,46 @@ impl Version {
     fn bytes(&self, key: &[u8]) -> u64 {
         (key.len() + self.value.len()) as u64 + VERSION_OVERHEAD
     }
+
+    /// Part of the format.
+    fn hash(&self, key: &[u8]) -> u64 {
+        let Self { at, created, number, lease, value } = self;
+        let numbers = [at.revision, at.sequence.into(), *created, *number, *lease];
+        let seed = XxHash64::oneshot(0, numbers.map(i64::to_le_bytes).as_flattened());
+        XxHash64::oneshot(XxHash64::oneshot(seed, key), value)
+    }
+}
+
+/// Sums over all retained versions.
+#[derive(Default)]
+struct Totals {
+    bytes: u64,
+    digest: u64,
+}
+
+impl Totals {
+    fn add(&mut self, key: &[u8], version: &Version) {
+        self.bytes += version.bytes(key);
+        self.digest = self.digest.wrapping_add(version.hash(key));
+    }
+
+    fn subtract(&mut self, key: &[u8], version: &Version) {
+        self.bytes -= version.bytes(key);
+        self.digest = self.digest.wrapping_sub(version.hash(key));
+    }
 }
 
 /// What a version counts towards the quota besides its key and value: about its memory. Part of the format, since
 /// members must agree on it.
 const VERSION_OVERHEAD: u64 = 256;
+
+/// Why a compaction happens.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Cause {
+    /// As in etcd, no watch can start before it.
+    Request,
+    Automatic,
+}
 
 pub(crate) struct History {
     /// Oldest first, never empty.
@@ -70,24 +107,25 @@ pub(crate) struct History {
     /// All events from a revision up to `compacted`. One commit can hold writes and their compaction, and watches that
     /// were current must not miss those. Local to this member, and outside the quota.
     just_compacted: (i64, Vec<Event>),
-    total_bytes: u64,
+    erased: Erased,
+    totals: Totals,
     limits: StoreLimits,
 }
 
 impl History {
     pub(crate) fn new(compacted: i64, limits: StoreLimits) -> Self {
-        let (keys, changes, live) = Default::default();
-        let just_compacted = (compacted, Vec::new());
-        Self { keys, changes, live, compacted, just_compacted, total_bytes: 0, limits }
+        let (keys, changes, live, totals) = Default::default();
+        let (just_compacted, erased) = ((compacted, Vec::new()), Erased::new(compacted));
+        Self { keys, changes, live, compacted, just_compacted, erased, totals, limits }
     }
 
     pub(crate) fn limits(&self) -> StoreLimits {
         self.limits
     }
 
-    /// A compaction keeps the changes of its revision, so the last one always remains.
+    /// A compaction keeps the changes of its revision, so the last one remains unless [`advance`](Self::advance) drops it.
     pub(crate) fn revision(&self) -> i64 {
-        self.changes.back().map_or(1, |(at, _)| at.revision)
+        self.changes.back().map_or(self.compacted.max(1), |(at, _)| at.revision)
     }
 
     pub(crate) fn compacted(&self) -> i64 {
@@ -104,7 +142,42 @@ impl History {
 
     /// The bytes of overwritten versions and tombstones.
     pub(crate) fn dead_bytes(&self) -> u64 {
-        self.total_bytes - self.live.bytes
+        self.totals.bytes - self.live.bytes
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.totals.digest
+    }
+
+    /// The digest without the changes after a revision, which must not be compacted.
+    pub(crate) fn digest_at(&self, revision: i64) -> u64 {
+        let later = self.changes.range(self.first_change(revision + 1)..);
+        later.fold(self.digest(), |sum, (at, key)| {
+            sum.wrapping_sub(self.version(key, *at).hash(key))
+        })
+    }
+
+    pub(super) fn erased(&self) -> &Erased {
+        &self.erased
+    }
+
+    pub(super) fn set_erased(&mut self, erased: Erased) {
+        self.erased = erased;
+    }
+
+    /// Whether only automatic compactions have passed `revision`, and the range has certainly had no change from
+    /// there up to the compaction.
+    pub(crate) fn was_quiet(&self, range: KeyRange<'_>, revision: i64, counts_puts: bool) -> bool {
+        if revision < self.erased.floor() {
+            return false;
+        }
+        let mut remaining =
+            self.scan(range, self.compacted).flatten().map(|(_, it)| it.at.revision);
+        let oldest = range.is_single().then(|| self.get(range.key, self.compacted)).flatten();
+        // The summary can be coarse, but a key that is older than the watch proves it alone.
+        oldest.is_some_and(|version| version.at.revision < revision)
+            || !(self.erased.overlaps(range, revision)
+                || counts_puts && remaining.any(|put| (revision..self.compacted).contains(&put)))
     }
 
     /// Including deleted keys that are not compacted yet.
@@ -192,7 +265,7 @@ impl History {
         // Most keys never get a second version.
         let versions = entry.or_insert_with(|| VecDeque::with_capacity(1));
         self.live.replace(&key, versions.back(), Some(&version));
-        self.total_bytes += version.bytes(&key);
+        self.totals.add(&key, &version);
         if version.at.revision >= self.compacted {
             self.changes.push_back((version.at, key));
         }
@@ -205,36 +278,55 @@ impl History {
             let versions = self.keys.get_mut(&key).expect("a change has a version");
             let version = versions.pop_back().expect("a key has a version");
             self.live.replace(&key, Some(&version), versions.back());
-            self.total_bytes -= version.bytes(&key);
+            self.totals.subtract(&key, &version);
             if versions.is_empty() {
                 self.keys.remove(&key);
             }
         }
     }
 
-    /// Drops what only reads before `revision` need, and reports each dropped version.
-    pub(crate) fn compact(&mut self, revision: i64, mut dropped: impl FnMut(Position)) {
+    /// Drops what only reads before `revision` need, and returns the dropped versions.
+    pub(super) fn compact(&mut self, revision: i64, cause: Cause) -> Vec<Position> {
         assert!(
             self.compacted < revision && revision <= self.revision(),
             "cannot compact to {revision}"
         );
         self.just_compacted = self.recent_events(revision);
         self.compacted = revision;
+        let mut dropped = Vec::new();
         for (_, key) in self.changes.iter().take_while(|(at, _)| at.revision <= revision) {
             let Some(versions) = self.keys.get_mut(key) else { continue };
-            let older = versions.partition_point(|version| version.at.revision < revision);
-            let keeps_one = live_at(versions, revision).is_some_and(|it| it.at.revision < revision);
-            for version in versions.drain(..older - usize::from(keeps_one)) {
-                self.total_bytes -= version.bytes(key);
-                dropped(version.at);
+            let erased = trim(key, versions, revision, &mut self.totals, &mut dropped);
+            if let (Some(erased), Cause::Automatic) = (erased, cause) {
+                self.erased.insert(key, erased);
             }
             if versions.is_empty() {
                 self.keys.remove(key);
-            } else if versions.len() < versions.capacity() / 4 {
-                versions.shrink_to_fit();
             }
         }
+        if cause == Cause::Request {
+            self.erased = Erased::new(revision);
+        }
         self.changes.drain(..self.first_change(revision));
+        dropped
+    }
+
+    /// Drops and returns the compacted versions whose rows were still in the store.
+    pub(super) fn prune(&mut self) -> Vec<Position> {
+        let mut dropped = Vec::new();
+        self.keys.retain(|key, versions| {
+            trim(key, versions, self.compacted, &mut self.totals, &mut dropped);
+            !versions.is_empty()
+        });
+        dropped
+    }
+
+    /// Skips to a later revision, compacts there, and returns the dropped versions.
+    pub(super) fn advance(&mut self, revision: i64) -> Vec<Position> {
+        assert!(revision > self.revision(), "cannot advance to {revision}");
+        (self.compacted, self.erased) = (revision, Erased::new(revision));
+        (self.changes, self.just_compacted) = (VecDeque::new(), (revision, Vec::new()));
+        self.prune()
     }
 
     /// The revision up to which a compaction passes about so many changes; `None` if nothing is left to compact.
@@ -290,6 +382,31 @@ impl Live {
             self.attached.extend((new.lease != 0).then(|| (new.lease, key.clone())));
         }
     }
+}
+
+/// Drops the versions of a key that no read from `revision` on needs. Returns the last revision among them that an
+/// older remaining version does not stand for: that of a deletion, or of any version if none remains.
+fn trim(
+    key: &[u8],
+    versions: &mut VecDeque<Version>,
+    revision: i64,
+    totals: &mut Totals,
+    dropped: &mut Vec<Position>,
+) -> Option<i64> {
+    let older = versions.partition_point(|version| version.at.revision < revision);
+    let keeps_one = live_at(versions, revision).is_some_and(|it| it.at.revision < revision);
+    let mut erased = None;
+    for version in versions.drain(..older - usize::from(keeps_one)) {
+        totals.subtract(key, &version);
+        dropped.push(version.at);
+        if !(keeps_one && version.is_live()) {
+            erased = Some(version.at.revision);
+        }
+    }
+    if versions.len() < versions.capacity() / 4 {
+        versions.shrink_to_fit();
+    }
+    erased
 }
 
 fn live_at(versions: &VecDeque<Version>, revision: i64) -> Option<&Version> {

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use prost::Message as _;
-
-use self::history::Position;
-pub(crate) use self::history::{History, Key, Version};
+pub(crate) use self::history::{Cause, History, Key, Version};
 pub(crate) use self::key_range::KeyRange;
+use self::rows::{FORMAT, Loaded, Rows};
 pub(crate) use self::txn::read;
 pub(crate) use self::validation::{validate, validate_put};
 pub(crate) use self::view::{Budget, View};
@@ -15,20 +13,20 @@ use crate::StoreLimits;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{Member, TxnRequest, TxnResponse};
 use crate::proto::header_at;
-use crate::proto::mvccpb::KeyValue;
 use crate::proto::store::command::Kind;
 use crate::proto::store::reply::Refusal;
-use crate::proto::store::{Membership, Meta, Publish, Reply, Row};
+use crate::proto::store::{Membership, Meta, Publish, Reply};
 
+mod erased;
 mod history;
 mod key_range;
+mod rows;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod txn;
 mod validation;
 mod view;
 
-const FORMAT: u32 = 1;
 /// The request of the lease by which nodes get a read index. It never ends, and is hidden from clients.
 pub(crate) const READ_INDEX: lessor::RequestId =
     lessor::RequestId(u64::from_be_bytes(*b"readindx"));
@@ -45,8 +43,7 @@ pub(crate) struct KeySpace {
     members: Vec<Member>,
     /// The live bytes when a write was last refused for the quota. Local, and only for the alarm.
     refused_at: Option<u64>,
-    /// To be stored with the current commit, each with a length prefix.
-    rows: Vec<u8>,
+    rows: Rows,
 }
 
 impl KeySpace {
@@ -64,26 +61,15 @@ impl KeySpace {
 
     /// Reads all rows, in their order.
     pub(crate) fn load(
-        mut rows: &[u8],
+        rows: &[u8],
         leases: BTreeSet<i64>,
         limits: StoreLimits,
     ) -> Result<Self, String> {
-        let corrupt =
-            |error| format!("a row of the key space is corrupt ({error}); restore a backup");
-        let mut space = Self { leases, ..Self::new(limits) };
-        if rows.is_empty() {
-            space.save_meta();
-        }
-        while !rows.is_empty() {
-            let row = Row::decode_length_delimited(&mut rows).map_err(corrupt)?;
-            if row.revision == 0 {
-                space.load_meta(Meta::decode(row.value()).map_err(corrupt)?)?;
-                continue;
-            }
-            let KeyValue { key, create_revision: created, version: number, value, lease, .. } =
-                KeyValue::decode(row.value()).map_err(corrupt)?;
-            let at = Position { revision: row.revision, sequence: row.sequence };
-            space.history.push(&key, Version { at, created, number, lease, value: value.into() });
+        let Loaded { meta, history, rows } = Rows::load(rows, limits)?;
+        let Meta { format, cluster_id, members, .. } = meta;
+        let mut space = Self { history, leases, cluster_id, members, refused_at: None, rows };
+        if format != FORMAT {
+            space.save_compaction();
         }
         // `lessor-raft leave` and `restore` apply the revokes at the end of a log without this host.
         let ended = space.history.leases().filter(|lease| !space.leases.contains(lease));
@@ -123,9 +109,9 @@ impl KeySpace {
         self.refused_at.is_some_and(|bytes| self.live_bytes() >= bytes)
     }
 
-    /// Idempotent, because checkpoints write the lease again.
-    pub(crate) fn handle_granted(&mut self, lease: i64) {
-        self.leases.insert(lease);
+    /// Returns whether the lease is new. Checkpoints write it again.
+    pub(crate) fn handle_granted(&mut self, lease: i64) -> bool {
+        self.leases.insert(lease)
     }
 
     /// Deletes the lease's keys in one revision.
@@ -134,17 +120,17 @@ impl KeySpace {
         let (keys, revision) =
             (Vec::from_iter(self.history.attached(lease).cloned()), self.history.revision() + 1);
         txn::delete_keys(&mut self.history, revision, &keys);
-        self.save_revision(revision);
+        self.rows.save_changes(&self.history, revision);
     }
 
-    pub(crate) fn handle_command(&mut self, command: Kind, quota: u64) -> Reply {
+    pub(crate) fn handle_command(&mut self, command: Kind, quota: u64, cause: Cause) -> Reply {
         let result = match command {
             Kind::Txn(txn) => self.txn(&txn, quota),
             // Outside a transaction, etcd reports a missing lease before a missing key.
             Kind::Put(put) => txn::check_lease(&put, &self.leases)
                 .and_then(|()| self.txn(&Request::RequestPut(put).into(), quota)),
             Kind::Compact(request) => {
-                self.compact(request.revision).map(|()| TxnResponse::default())
+                self.compact(request.revision, cause).map(|()| TxnResponse::default())
             }
             Kind::Publish(publish) => {
                 self.publish(publish);
@@ -164,9 +150,22 @@ impl KeySpace {
         }
     }
 
-    /// The rows that changed since the last call.
-    pub(crate) fn take_rows(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.rows)
+    /// Ends a commit. Returns the rows to write, and the changed keys with their revisions.
+    pub(crate) fn take_rows(&mut self) -> (Vec<u8>, Vec<(i64, Key)>) {
+        self.rows.take(self.history.digest(), self.history.limits().removed_rows)
+    }
+
+    /// The rows to write, with the removal of all compacted ones.
+    pub(crate) fn take_all_rows(&mut self) -> Vec<u8> {
+        self.rows.take(self.history.digest(), usize::MAX).0
+    }
+
+    /// Skips to at least this revision, and compacts there.
+    pub(crate) fn advance(&mut self, revision: i64) {
+        // A watch of the old cluster may be waiting for the very next one.
+        let revision = revision.max(self.history.revision() + 2);
+        self.rows.discard(self.history.advance(revision));
+        self.save_compaction();
     }
 
     fn txn(&mut self, txn: &TxnRequest, quota: u64) -> Result<TxnResponse, Refusal> {
@@ -179,20 +178,20 @@ impl KeySpace {
         if result.is_err() {
             self.history.truncate(revision);
         }
-        self.save_revision(revision + 1);
+        self.rows.save_changes(&self.history, revision + 1);
         self.trim_history(quota / HISTORY_SHARE);
         result
     }
 
-    fn compact(&mut self, revision: i64) -> Result<(), Refusal> {
+    fn compact(&mut self, revision: i64, cause: Cause) -> Result<(), Refusal> {
         if revision <= self.history.compacted() {
             return Err(Refusal::Compacted);
         }
         if revision > self.history.revision() {
             return Err(Refusal::FutureRevision);
         }
-        self.history.compact(revision, |at| push_row(&mut self.rows, at, None));
-        self.save_meta();
+        self.rows.discard(self.history.compact(revision, cause));
+        self.save_compaction();
         Ok(())
     }
 
@@ -205,9 +204,9 @@ impl KeySpace {
         while self.history.dead_bytes() > target
             && let Some(revision) = self.history.compaction_step(8)
         {
-            self.history.compact(revision, |at| push_row(&mut self.rows, at, None));
+            self.rows.discard(self.history.compact(revision, Cause::Automatic));
         }
-        self.save_meta();
+        self.save_compaction();
     }
 
     fn publish(&mut self, Publish { member, cluster_id }: Publish) {
@@ -235,38 +234,18 @@ impl KeySpace {
         self.save_meta();
     }
 
-    fn save_revision(&mut self, revision: i64) {
-        let changes = self.history.changes_from(KeyRange::new(&[], &[0]), revision);
-        for (key, version) in changes.filter_map(|(_, change)| change) {
-            push_row(&mut self.rows, version.at, Some(version.to_proto(key).encode_to_vec()));
-        }
+    fn save_compaction(&mut self) {
+        self.save_meta();
+        self.rows.save_erased(self.history.erased());
     }
 
     fn save_meta(&mut self) {
         let (compacted, members) = (self.history.compacted(), self.members.clone());
         let meta = Meta { format: FORMAT, compacted, cluster_id: self.cluster_id, members };
-        push_row(&mut self.rows, Position::default(), Some(meta.encode_to_vec()));
-    }
-
-    fn load_meta(
-        &mut self,
-        Meta { format, compacted, cluster_id, members }: Meta,
-    ) -> Result<(), String> {
-        if format != FORMAT {
-            return Err(format!(
-                "the key space has format {format}, but this version reads {FORMAT}; upgrade it"
-            ));
-        }
-        (self.history, self.cluster_id, self.members) =
-            (History::new(compacted, self.history.limits()), cluster_id, members);
-        Ok(())
+        self.rows.save_meta(&meta);
     }
 }
 
 fn live_limit(quota: u64) -> u64 {
     quota - quota / HISTORY_SHARE
-}
-
-fn push_row(rows: &mut Vec<u8>, Position { revision, sequence }: Position, value: Option<Vec<u8>>) {
-    Row { revision, sequence, value }.encode_length_delimited(rows).expect("a vector grows");
 }

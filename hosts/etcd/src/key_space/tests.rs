@@ -1,12 +1,15 @@
 use std::collections::BTreeMap;
 
+use prost::Message as _;
+
 use super::*;
 use crate::NodeLimits;
 use crate::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use crate::proto::store::{Change, Row};
 
 const QUOTA: u64 = 32 << 10;
 
-fn put(key: &str, bytes: usize, lease: i64) -> Request {
+pub(crate) fn put(key: &str, bytes: usize, lease: i64) -> Request {
     Request::RequestPut(PutRequest {
         key: key.into(),
         value: vec![0; bytes],
@@ -15,7 +18,7 @@ fn put(key: &str, bytes: usize, lease: i64) -> Request {
     })
 }
 
-fn delete(key: &str, end: &str) -> Request {
+pub(crate) fn delete(key: &str, end: &str) -> Request {
     Request::RequestDeleteRange(DeleteRangeRequest {
         key: key.into(),
         range_end: end.into(),
@@ -27,8 +30,8 @@ fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
     TxnRequest { success: requests.into_iter().map(Into::into).collect(), ..TxnRequest::default() }
 }
 
-fn run(space: &mut KeySpace, requests: impl IntoIterator<Item = Request>) -> Refusal {
-    space.handle_command(Kind::Txn(txn(requests)), QUOTA).refusal()
+pub(crate) fn run(space: &mut KeySpace, requests: impl IntoIterator<Item = Request>) -> Refusal {
+    space.handle_command(Kind::Txn(txn(requests)), QUOTA, Cause::Request).refusal()
 }
 
 fn load(rows: &[u8], leases: BTreeSet<i64>) -> Result<KeySpace, String> {
@@ -59,7 +62,7 @@ impl Table {
 #[test]
 fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
     let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
-    table.write(&space.take_rows());
+    table.write(&space.take_rows().0);
     let (mut random, mut refusals) = (1_u32, BTreeSet::new());
     let mut below = |bound: u16| {
         random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -82,12 +85,12 @@ fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
         let [original, copy] = [&mut space, &mut loaded].map(|space| {
             match choice {
                 0 if lease > 0 => space.handle_revoked(lease),
-                1..5 => space.handle_granted(lease),
+                1..5 => drop(space.handle_granted(lease)),
                 _ => {}
             }
             (
-                space.handle_command(command.clone(), QUOTA),
-                space.take_rows(),
+                space.handle_command(command.clone(), QUOTA, Cause::Request),
+                space.take_rows().0,
                 space.live_bytes(),
                 space.history.dead_bytes(),
             )
@@ -124,11 +127,15 @@ fn a_full_key_space_refuses_only_growth() {
 #[test]
 fn a_transaction_with_too_large_a_response_changes_nothing() {
     let mut space = KeySpace::new(StoreLimits::default());
+    space.take_rows();
     let get = Request::RequestRange(RangeRequest { key: "a".into(), ..RangeRequest::default() });
     let large = txn([put("a", 1 << 20, 0)].into_iter().chain(vec![get; 64]));
-    assert_eq!(space.handle_command(Kind::Txn(large), 1 << 30).refusal(), Refusal::TooExpensive);
     assert_eq!(
-        (space.history.revision(), space.live_bytes(), space.take_rows()),
+        space.handle_command(Kind::Txn(large), 1 << 30, Cause::Request).refusal(),
+        Refusal::TooExpensive
+    );
+    assert_eq!(
+        (space.history.revision(), space.live_bytes(), space.take_rows().0),
         (1, 0, Vec::new())
     );
 }
@@ -137,19 +144,80 @@ fn a_transaction_with_too_large_a_response_changes_nothing() {
 fn keys_whose_lease_ended_without_this_host_are_deleted_on_load() {
     let mut space = load(&[], [7].into()).unwrap();
     run(&mut space, [put("a", 1, 7), put("b", 1, 0)]);
-    let loaded = load(&space.take_rows(), BTreeSet::new()).unwrap();
+    let loaded = load(&space.take_rows().0, BTreeSet::new()).unwrap();
     assert_eq!((loaded.history.revision(), loaded.history.live_keys()), (3, 1));
 }
 
 #[test]
 fn a_newer_format_is_refused() {
-    let mut rows = Vec::new();
-    push_row(
-        &mut rows,
-        Position::default(),
-        Some(Meta { format: 2, ..Meta::default() }.encode_to_vec()),
-    );
-    assert!(load(&rows, BTreeSet::new()).err().unwrap().contains("format 2"));
+    let value = Some(Meta { format: 3, ..Meta::default() }.encode_to_vec());
+    let rows = Row { revision: 0, sequence: 0, value }.encode_length_delimited_to_vec();
+    assert!(load(&rows, BTreeSet::new()).err().unwrap().contains("format 3"));
+}
+
+#[test]
+fn a_lost_or_altered_row_is_refused() {
+    let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
+    for request in [put("a", 1, 0), put("b", 1, 0), delete("a", "c"), put("a", 2, 0)] {
+        run(&mut space, [request]);
+    }
+    table.write(&space.take_rows().0);
+    assert_eq!(load(&table.read(), BTreeSet::new()).unwrap().history.digest(), 0);
+    for at in Vec::from_iter(table.0.keys().copied().filter(|(revision, _)| *revision > 0)) {
+        let row = table.0.remove(&at).unwrap();
+        assert!(load(&table.read(), BTreeSet::new()).err().unwrap().contains("digest"), "{at:?}");
+        table.0.insert(at, row);
+    }
+    let altered = Change { key: "a".into(), create_revision: 5, version: 1, ..Change::default() };
+    table.0.get_mut(&(5, 0)).unwrap().value = Some(altered.encode_to_vec());
+    assert!(load(&table.read(), BTreeSet::new()).err().unwrap().contains("digest"));
+}
+
+/// The work of a commit is bounded by its own changes, and a restart between two removals changes nothing.
+#[test]
+fn a_large_revoke_writes_few_rows_and_its_compaction_is_spread_over_commits() {
+    let limits = StoreLimits { removed_rows: 7, ..StoreLimits::default() };
+    let (mut space, mut table) =
+        (KeySpace::load(&[], [7].into(), limits).unwrap(), Table::default());
+    let puts = txn((0..100).rev().map(|key| put(&key.to_string(), 1, 7)));
+    space.handle_command(Kind::Txn(puts), 1 << 30, Cause::Request);
+    table.write(&space.take_rows().0);
+    let before = table.0.len();
+    space.handle_revoked(7);
+    table.write(&space.take_rows().0);
+    assert_eq!(table.0.len(), before + 1);
+
+    run(&mut space, [put("a", 1, 0)]);
+    assert_eq!(space.history.compacted(), 4);
+    let stored = |table: &Table| table.0.values().filter(|row| row.value.is_some()).count();
+    for _ in 0..15 {
+        let before = stored(&table);
+        table.write(&space.take_rows().0);
+        assert!(before <= stored(&table) + 9);
+        let loaded = KeySpace::load(&table.read(), BTreeSet::new(), limits).unwrap();
+        assert_eq!((loaded.history.live_keys(), loaded.history.dead_bytes()), (1, 0));
+        if stored(&table) % 2 == 0 {
+            space = loaded;
+        }
+    }
+    assert_eq!(stored(&table), 4, "three rows about the key space, and one key");
+}
+
+#[test]
+fn an_advanced_key_space_keeps_its_keys_and_no_history() {
+    let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
+    for request in [put("a", 1, 0), put("b", 1, 0), delete("b", "")] {
+        run(&mut space, [request]);
+    }
+    space.advance(1_000);
+    table.write(&space.take_all_rows());
+    let mut space = load(&table.read(), BTreeSet::new()).unwrap();
+    let history = &space.history;
+    assert_eq!((history.revision(), history.compacted(), history.dead_bytes()), (1_000, 1_000, 0));
+    assert!(!history.was_quiet(KeyRange::new(b"a", b""), 5, true));
+    run(&mut space, [put("a", 1, 0)]);
+    let version = space.history.get(b"a", i64::MAX).unwrap();
+    assert_eq!((version.created, version.at.revision), (2, 1_001));
 }
 
 #[test]
@@ -172,58 +240,8 @@ fn transactions_are_limited_in_length_depth_and_size() {
 }
 
 #[test]
-fn a_current_watch_gets_the_events_that_are_compacted_before_its_next_poll() {
-    use crate::proto::etcdserverpb::WatchCreateRequest;
-    use crate::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
-    use crate::watches::{Polled, Watches};
-
-    let (mut space, mut watches) =
-        (KeySpace::new(StoreLimits::default()), Watches::new(1 << 20, NodeLimits::default()));
-    let mut watch = |space: &KeySpace, start_revision: Option<i64>| {
-        let view = View { history: &space.history, revision: space.history.revision() };
-        if let Some(start_revision) = start_revision {
-            let request = WatchCreateRequest {
-                key: "a".into(),
-                start_revision,
-                ..WatchCreateRequest::default()
-            };
-            watches.handle_request(view.revision, CreateRequest(request));
-        }
-        while watches.advance(view) == Polled::Responded {}
-        let responses = std::iter::from_fn(|| watches.poll_response()).filter(|it| !it.created);
-        Vec::from_iter(responses.map(|it| (it.events.len(), it.compact_revision)))
-    };
-    assert_eq!(watch(&space, Some(0)), []);
-    for key in ["a", "b", "a", "b"] {
-        run(&mut space, [put(key, 1, 0)]);
-    }
-    space.compact(5).unwrap();
-    assert_eq!(watch(&space, None), [(2, 0)]);
-    assert_eq!(watch(&space, Some(4)), [(0, 5)], "a new watch is refused");
-}
-
-#[test]
 fn the_lease_for_read_indexes_takes_no_key() {
     let (mut space, lease) = (KeySpace::new(StoreLimits::default()), READ_INDEX.lease().get());
     space.handle_granted(lease);
     assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
-}
-
-#[test]
-fn a_watch_with_a_batch_size_of_zero_gets_a_revision_at_a_time() {
-    use crate::proto::etcdserverpb::WatchCreateRequest;
-    use crate::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
-    use crate::watches::{Polled, Watches};
-
-    let mut space = KeySpace::new(StoreLimits::default());
-    let mut watches = Watches::new(0, NodeLimits::default());
-    let request =
-        WatchCreateRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
-    watches.handle_request(1, CreateRequest(request));
-    for key in ["a", "z", "a"] {
-        run(&mut space, [put(key, 1, 0)]);
-    }
-    while watches.advance(View { history: &space.history, revision: 4 }) == Polled::Responded {}
-    let responses = std::iter::from_fn(|| watches.poll_response()).filter(|it| !it.created);
-    assert_eq!(Vec::from_iter(responses.map(|it| it.events.len())), [1, 1]);
 }

@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::Error;
-use crate::key_space::View;
+use crate::key_space::{READ_INDEX, View};
 use crate::proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use crate::proto::store::command::Kind;
 use crate::proto::store::{Membership, Publish};
@@ -13,6 +13,10 @@ use crate::proto::store::{Membership, Publish};
 pub struct Usage {
     /// The keys that exist.
     pub keys: u64,
+    /// The leases that exist.
+    pub leases: u64,
+    /// The leases that were granted since the replica was created, except in snapshots.
+    pub granted: u64,
     /// What counts towards the [quota](super::Settings::quota), history included.
     pub bytes: u64,
     /// The oldest revision that can be read.
@@ -49,6 +53,9 @@ impl Node {
     pub async fn usage(&self) -> Result<Usage, Error> {
         self.read(|View { history, .. }, space| Usage {
             keys: history.live_keys(),
+            leases: space.leases().len() as u64
+                - u64::from(space.leases().contains(&READ_INDEX.lease().get())),
+            granted: self.0.replica.granted(),
             bytes: space.live_bytes() + history.dead_bytes(),
             compacted: history.compacted().max(0),
             is_full: space.has_refused() || !space.has_room_for_lease(self.0.settings.quota),

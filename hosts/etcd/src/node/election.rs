@@ -104,7 +104,11 @@ impl Observer {
         loop {
             match self.seen {
                 None => self.node.sync().await?,
-                Some(seen) => self.node.0.replica.wait_for_revision(seen + 1).await?,
+                Some(seen) => {
+                    self.seen = Some(
+                        self.node.0.replica.wait_for_change(&[self.queue.range()], seen).await?,
+                    );
+                }
             }
             let (revision, has_changed) = self.node.read(|view, _| self.next_change(view)).await?;
             self.seen = Some(revision);

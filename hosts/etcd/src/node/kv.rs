@@ -6,9 +6,12 @@ use crate::key_space::{self, Budget, validate, validate_put};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, HashKvRequest,
+    HashKvResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader,
+    TxnRequest, TxnResponse,
 };
+use crate::proto::header_at;
+use crate::proto::store::Command;
 use crate::proto::store::command::Kind;
 use crate::proto::store::reply::Refusal;
 
@@ -79,6 +82,29 @@ impl Node {
     /// Drops the history before a revision.
     pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, Error> {
         Ok(CompactionResponse { header: self.propose(Kind::Compact(request)).await?.header })
+    }
+
+    /// Drops the history before a revision, as the quota does: a watch from before it goes on if it has missed nothing.
+    pub async fn compact_automatically(&self, revision: i64) -> Result<(), Error> {
+        let kind = Kind::Compact(CompactionRequest { revision, physical: false });
+        self.send(Command { automatic: true, ..self.command(kind) }).await.map(drop)
+    }
+
+    /// Hashes this member's keys and history up to a revision. Members with the same compaction have the same hash.
+    pub async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse, Error> {
+        self.catch_up().await?;
+        let hashed = self.read_large(move |view, _| {
+            view.check_revision(request.revision.max(0)).map_err(Error::of_refusal)?;
+            let hash_revision = if request.revision > 0 { request.revision } else { view.revision };
+            Ok(HashKvResponse {
+                header: header_at(view.revision),
+                hash: (view.history.digest_at(hash_revision) >> 32) as u32,
+                compact_revision: view.history.compacted(),
+                hash_revision,
+            })
+        });
+        let response = hashed.await??;
+        Ok(HashKvResponse { header: self.complete(response.header), ..response })
     }
 }
 

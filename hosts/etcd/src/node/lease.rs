@@ -45,7 +45,8 @@ impl Node {
         })
     }
 
-    /// Renews a lease. The TTL is 0 only if the leader has confirmed that the lease is gone.
+    /// Renews a lease. The TTL is 0 only if the leader has confirmed that the lease is gone. Otherwise it
+    /// is at most a quarter of a second more than the lease has left.
     pub async fn keep_alive(
         &self,
         request: LeaseKeepAliveRequest,
@@ -53,11 +54,30 @@ impl Node {
         // Taken first, so that a watch from this revision sees the deletions if the lease then ends.
         let header = self.header();
         let renewed = match visible(request.id) {
-            Some(id) => self.retry_read(|| self.0.handle.renew(id)).await,
+            Some(id) => self.renew(id).await,
             None => Err(Error::LeaseNotFound),
         };
-        let ttl = if renewed == Err(Error::LeaseNotFound) { 0 } else { seconds(renewed?.into()) };
+        let ttl = if renewed == Err(Error::LeaseNotFound) { 0 } else { renewed? };
         Ok(LeaseKeepAliveResponse { header, id: request.id, ttl })
+    }
+
+    /// A renew can be held up on its way back, or behind a client that reads slowly. It is then repeated, and if that
+    /// is slow too, its age is deducted.
+    async fn renew(&self, id: LeaseId) -> Result<i64, Error> {
+        let executor = self.0.handle.executor();
+        let attempt = || async move {
+            let sent = executor.now();
+            let ttl = Duration::from(self.0.handle.renew(id).await?);
+            let age = executor.now().saturating_since(sent);
+            Ok((ttl, Some(age).filter(|age| *age > self.limits().renew_age)))
+        };
+        let (ttl, age) = match self.retry_read(attempt).await? {
+            (ttl, None) => (ttl, None),
+            _ => self.retry_read(attempt).await?,
+        };
+        // A client takes 0 for the end of its lease.
+        let left = seconds(ttl.saturating_sub(age.unwrap_or_default()));
+        if left == 0 && age.is_some() { Err(Error::Timeout) } else { Ok(left) }
     }
 
     /// Reads a lease. Its TTL is -1 if it does not exist.

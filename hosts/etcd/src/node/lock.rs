@@ -74,9 +74,10 @@ impl Node {
                 (written, None) if written == waiter.written => return Ok(revision),
                 (_, None) => return waiter.take_back().await,
             };
-            let mut waits = true;
+            let (keys, mut waits) =
+                ([&own, &previous].map(|(key, _)| KeyRange::new(key, &[])), true);
             while waits {
-                self.0.replica.wait_for_revision(revision + 1).await?;
+                self.0.replica.wait_for_change(&keys, revision).await?;
                 let both_exist = |view: View<'_>| {
                     written_at(view, &own).and(written_at(view, &previous)).is_some()
                 };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lessor::driver::{CallError, Executor, Handle, Runtime as _, TokioRuntime};
@@ -70,7 +70,9 @@ struct Shared {
     replica: Replica,
     settings: Settings,
     term: AtomicU64,
-    /// The highest index and revision that responses have revealed. The leader replies before this member has applied.
+    /// Whether the replica has once been up to date. Until then a power loss may have rolled it back.
+    has_synced: AtomicBool,
+    /// The highest index and revision that responses have revealed. They are ahead of the replica only if it lags.
     revealed_index: AtomicU64,
     revealed_revision: AtomicI64,
     blocking_reads: Arc<Semaphore>,
@@ -89,13 +91,14 @@ impl Node {
     #[must_use]
     pub fn new(handle: Handle, replica: Replica, settings: Settings) -> Self {
         let blocking_reads = Arc::new(Semaphore::new(settings.blocking_reads));
-        let (term, revealed_index, revealed_revision, waiters) = Default::default();
+        let (term, has_synced, revealed_index, revealed_revision, waiters) = Default::default();
         Self(Arc::new(Shared {
             executor: handle.executor().pinned(),
             handle,
             replica,
             settings,
             term,
+            has_synced,
             revealed_index,
             revealed_revision,
             blocking_reads,
@@ -125,6 +128,16 @@ impl Node {
         self.wait_for_index(self.read_index().await?, self.limits().request_timeout).await
     }
 
+    /// As [`sync`](Self::sync), with its own timeout for each of the two steps, so that the error says who is slow.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Timeout`] if the leader does not respond, and [`Error::Lagging`] if this member does not catch up.
+    pub async fn sync_within(&self, timeout: Duration) -> Result<(), Error> {
+        let index = self.0.handle.executor().timeout(timeout, self.read_index()).await;
+        self.wait_for_index(index.unwrap_or(Err(Error::Timeout))?, timeout).await
+    }
+
     fn limits(&self) -> &NodeLimits {
         &self.0.settings.limits
     }
@@ -146,15 +159,14 @@ impl Node {
     /// Finding a lease is a ReadIndex round whose response has the index, and it is forwarded like any request.
     async fn read_index(&self) -> Result<LogIndex, Error> {
         let found = self.retry_read(|| self.0.handle.grant_once(READ_INDEX, Ttl::MAX)).await?;
-        self.0.revealed_index.fetch_max(found.index.0, Ordering::Relaxed);
         Ok(found.index)
     }
 
-    /// Returns once a local read cannot go back behind an earlier response of this member. After a restart it has to
-    /// ask, since a power loss can roll the store back.
+    /// Returns once a local read cannot go back behind an earlier response of this member. Normally it cannot,
+    /// and then this needs no leader.
     async fn catch_up(&self) -> Result<(), Error> {
         let revealed = self.0.revealed_index.load(Ordering::Relaxed);
-        if revealed > 0 && self.0.replica.applied().0 >= revealed {
+        if self.0.has_synced.load(Ordering::Relaxed) && self.0.replica.applied().0 >= revealed {
             Ok(())
         } else {
             self.sync().await
@@ -164,7 +176,9 @@ impl Node {
     async fn wait_for_index(&self, index: LogIndex, timeout: Duration) -> Result<(), Error> {
         let applied =
             self.0.handle.executor().timeout(timeout, self.0.replica.wait_for_index(index));
-        applied.await.unwrap_or(Err(Error::Lagging))
+        applied.await.unwrap_or(Err(Error::Lagging))?;
+        self.0.has_synced.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// A read that may have to wait for a commit.
@@ -210,13 +224,25 @@ impl Node {
         }
     }
 
+    fn command(&self, kind: Kind) -> Command {
+        Command { kind: Some(kind), quota: self.0.settings.quota, automatic: false }
+    }
+
     async fn propose(&self, kind: Kind) -> Result<TxnResponse, Error> {
         if kind.encoded_len() > self.limits().request_bytes {
             return Err(Error::RequestTooLarge);
         }
-        let command = Command { kind: Some(kind), quota: self.0.settings.quota };
+        self.send(self.command(kind)).await
+    }
+
+    async fn send(&self, command: Command) -> Result<TxnResponse, Error> {
         let command = || HostCommand { payload: command.encode_to_vec(), ..HostCommand::default() };
         let replied = self.retry_write(|| self.0.handle.host(command())).await?;
+        // As in etcd, the member has the write when it responds, so it can serve it without the others. One that
+        // lags, as with a hung disk, still forwards writes.
+        if self.0.replica.applied().0 >= self.0.revealed_index.load(Ordering::Relaxed) {
+            let _ = self.wait_for_index(replied.index, self.limits().apply_timeout).await;
+        }
         self.0.revealed_index.fetch_max(replied.index.0, Ordering::Relaxed);
         // Only a newer leader could send what does not decode, and then the outcome is unknown.
         let reply = Reply::decode(&*replied.reply).map_err(|_| Error::Timeout)?;

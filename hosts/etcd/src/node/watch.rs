@@ -23,7 +23,11 @@ impl Node {
         let stream = WatchStream {
             node: self.clone(),
             requests: requests.boxed().fuse(),
-            watches: Watches::new(self.0.settings.watch_batch_bytes, *self.limits()),
+            watches: Watches::new(
+                self.0.settings.watch_batch_bytes,
+                *self.limits(),
+                self.0.replica.subscriber(),
+            ),
             progress_at: self.next_progress(),
         };
         stream::try_unfold(
@@ -48,7 +52,7 @@ impl WatchStream {
     async fn next(&mut self) -> Result<WatchResponse, Error> {
         let Self { node, requests, watches, progress_at } = self;
         let (replica, executor) = (&node.0.replica, node.0.handle.executor());
-        let mut wanted = 0;
+        let mut wanted = Some(0);
         loop {
             if let Some(response) = watches.poll_response() {
                 return Ok(WatchResponse { header: node.complete(response.header), ..response });
@@ -56,7 +60,7 @@ impl WatchStream {
             if executor.now() >= *progress_at {
                 *progress_at = node.next_progress();
                 watches.handle_progress_timeout();
-                wanted = 0;
+                wanted = Some(0);
             }
             tokio::select! {
                 biased;
@@ -68,9 +72,9 @@ impl WatchStream {
                         caught_up.map_err(|error| if error == Error::NoLeader { Error::Lagging } else { error })?;
                     }
                     watches.handle_request(replica.revision(), request);
-                    wanted = 0;
+                    wanted = Some(0);
                 }
-                reached = replica.wait_for_revision(wanted) => {
+                reached = replica.wait_for_revision(wanted.unwrap_or(0)), if wanted.is_some() => {
                     reached?;
                     match replica.read(|view, _| watches.advance(view)).await? {
                         Polled::Responded => {}
@@ -78,6 +82,7 @@ impl WatchStream {
                         Polled::IdleUntil(revision) => wanted = revision,
                     }
                 }
+                () = watches.woken() => wanted = Some(0),
                 () = executor.sleep(progress_at.saturating_since(executor.now())) => {}
             }
         }

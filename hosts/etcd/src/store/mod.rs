@@ -8,7 +8,7 @@ use prost::Message as _;
 
 pub use self::replica::Replica;
 pub use self::tables::with_tables;
-use crate::key_space::KeySpace;
+use crate::key_space::{Cause, KeySpace};
 use crate::proto::store::Command;
 
 mod replica;
@@ -22,13 +22,50 @@ pub struct KeyStore<B> {
     inner: B,
     replica: Replica,
     is_loaded: bool,
+    /// The revision to skip to when it is loaded.
+    advance_to: Option<i64>,
     replies: Vec<(LogIndex, Vec<u8>)>,
 }
 
 impl<B: Backend> KeyStore<B> {
     /// Fills `replica` when the engine loads the store, and closes it when dropped.
     pub fn new(inner: B, replica: Replica) -> Self {
-        Self { inner, replica, is_loaded: false, replies: Vec::new() }
+        Self { inner, replica, is_loaded: false, advance_to: None, replies: Vec::new() }
+    }
+
+    /// For a restored store, before it founds a cluster of one: when it is loaded, it skips to at least this revision
+    /// and compacts there. Choose one that the old cluster never reached. Revisions then keep rising, and the watches
+    /// of the old cluster are told `compacted`. A new store is left as it is.
+    #[must_use]
+    pub fn advancing_to(mut self, revision: i64) -> Self {
+        self.advance_to = Some(revision);
+        self
+    }
+
+    /// Removes all compacted rows of a store that no engine runs on. Commits remove only a few at a time.
+    ///
+    /// # Errors
+    ///
+    /// Those of loading the store and committing to it.
+    pub fn purge(mut self) -> Result<(), BackendError> {
+        let stored = self.load()?;
+        self.rewrite(&stored, |_| {})
+    }
+
+    /// Changes the key space outside the log.
+    fn rewrite(
+        &mut self,
+        stored: &Stored,
+        change: impl FnOnce(&mut KeySpace),
+    ) -> Result<(), BackendError> {
+        let (applied, digest, mut space) = (stored.applied, stored.digest, self.replica.lock());
+        change(&mut space);
+        let changes = vec![rows(applied, space.take_all_rows())];
+        let transaction = Transaction { after: applied, applied, digest, reset: false, changes };
+        self.inner.commit(transaction).inspect_err(|_| self.replica.close())?;
+        self.replica.publish(applied, space.history().revision(), None);
+        self.replica.unlock(space);
+        Ok(())
     }
 
     /// Replaces the replica by what is stored. Readers keep the old one until the new one is complete.
@@ -38,7 +75,7 @@ impl<B: Backend> KeyStore<B> {
         let mut space = self.replica.lock();
         let _old = std::mem::replace(&mut *space, loaded);
         self.replica.forget_ended();
-        self.replica.publish(applied, space.history().revision());
+        self.replica.publish(applied, space.history().revision(), None);
         self.replica.unlock(space);
         Ok(())
     }
@@ -60,13 +97,17 @@ impl<B: Backend> KeyStore<B> {
         self.replies.clear();
         for change in &transaction.changes {
             match change {
-                Change::Write(Write::PutLease(record)) => space.handle_granted(record.id.get()),
+                Change::Write(Write::PutLease(record)) => {
+                    if space.handle_granted(record.id.get()) {
+                        self.replica.note_granted(record.id);
+                    }
+                }
                 Change::Write(Write::DeleteLease(id)) => {
                     space.handle_revoked(id.get());
                     self.replica.note_ended(id.get(), space.history().revision());
                 }
                 Change::Host(index, command) => {
-                    let Ok(Command { kind: Some(kind), quota }) =
+                    let Ok(Command { kind: Some(kind), quota, automatic }) =
                         Command::decode(&*command.payload)
                     else {
                         self.replica.close();
@@ -74,7 +115,9 @@ impl<B: Backend> KeyStore<B> {
                             "log entry {index} is not a command of this version's key space; upgrade this member"
                         )));
                     };
-                    self.replies.push((*index, space.handle_command(kind, quota).encode_to_vec()));
+                    let cause = if automatic { Cause::Automatic } else { Cause::Request };
+                    self.replies
+                        .push((*index, space.handle_command(kind, quota, cause).encode_to_vec()));
                 }
                 Change::Write(Write::PutItem(..) | Write::DeleteItem(_))
                 | Change::RangeDelete(_)
@@ -82,11 +125,10 @@ impl<B: Backend> KeyStore<B> {
             }
         }
         transaction.changes.retain(|change| !matches!(change, Change::Host(..)));
-        let (applied, revision, payload) =
+        let (applied, revision, (payload, changed)) =
             (transaction.applied, space.history().revision(), space.take_rows());
         if !payload.is_empty() {
-            let rows = HostCommand { payload, ..HostCommand::default() };
-            transaction.changes.push(Change::Host(applied, Box::new(rows)));
+            transaction.changes.push(rows(applied, payload));
         }
         // Readers go on at the old revision during the commit, unless a compaction may have taken it.
         let held = if space.history().compacted() == compacted {
@@ -96,12 +138,16 @@ impl<B: Backend> KeyStore<B> {
             Some(space)
         };
         self.inner.commit(transaction).inspect_err(|_| self.replica.close())?;
-        self.replica.publish(applied, revision);
+        self.replica.publish(applied, revision, Some(&changed));
         if let Some(space) = held {
             self.replica.unlock(space);
         }
         Ok(())
     }
+}
+
+fn rows(index: LogIndex, payload: Vec<u8>) -> Change {
+    Change::Host(index, Box::new(HostCommand { payload, ..HostCommand::default() }))
 }
 
 impl<B: Backend> Backend for KeyStore<B> {
@@ -113,6 +159,11 @@ impl<B: Backend> Backend for KeyStore<B> {
                 stored.snapshot.leases.iter().map(|record| record.id.get()).collect(),
             )?;
             self.is_loaded = true;
+            if let Some(revision) = self.advance_to.filter(|_| stored.applied > LogIndex(0)) {
+                // A restore has raised the index above all of the old cluster's, and so above its revisions.
+                let index = i64::try_from(stored.applied.0).unwrap_or(0);
+                self.rewrite(&stored, |space| space.advance(revision.max(index)))?;
+            }
         }
         Ok(stored)
     }

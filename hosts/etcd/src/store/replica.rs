@@ -5,10 +5,11 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
 
-use lessor::LogIndex;
+use lessor::{LeaseId, LogIndex};
 use tokio::sync::Notify;
 
-use crate::key_space::{KeySpace, View};
+use crate::key_space::{Key, KeyRange, KeySpace, READ_INDEX, View};
+use crate::subscriptions::{Subscriber, Subscriptions};
 use crate::{Error, StoreLimits};
 
 /// A member's copy of the key space. One [`KeyStore`](super::KeyStore) writes it, and [`Node`](crate::Node)s read it.
@@ -26,8 +27,11 @@ struct Shared {
     ended: Mutex<VecDeque<(i64, i64)>>,
     /// The lock was released, or `applied` rose.
     changed: Notify,
-    /// `revision` rose. Apart, so that grants wake no watcher.
+    /// `revision` rose. Only for those who know that the next one concerns them.
     revised: Notify,
+    subscriptions: Subscriptions,
+    /// How many leases of clients it has seen granted.
+    granted: AtomicU64,
     limits: StoreLimits,
 }
 
@@ -50,6 +54,8 @@ impl Replica {
             ended: Mutex::default(),
             changed: Notify::new(),
             revised: Notify::new(),
+            subscriptions: Subscriptions::new(1),
+            granted: AtomicU64::new(0),
             limits,
         }))
     }
@@ -68,6 +74,14 @@ impl Replica {
 
     pub(crate) fn cluster_id(&self) -> u64 {
         self.0.cluster_id.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn granted(&self) -> u64 {
+        self.0.granted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn subscriber(&self) -> Subscriber {
+        self.0.subscriptions.subscriber()
     }
 
     /// The revision at which a lease ended, if that was recent.
@@ -108,6 +122,26 @@ impl Replica {
         self.wait(&self.0.revised, || self.revision() >= revision).await
     }
 
+    /// Waits until one of the ranges may have changed after `seen`. Returns the last revision without such a change.
+    pub(crate) async fn wait_for_change(
+        &self,
+        ranges: &[KeyRange<'_>],
+        seen: i64,
+    ) -> Result<i64, Error> {
+        let (mut subscriber, mut quiet) = (self.subscriber(), seen);
+        if ranges.iter().zip(0..).all(|(range, token)| subscriber.subscribe(token, *range, seen)) {
+            quiet = loop {
+                self.check_open()?;
+                subscriber.woken().await;
+                if let Some(first) = subscriber.take_fired().into_values().min() {
+                    break seen.max(first - 1);
+                }
+            };
+        }
+        drop(subscriber);
+        self.wait_for_revision(quiet + 1).await.map(|()| quiet)
+    }
+
     async fn wait(&self, notify: &Notify, is_reached: impl Fn() -> bool) -> Result<(), Error> {
         loop {
             let notified = notify.notified();
@@ -141,6 +175,10 @@ impl Replica {
         self.0.changed.notify_waiters();
     }
 
+    pub(super) fn note_granted(&self, lease: LeaseId) {
+        self.0.granted.fetch_add((lease != READ_INDEX.lease()).into(), Ordering::Relaxed);
+    }
+
     pub(super) fn note_ended(&self, lease: i64, revision: i64) {
         let mut ended = self.0.ended.lock().unwrap_or_else(PoisonError::into_inner);
         if ended.len() == self.0.limits.ended_leases {
@@ -153,8 +191,14 @@ impl Replica {
         self.0.ended.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// The revision comes first: a reader that sees the index must see its revision.
-    pub(super) fn publish(&self, applied: LogIndex, revision: i64) {
+    /// Shows readers a commit, whose changes are unknown after a snapshot. One that sees the index must see its
+    /// revision, and one that sees the revision must find its subscriptions fired.
+    pub(super) fn publish(&self, applied: LogIndex, revision: i64, changed: Option<&[(i64, Key)]>) {
+        match changed {
+            Some([]) => {}
+            Some(changed) => self.0.subscriptions.handle_changes(revision, changed),
+            None => self.0.subscriptions.handle_reset(revision),
+        }
         let before = self.0.revision.swap(revision, Ordering::AcqRel);
         self.0.applied.store(applied.0, Ordering::Release);
         if revision != before {
@@ -165,6 +209,7 @@ impl Replica {
 
     pub(super) fn close(&self) {
         self.0.is_closed.store(true, Ordering::Release);
+        self.0.subscriptions.handle_reset(self.revision());
         self.0.revised.notify_waiters();
         self.0.changed.notify_waiters();
     }

@@ -1,4 +1,5 @@
 //! A node on tokio.
 
+mod leases;
 mod runtimes;
 mod spawnable;

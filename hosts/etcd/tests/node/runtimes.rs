@@ -23,7 +23,7 @@ fn lock(lease: i64) -> LockRequest {
 }
 
 /// A node with the leases 1 and 2, of which 1 holds the lock.
-async fn node() -> Node {
+pub(crate) async fn node() -> Node {
     let (replica, config) = (Replica::new(), lessor::Config::default());
     let store = with_tables(RedbBackend::with_storage(InMemoryBackend::new()).unwrap());
     let store = KeyStore::new(store, replica.clone());

@@ -16,6 +16,9 @@ macro_rules! spawn {
 fn node(node: Node) {
     spawn!(
         node.sync(),
+        node.sync_within(Default::default()),
+        node.compact_automatically(1),
+        node.hash_kv(Default::default()),
         node.range(Default::default()),
         node.put(Default::default()),
         node.delete_range(Default::default()),

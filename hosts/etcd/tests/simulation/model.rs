@@ -203,7 +203,7 @@ impl Model {
             }
             Change::Write(Write::DeleteLease(id)) => state.revoke(id.get()),
             Change::Host(_, host) => {
-                let Command { kind, quota } = Command::decode(&*host.payload).unwrap();
+                let Command { kind, quota, .. } = Command::decode(&*host.payload).unwrap();
                 let (kind, next) = (kind.unwrap(), state.revision() + 1);
                 let (permit, _) = (Permit::of(&kind), state.execute(&kind, quota));
                 self.use_up(&permit)?;

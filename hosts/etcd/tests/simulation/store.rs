@@ -38,6 +38,7 @@ impl ObservedStore {
 pub(crate) fn limits(member: MemberId) -> StoreLimits {
     let mut limits = StoreLimits::default();
     (limits.write_bytes, limits.spare_visits) = (spec::WRITE_BYTES, spec::SPARE_VISITS);
+    limits.removed_rows = [0, 1, limits.removed_rows][usize::try_from(member.0 % 3).unwrap()];
     match member.0 {
         1 => (limits.recent_changes, limits.ended_leases) = (3, 1),
         2 => (limits.recent_bytes, limits.ended_leases) = (60, 3),

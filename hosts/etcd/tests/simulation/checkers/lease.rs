@@ -1,5 +1,7 @@
 //! The Lease service. The simulator's own properties check when a lease may expire.
 
+use std::time::Duration;
+
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
@@ -76,11 +78,15 @@ pub(crate) fn keep_alive(
     model: &Model,
     call: &Call,
     id: i64,
+    took: Duration,
     result: &Result<LeaseKeepAliveResponse, Error>,
 ) -> Result<(), Violation> {
     let is_right = result.as_ref().is_ok_and(|response| {
         let fits = |it: &KeySpace| {
-            ttl(it, id).unwrap_or(0) == response.ttl
+            // A slow response deducts its age.
+            let is_slow = took > call.settings.limits.renew_age;
+            let age = if is_slow { i64::try_from(took.as_secs()).unwrap() + 1 } else { 0 };
+            ttl(it, id).map_or(0..=0, |ttl| (ttl - age).max(1)..=ttl).contains(&response.ttl)
                 && it.revision() >= response.header.unwrap().revision
         };
         response.id == id && call.states(model).iter().any(fits)
@@ -132,7 +138,7 @@ fn ttl(state: &KeySpace, id: i64) -> Option<i64> {
 fn canary_wrong_keep_alives() {
     let check = |start, revision, ttl| {
         let response = LeaseKeepAliveResponse { header: spec::header(revision), id: 7, ttl };
-        violated(keep_alive(&sample(), &Call::at(start), 7, &Ok(response)))
+        violated(keep_alive(&sample(), &Call::at(start), 7, Duration::ZERO, &Ok(response)))
     };
     assert_eq!([check(2, 3, 2), check(2, 3, 0)], [None; 2]);
     assert_eq!([check(3, 3, 2), check(2, 4, 2), check(2, 3, 9)], [Some(Leases); 3]);

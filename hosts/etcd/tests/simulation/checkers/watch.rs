@@ -46,7 +46,13 @@ impl WatchChecker {
             self.is_new = true;
         } else if response.canceled {
             let compacted = response.compact_revision;
-            let is_right = next < compacted && compacted <= model.latest().compacted;
+            let WatchCreateRequest { key, range_end, .. } = &self.request;
+            let mut changes = model.latest().events(next).map(kv);
+            let has_missed =
+                changes.any(|it| it.mod_revision < compacted && contains(key, range_end, &it.key));
+            let is_right = next < compacted
+                && compacted <= model.latest().compacted
+                && (has_missed || next < model.latest().compacted_on_request);
             Resumable.require(is_right, || {
                 format!("a watch from {next} is cancelled by a compaction at {compacted}")
             })?;

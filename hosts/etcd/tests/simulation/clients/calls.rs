@@ -79,9 +79,11 @@ impl Connection<'_> {
     }
 
     pub(super) async fn keep_alive(&self, id: i64) -> Option<()> {
+        let began = self.client.executor().now();
         let (call, result) =
             self.call(None, self.node.keep_alive(LeaseKeepAliveRequest { id })).await?;
-        self.client.check(|model| lease::keep_alive(model, &call, id, &result));
+        let took = self.client.executor().now().saturating_since(began);
+        self.client.check(|model| lease::keep_alive(model, &call, id, took, &result));
         result.ok().map(drop)
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct KeySpace {
     /// From revision 1 on, including those that are compacted.
     revisions: Vec<Arc<Revision>>,
     pub(crate) compacted: i64,
+    /// The last compaction that a client has asked for.
+    pub(crate) compacted_on_request: i64,
     /// With their TTL in seconds.
     pub(crate) leases: BTreeMap<i64, i64>,
     pub(crate) cluster_id: u64,
@@ -50,7 +52,16 @@ impl Default for KeySpace {
     fn default() -> Self {
         let (leases, cluster_id, members, refusals, refused_at) = Default::default();
         let revisions = vec![Arc::default()];
-        Self { revisions, compacted: -1, leases, cluster_id, members, refusals, refused_at }
+        Self {
+            revisions,
+            compacted: -1,
+            compacted_on_request: -1,
+            leases,
+            cluster_id,
+            members,
+            refusals,
+            refused_at,
+        }
     }
 }
 
@@ -128,7 +139,9 @@ impl KeySpace {
             Kind::Compact(it) if it.revision > self.revision() => {
                 return Err(Error::FutureRevision);
             }
-            Kind::Compact(it) => self.compacted = it.revision,
+            Kind::Compact(it) => {
+                (self.compacted, self.compacted_on_request) = (it.revision, it.revision);
+            }
             Kind::Publish(publish) => {
                 if self.cluster_id == 0 {
                     self.cluster_id = publish.cluster_id;

@@ -1,7 +1,8 @@
 //! The watches of one stream, without I/O. Each is a cursor into the history, so a slow client holds no buffer and
-//! delays no commit: it falls behind until a compaction cancels it.
+//! delays no commit: it falls behind until a compaction cancels it. One that has caught up is idle, and costs nothing
+//! until its subscription fires.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use prost::Message as _;
@@ -13,6 +14,10 @@ use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use crate::proto::header_at;
 use crate::proto::mvccpb::Event;
+use crate::subscriptions::Subscriber;
+
+#[cfg(test)]
+mod tests;
 
 /// The watch ID of a response that is for no single watch.
 const ALL: i64 = -1;
@@ -21,6 +26,9 @@ const WATCH_BYTES: usize = 256;
 
 pub(crate) struct Watches {
     watches: BTreeMap<i64, Watch>,
+    /// Those to poll: all that are not idle, and idle ones whose progress notification is due.
+    active: BTreeSet<i64>,
+    subscriber: Subscriber,
     bytes: usize,
     next_id: i64,
     /// Watches take turns, from the one after this.
@@ -37,8 +45,8 @@ pub(crate) enum Polled {
     Responded,
     /// It has used up its budget. The caller lets other tasks run, and polls again.
     Busy,
-    /// Nothing happens before this revision.
-    IdleUntil(i64),
+    /// Nothing happens before a subscription fires, or before this revision.
+    IdleUntil(Option<i64>),
 }
 
 struct Watch {
@@ -47,6 +55,8 @@ struct Watch {
     next: i64,
     /// Whether it was polled while the history had its revision.
     has_started: bool,
+    /// Whether it is subscribed. Then `next` may be out of date.
+    is_idle: bool,
     progress: Progress,
 }
 
@@ -60,10 +70,12 @@ enum Progress {
 
 impl Watches {
     /// A response ends with the revision at which it reaches `batch_bytes`.
-    pub(crate) fn new(batch_bytes: usize, limits: NodeLimits) -> Self {
-        let (watches, ready) = Default::default();
+    pub(crate) fn new(batch_bytes: usize, limits: NodeLimits, subscriber: Subscriber) -> Self {
+        let (watches, active, ready) = Default::default();
         Self {
             watches,
+            active,
+            subscriber,
             bytes: 0,
             next_id: 0,
             served_last: None,
@@ -107,10 +119,19 @@ impl Watches {
 
     /// The interval of progress notifications has passed.
     pub(crate) fn handle_progress_timeout(&mut self) {
-        for watch in self.watches.values_mut().filter(|watch| watch.request.progress_notify) {
-            watch.progress =
-                if watch.progress == Progress::HadEvents { Progress::Quiet } else { Progress::Due };
+        for (id, watch) in self.watches.iter_mut().filter(|(_, it)| it.request.progress_notify) {
+            if watch.progress == Progress::HadEvents {
+                watch.progress = Progress::Quiet;
+            } else {
+                watch.progress = Progress::Due;
+                self.active.insert(*id);
+            }
         }
+    }
+
+    /// Returns when there may be something to [`advance`](Self::advance).
+    pub(crate) async fn woken(&self) {
+        self.subscriber.woken().await;
     }
 
     /// The caller drains these before any other call, since fragments must not be separated.
@@ -120,27 +141,52 @@ impl Watches {
 
     /// Moves watches towards the view's revision, until one has a response.
     pub(crate) fn advance(&mut self, view: View<'_>) -> Polled {
+        for (id, revision) in self.subscriber.take_fired() {
+            let watch = self.watches.get_mut(&id).expect("a removed watch is unsubscribed");
+            (watch.next, watch.is_idle) = (watch.next.max(revision), false);
+            self.active.insert(id);
+        }
         let mut budget = self.limits.changes_per_poll;
-        let after = self.served_last.map_or(Bound::Unbounded, Bound::Excluded);
-        for turn in [(after, Bound::Unbounded), (Bound::Unbounded, Bound::Unbounded)] {
-            for (&watch_id, watch) in self.watches.range_mut(turn) {
-                let response = watch.poll(view, self.batch_bytes, &mut budget);
-                if response.is_none() && budget > 0 {
-                    continue;
-                }
-                self.served_last = Some(watch_id);
+        while let Some(watch_id) = self.next_turn() {
+            let watch = self.watches.get_mut(&watch_id).expect("an active watch exists");
+            let response = watch.poll(view, self.batch_bytes, &mut budget);
+            let is_current = watch.next > view.revision;
+            watch.is_idle = watch.is_idle
+                || is_current && self.subscriber.subscribe(watch_id, watch.range(), view.revision);
+            if watch.is_idle {
+                self.active.remove(&watch_id);
+            }
+            if let Some(response) = response {
                 let may_split = watch.request.fragment;
-                let Some(response) = response else { return Polled::Busy };
                 self.respond(WatchResponse { watch_id, ..response }, may_split);
                 return Polled::Responded;
             }
+            if is_current && !watch.is_idle {
+                return Polled::IdleUntil(Some(view.revision + 1));
+            }
+            budget = budget.saturating_sub(1);
+            if budget == 0 {
+                return Polled::Busy;
+            }
         }
-        if self.wants_progress && self.watches.values().all(|watch| watch.is_at(view.revision)) {
-            self.wants_progress = false;
-            self.ready.push_back(WatchResponse { watch_id: ALL, ..progress(view.revision) });
-            return Polled::Responded;
+        if !self.wants_progress {
+            return Polled::IdleUntil(None);
         }
-        Polled::IdleUntil(if self.watches.is_empty() { i64::MAX } else { view.revision + 1 })
+        // Progress would make the client of a watch from a future revision resume too early.
+        let last_start = self.watches.values().map(|watch| watch.next - 1).max();
+        if last_start > Some(view.revision) {
+            return Polled::IdleUntil(last_start);
+        }
+        self.wants_progress = false;
+        self.ready.push_back(WatchResponse { watch_id: ALL, ..progress(view.revision) });
+        Polled::Responded
+    }
+
+    fn next_turn(&mut self) -> Option<i64> {
+        let after = self.served_last.map_or(Bound::Unbounded, Bound::Excluded);
+        self.served_last =
+            self.active.range((after, Bound::Unbounded)).next().or(self.active.first()).copied();
+        self.served_last
     }
 
     fn create(&mut self, revision: i64, mut request: WatchCreateRequest) -> Result<i64, String> {
@@ -171,12 +217,16 @@ impl Watches {
         }
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
         self.bytes += size_of(&request);
+        let progress = Progress::Quiet;
         self.watches
-            .insert(id, Watch { request, next, has_started: false, progress: Progress::Quiet });
+            .insert(id, Watch { request, next, has_started: false, is_idle: false, progress });
+        self.active.insert(id);
         Ok(id)
     }
 
     fn remove(&mut self, id: i64) -> bool {
+        self.active.remove(&id);
+        self.subscriber.unsubscribe(id);
         let removed = self.watches.remove(&id);
         removed.inspect(|watch| self.bytes -= size_of(&watch.request)).is_some()
     }
@@ -211,6 +261,10 @@ impl Watch {
         self.next == revision + 1
     }
 
+    fn range(&self) -> KeyRange<'_> {
+        KeyRange::new(&self.request.key, &self.request.range_end)
+    }
+
     fn poll(
         &mut self,
         view: View<'_>,
@@ -219,16 +273,21 @@ impl Watch {
     ) -> Option<WatchResponse> {
         let compacted = view.history.compacted();
         let mut events = Vec::new();
+        if self.is_idle {
+            self.next = self.next.max(view.revision + 1);
+        }
         if self.next < compacted {
-            let Some(missed) = view.history.just_compacted(self.next).filter(|_| self.has_started)
-            else {
+            if let Some(missed) =
+                view.history.just_compacted(self.next).filter(|_| self.has_started)
+            {
+                events.extend(missed.filter_map(|event| self.select(event)));
+            } else if !view.history.was_quiet(self.range(), self.next, self.wants(true)) {
                 return Some(WatchResponse {
                     canceled: true,
                     compact_revision: compacted,
                     ..progress(view.revision)
                 });
-            };
-            events.extend(missed.filter_map(|event| self.select(event)));
+            }
             self.next = compacted;
         }
         self.has_started = true;
@@ -248,9 +307,8 @@ impl Watch {
 
     /// Reads whole revisions, and moves the cursor past them.
     fn read(&mut self, view: View<'_>, batch_bytes: usize, budget: &mut usize) -> Vec<Event> {
-        let range = KeyRange::new(&self.request.key, &self.request.range_end);
         let (mut events, mut bytes, mut last, mut end) = (Vec::new(), 0, None, view.revision + 1);
-        for (revision, change) in view.history.changes_from(range, self.next) {
+        for (revision, change) in view.history.changes_from(self.range(), self.next) {
             let is_full = bytes >= batch_bytes || *budget == 0;
             if revision >= end || is_full && last != Some(revision) {
                 end = end.min(revision);
@@ -277,14 +335,14 @@ impl Watch {
     }
 
     fn select(&self, event: &Event) -> Option<Event> {
-        let WatchCreateRequest { key, range_end, prev_kv, .. } = &self.request;
-        let kv = event.kv.as_ref().filter(|kv| {
-            KeyRange::new(key, range_end).contains(&kv.key) && self.wants(kv.version > 0)
-        })?;
+        let kv = event
+            .kv
+            .as_ref()
+            .filter(|kv| self.range().contains(&kv.key) && self.wants(kv.version > 0))?;
         Some(Event {
             r#type: event.r#type,
             kv: Some(kv.clone()),
-            prev_kv: event.prev_kv.as_ref().filter(|_| *prev_kv).cloned(),
+            prev_kv: event.prev_kv.as_ref().filter(|_| self.request.prev_kv).cloned(),
         })
     }
 }
