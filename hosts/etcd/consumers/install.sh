@@ -49,6 +49,28 @@ install_etcd_client() {
     printf '\n[workspace]\n' >>"$cache/etcd-client/Cargo.toml"
 }
 
+# The program in go/, on etcd's Go client.
+install_clientv3() {
+    install_packages golang-go golang-etcd-server-dev openssl
+    local unformatted
+    unformatted=$(gofmt -l hosts/etcd/consumers/go)
+    [ -z "$unformatted" ] || fail "run: gofmt -w $unformatted"
+    (
+        cd hosts/etcd/consumers/go || exit
+        export GO111MODULE=off GOPATH=/usr/share/gocode GOCACHE=$cache/go-cache
+        go vet . && go build -o "$cache/clientv3" .
+    )
+}
+
+# lessor-server 0.1.1, from the history of this checkout.
+install_release() {
+    release=$cache/release/target/release/lessor-server
+    [ -x "$release" ] && return
+    mkdir -p "$cache/release"
+    git archive e71565a | tar -x -C "$cache/release"
+    (cd "$cache/release" && CARGO_TARGET_DIR=target cargo build --locked --quiet --release --package lessor-server)
+}
+
 install_kubernetes() {
     install_packages openssl
     [ -x "$cache/kubernetes/bin/kube-apiserver" ] && return

@@ -3,17 +3,20 @@
 # shellcheck shell=bash disable=SC2154
 
 declare -A pids=() programs_of=() clusters=()
+# A step may set these for its servers, and for curl.
+scheme=http flags=() curl=(curl)
 
 url() {
-    echo "http://127.0.0.1:247${1}0"
+    echo "$scheme://127.0.0.1:247${1}0"
 }
 
-# start_cluster etcd|lessor MEMBER…
+# start_cluster etcd|lessor|release MEMBER…
 start_cluster() {
     local program=etcd cluster='' member
-    [ "$1" = etcd ] || program=$programs/lessor-server
+    [ "$1" != lessor ] || program=$programs/lessor-server
+    [ "$1" != release ] || program=$release
     shift
-    for member; do cluster+=",$member=http://127.0.0.1:247${member}1"; done
+    for member; do cluster+=",$member=$scheme://127.0.0.1:247${member}1"; done
     for member; do
         curl --silent --max-time 1 "$(url "$member")" >/dev/null && fail "$(url "$member") is in use; stop that server"
         rm -rf "$work/data-$member"
@@ -23,22 +26,23 @@ start_cluster() {
     for member; do await 60 "member $member to be healthy" is_healthy "$member"; done
 }
 
+# start_member MEMBER [FLAG…]
 start_member() {
-    local peer=http://127.0.0.1:247${1}1
+    local peer=$scheme://127.0.0.1:247${1}1
     background "$1" "${programs_of[$1]}" --name "$1" --data-dir "$work/data-$1" --initial-cluster "${clusters[$1]}" \
         --listen-client-urls "$(url "$1")" --advertise-client-urls "$(url "$1")" \
-        --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer"
+        --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" "${flags[@]}" "${@:2}"
 }
 
 is_healthy() {
-    curl --silent --fail --max-time 2 "$(url "$1")/health" >/dev/null
+    "${curl[@]}" --silent --fail --max-time 2 "$(url "$1")/health" >/dev/null
 }
 
 # Of members 1 to 3.
 leader() {
     local member
     for member in 1 2 3; do
-        if curl --silent --max-time 2 --data '{}' "$(url $member)/v3/maintenance/status" |
+        if "${curl[@]}" --silent --max-time 2 --data '{}' "$(url $member)/v3/maintenance/status" |
             grep -qE '"member_id":("[0-9]+").*"leader":\1'; then
             echo $member
             return

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
-use lessor_etcd::Error;
+use tonic::Status;
 
-const MAX_CALLS: usize = 4_096;
+use crate::budget::Budget;
+
+/// In each class of short calls. One connection can take half of them, and half of the bytes.
+const MAX_CALLS: usize = 8_192;
 /// Of request bodies, in each class.
-const MAX_BYTES: usize = 128 << 20;
-const MAX_UNSENT_BYTES: usize = 512 << 20;
-const LARGE_BYTES: usize = 64 << 10;
+const MAX_BYTES: usize = 256 << 20;
+const MAX_ADMIN_CALLS: usize = 64;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Class {
@@ -20,11 +21,15 @@ pub(crate) enum Class {
     KeepAlive,
     /// Lasts as long as the client wants.
     Waiting,
+    /// Works while the engine is stopped for a defragmentation, or may take long.
+    Admin,
 }
 
+pub(crate) const CLASSES: usize = Class::Admin as usize + 1;
+
 pub(crate) struct Admission {
-    pools: [Arc<Pool>; 4],
-    /// Of large responses that are still in a connection's buffers.
+    pools: [Arc<Pool>; CLASSES],
+    /// Of all connections.
     unsent_bytes: Arc<AtomicUsize>,
 }
 
@@ -36,7 +41,9 @@ struct Pool {
 
 /// A call's share of the limits, until it is dropped.
 pub(crate) struct Permit {
+    class: Class,
     pool: Arc<Pool>,
+    budget: Arc<Budget>,
     bytes: AtomicUsize,
 }
 
@@ -44,75 +51,61 @@ impl Admission {
     pub(crate) fn new(max_streams: usize) -> Self {
         let pool = |max_calls| Arc::new(Pool { max_calls, calls: 0.into(), bytes: 0.into() });
         Self {
-            pools: [MAX_CALLS, MAX_CALLS, max_streams, max_streams].map(pool),
+            pools: [MAX_CALLS, MAX_CALLS, max_streams, max_streams, MAX_ADMIN_CALLS].map(pool),
             unsent_bytes: Arc::default(),
         }
     }
 
-    pub(crate) fn admit(&self, class: Class) -> Result<Permit, Error> {
-        let permit = Permit { pool: self.pools[class as usize].clone(), bytes: 0.into() };
-        check(permit.pool.calls.fetch_add(1, Ordering::Relaxed) < permit.pool.max_calls)
-            .map(|()| permit)
+    /// The budget of a new connection.
+    pub(crate) fn connection(&self) -> Arc<Budget> {
+        Arc::new(Budget::new(self.unsent_bytes.clone()))
+    }
+
+    pub(crate) fn admit(&self, class: Class, budget: &Arc<Budget>) -> Result<Permit, Status> {
+        let (pool, budget) = (self.pools[class as usize].clone(), budget.clone());
+        let permit = Permit { class, pool, budget, bytes: 0.into() };
+        let Pool { calls, max_calls, .. } = &*permit.pool;
+        match class {
+            _ if calls.fetch_add(1, Ordering::Relaxed) < *max_calls => Ok(permit),
+            // After any other code, etcd's Go client gives up its watches for good.
+            Class::KeepAlive | Class::Waiting => Err(refuse(Status::unavailable(format!(
+                "this member has {max_calls} streams; use another, or raise --max-streams"
+            )))),
+            Class::Request | Class::Release | Class::Admin => Err(too_many_requests()),
+        }
     }
 
     pub(crate) fn calls(&self, class: Class) -> usize {
         self.pools[class as usize].calls.load(Ordering::Relaxed)
     }
-
-    /// Whether a response may be sent. HTTP/2 buffers all of it, even if the client never reads.
-    pub(crate) fn has_room_for(&self, response: &[u8]) -> bool {
-        check(
-            response.len() < LARGE_BYTES
-                || self.unsent_bytes.load(Ordering::Relaxed) < MAX_UNSENT_BYTES,
-        )
-        .is_ok()
-    }
-
-    /// Counts a part of a response until its connection has written or dropped it.
-    pub(crate) fn track(&self, bytes: Bytes) -> Bytes {
-        if bytes.len() < LARGE_BYTES {
-            return bytes;
-        }
-        self.unsent_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-        Bytes::from_owner(Unsent(bytes, self.unsent_bytes.clone()))
-    }
-}
-
-struct Unsent(Bytes, Arc<AtomicUsize>);
-
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl Drop for Unsent {
-    fn drop(&mut self) {
-        self.1.fetch_sub(self.0.len(), Ordering::Relaxed);
-    }
 }
 
 impl Permit {
     /// Counts received bytes of the request.
-    pub(crate) fn charge(&self, bytes: usize) -> Result<(), Error> {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        check(self.pool.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= MAX_BYTES)
+    pub(crate) fn charge(&self, bytes: usize) -> Result<(), Status> {
+        let add = |sum: &AtomicUsize| sum.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        add(&self.bytes);
+        let (all, own) = (add(&self.pool.bytes), add(&self.budget.received[self.class as usize]));
+        if all <= MAX_BYTES && own <= MAX_BYTES / 2 { Ok(()) } else { Err(too_many_requests()) }
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        let bytes = *self.bytes.get_mut();
         self.pool.calls.fetch_sub(1, Ordering::Relaxed);
-        self.pool.bytes.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
+        self.pool.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.budget.received[self.class as usize].fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
-fn check(is_within_limit: bool) -> Result<(), Error> {
-    if is_within_limit {
-        return Ok(());
-    }
+fn too_many_requests() -> Status {
+    refuse(crate::rpc::status(lessor_etcd::Error::TooManyRequests))
+}
+
+pub(crate) fn refuse(status: Status) -> Status {
     metrics::counter!("lessor_server_calls_refused_total").increment(1);
-    Err(Error::TooManyRequests)
+    status
 }
 
 #[cfg(test)]
@@ -120,24 +113,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unsent_responses_hold_back_only_large_ones() {
-        let (admission, large) = (Admission::new(1), Bytes::from(vec![0; MAX_UNSENT_BYTES / 8]));
-        let mut unsent = Vec::from_iter((0..8).map(|_| admission.track(large.clone()).slice(..1)));
-        assert!(admission.has_room_for(b"small") && !admission.has_room_for(&large));
-        unsent.pop();
-        assert!(admission.has_room_for(&large));
+    fn a_full_class_refuses_only_its_own_calls_until_one_ends() {
+        let admission = Admission::new(1);
+        let budget = admission.connection();
+        let admit = |class| admission.admit(class, &budget);
+        let mut permits = Vec::from_iter((0..MAX_CALLS).map(|_| admit(Class::Request).unwrap()));
+        assert!(admit(Class::Request).is_err() && admit(Class::Release).is_ok());
+        permits.pop();
+        assert!(admit(Class::Request).is_ok());
     }
 
     #[test]
-    fn a_full_class_refuses_only_its_own_calls_until_one_ends() {
+    fn one_connection_leaves_half_of_the_bytes_to_the_others() {
         let admission = Admission::new(1);
-        let mut permits =
-            Vec::from_iter((0..MAX_CALLS).map(|_| admission.admit(Class::Request).unwrap()));
-        assert_eq!(permits[0].charge(MAX_BYTES), Ok(()));
-        assert_eq!(permits[1].charge(1), Err(Error::TooManyRequests));
-        assert!(admission.admit(Class::Request).is_err());
-        assert_eq!(admission.admit(Class::Release).unwrap().charge(MAX_BYTES), Ok(()));
-        permits.drain(..2);
-        assert_eq!(admission.admit(Class::Request).unwrap().charge(MAX_BYTES), Ok(()));
+        let [first, second, third] = [(); 3].map(|()| admission.connection());
+        let charge = |class, budget, bytes| {
+            let permit = admission.admit(class, budget)?;
+            permit.charge(bytes).map(|()| permit)
+        };
+        let held = charge(Class::Request, &first, MAX_BYTES / 2).unwrap();
+        assert!(
+            charge(Class::Request, &first, 1).is_err() && charge(Class::Release, &first, 1).is_ok()
+        );
+        let _other = charge(Class::Request, &second, MAX_BYTES / 2).unwrap();
+        assert!(charge(Class::Request, &third, 1).is_err());
+        drop(held);
+        assert!(charge(Class::Request, &third, 1).is_ok());
     }
 }

@@ -1,20 +1,25 @@
 //! The flags, checked against each other.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::MemberId;
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
-use lessor_raft::{Security, Tls};
-use tokio_rustls::TlsAcceptor;
+use lessor_raft::{Security, Tls, member_id};
 
-use crate::args::{Args, ClusterState, Url};
-use crate::tls;
+use crate::compactor::Retention;
+use crate::flags::{Args, ClusterState, Url};
+use crate::tls::ClientTls;
 
 const STORE: &str = "lessor.redb";
 /// Exists from a start with `--force-new-cluster` until one without.
 pub(crate) const FORCED: &str = "forced";
 const MIN_QUOTA: u64 = 1 << 20;
+/// The log keeps 32 MiB, and every member holds a write in memory several times.
+const MAX_REQUEST_BYTES: usize = 32 << 20;
+const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
+const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Config {
     pub(crate) raft: lessor_raft::Config,
@@ -23,21 +28,29 @@ pub(crate) struct Config {
     pub(crate) own: Member,
     pub(crate) client_urls: Vec<Url>,
     pub(crate) metrics_urls: Vec<Url>,
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) tls: Option<Arc<ClientTls>>,
     pub(crate) max_connections: u32,
     pub(crate) max_streams: u32,
+    pub(crate) streams_per_connection: u32,
+    /// The interval and the timeout of HTTP/2 pings.
+    pub(crate) pings: Option<(Duration, Duration)>,
+    pub(crate) retention: Option<Retention>,
+    pub(crate) serves_json: bool,
+    pub(crate) serves_admin: bool,
     pub(crate) forces_new_cluster: bool,
+    pub(crate) keeps_revision: bool,
 }
 
 impl Config {
-    pub(crate) fn new(args: Args) -> Result<Self, String> {
-        let members = members(&args)?;
+    pub(crate) fn new(mut args: Args, warnings: &mut Vec<String>) -> Result<Self, String> {
+        args.listen_client_urls.append(&mut args.listen_client_http_urls);
+        let members = members(&args, warnings)?;
         let (id, peer_url) = (member_id(&args.name), members[0].1.clone());
-        let advertised = advertised_client_urls(&args)?;
-        let listen = args.listen_peer_urls.as_ref().unwrap_or(&peer_url);
-        let security = peer_security(&args, listen, &members)?;
-        let tls = client_tls(&args)?;
-        let forces_new_cluster = args.force_new_cluster == Some(true);
+        let advertised = advertised_client_urls(&args, warnings);
+        let listen = peer_listener(&args, &peer_url, warnings);
+        let security = peer_security(&args, listen, &members, warnings)?;
+        let tls = client_tls(&args, warnings)?;
+        let forces_new_cluster = args.force_new_cluster;
         let joins = args.initial_cluster_state == ClusterState::Existing;
         if forces_new_cluster && (members.len() > 1 || joins) {
             return Err(
@@ -72,41 +85,53 @@ impl Config {
         raft.cache_bytes = 4 << 20;
         set_timing(&mut raft, &args)?;
 
-        let mut node = Settings::default();
-        (node.member, node.blocking_reads) = (id, 2);
-        node.progress_interval = args.experimental_watch_progress_notify_interval;
-        match args.quota_backend_bytes {
-            0 => {}
-            quota @ ..MIN_QUOTA => {
-                return Err(format!("--quota-backend-bytes is {quota}; use at least {MIN_QUOTA}"));
-            }
-            quota => node.quota = quota,
-        }
-        let own = Member {
-            id: id.0,
-            name: args.name,
-            peer_ur_ls: vec![peer_url.to_string()],
-            client_ur_ls: advertised,
-            is_learner: false,
-        };
-        let Args {
-            listen_client_urls: client_urls,
-            listen_metrics_urls: metrics_urls,
-            max_connections,
-            max_streams,
-            ..
-        } = args;
+        let mut node = node_settings(&args, warnings)?;
+        // As in etcd.
+        node.limits.request_timeout = Duration::from_secs(5) + 2 * raft.leases.extend;
+        raft.max_request_bytes = raft.max_request_bytes.max(node.limits.request_bytes + 1_024);
+        let pings = (args.grpc_keepalive_interval, args.grpc_keepalive_timeout);
         Ok(Self {
             raft,
             node,
-            own,
-            client_urls,
-            metrics_urls,
             tls,
-            max_connections,
-            max_streams,
+            max_connections: args.max_connections,
+            max_streams: args.max_streams,
+            streams_per_connection: match args.max_concurrent_streams {
+                streams @ 1..MAX_STREAMS_PER_CONNECTION => streams,
+                _ => MAX_STREAMS_PER_CONNECTION,
+            },
+            pings: Some(pings).filter(|(interval, timeout)| !interval.min(timeout).is_zero()),
+            retention: Retention::parse(
+                args.auto_compaction_mode,
+                &args.auto_compaction_retention,
+            )?,
+            serves_json: args.enable_grpc_gateway,
+            serves_admin: args.enable_admin_api,
             forces_new_cluster,
+            keeps_revision: args.keep_revision,
+            client_urls: args.listen_client_urls,
+            metrics_urls: args.listen_metrics_urls,
+            own: Member {
+                id: id.0,
+                name: args.name,
+                peer_ur_ls: vec![peer_url.to_string()],
+                client_ur_ls: advertised,
+                is_learner: false,
+            },
         })
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.raft.path.parent().expect("the store is in the data directory")
+    }
+
+    /// The shortest one.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.raft.tick * self.raft.election_ticks
+    }
+
+    pub(crate) fn has_peer_tls(&self) -> bool {
+        matches!(self.raft.security, Security::Tls(_))
     }
 
     /// As `lessor-raft` takes it.
@@ -116,16 +141,49 @@ impl Config {
     }
 }
 
-/// Stored in the log, so it must never change.
-fn member_id(name: &str) -> MemberId {
-    let number = name.parse().ok().filter(|number| *number > 0);
-    MemberId(number.unwrap_or_else(|| crc32fast::hash(name.as_bytes()).max(1).into()))
+fn node_settings(args: &Args, warnings: &mut Vec<String>) -> Result<Settings, String> {
+    let mut node = Settings::default();
+    (node.member, node.blocking_reads) = (member_id(&args.name), 2);
+    if !args.experimental_watch_progress_notify_interval.is_zero() {
+        node.progress_interval =
+            args.experimental_watch_progress_notify_interval.max(MIN_PROGRESS_INTERVAL);
+    }
+    match args.quota_backend_bytes {
+        0 => {}
+        quota @ ..MIN_QUOTA => {
+            return Err(format!("--quota-backend-bytes is {quota}; use at least {MIN_QUOTA}"));
+        }
+        quota => node.quota = quota,
+    }
+    if args.max_request_bytes > MAX_REQUEST_BYTES {
+        warnings.push(format!("--max-request-bytes is lowered to {MAX_REQUEST_BYTES}"));
+    }
+    let limits = &mut node.limits;
+    (limits.request_bytes, limits.operations) =
+        (args.max_request_bytes.min(MAX_REQUEST_BYTES), args.max_txn_ops);
+    limits.nested_operations = limits.nested_operations.max(8 * args.max_txn_ops);
+    Ok(node)
 }
 
-/// All members, this one first.
-fn members(args: &Args) -> Result<Vec<(String, Url)>, String> {
+/// All members with one URL each, this one first.
+fn members(args: &Args, warnings: &mut Vec<String>) -> Result<Vec<(String, Url)>, String> {
     let Args { name, initial_advertise_peer_urls: advertised, .. } = args;
-    let mut members = args.initial_cluster.clone();
+    let mut members: Vec<(String, Url)> = Vec::new();
+    for (name, url) in &args.initial_cluster {
+        match members.iter().find(|(other, at)| member_id(other) == member_id(name) || at == url) {
+            None => members.push((name.clone(), url.clone())),
+            Some((other, first)) if other == name => {
+                warnings.push(format!(
+                    "a member has one peer URL: {first} is used for {name:?}, not {url}"
+                ));
+            }
+            Some((other, _)) => {
+                return Err(format!(
+                    "members {other:?} and {name:?} have the same ID or URL; give each its own name and URL"
+                ));
+            }
+        }
+    }
     if members.is_empty() {
         if args.initial_cluster_state == ClusterState::Existing {
             return Err(
@@ -133,7 +191,7 @@ fn members(args: &Args) -> Result<Vec<(String, Url)>, String> {
                     .to_owned(),
             );
         }
-        let url = advertised.as_ref().or(args.listen_peer_urls.as_ref()).cloned();
+        let url = advertised.first().or(args.listen_peer_urls.first()).cloned();
         members.push((name.clone(), url.map_or_else(|| "http://127.0.0.1:2380".parse(), Ok)?));
     }
     let own = members.iter().position(|(other, _)| other == name);
@@ -144,44 +202,55 @@ fn members(args: &Args) -> Result<Vec<(String, Url)>, String> {
         })?,
     );
     let url = &members[0].1;
-    if let Some(advertised) = advertised.as_ref().filter(|advertised| *advertised != url) {
+    if let Some(first) =
+        advertised.first().filter(|_| !advertised.iter().any(|it| it.resolves_like(url)))
+    {
         return Err(format!(
-            "--initial-advertise-peer-urls is {advertised}, but --initial-cluster has {url}; make them equal"
+            "--initial-advertise-peer-urls is {first}, but --initial-cluster has {url}; make them equal"
         ));
     }
-    for (position, (name, url)) in members.iter().enumerate() {
-        if url.is_wildcard() {
-            return Err(format!(
-                "peers cannot reach {url}; name a host in --initial-cluster or --initial-advertise-peer-urls"
-            ));
+    if let Some((_, url)) = members.iter().find(|(_, url)| url.is_wildcard()) {
+        let message = format!(
+            "peers cannot reach {url}; name a host in --initial-cluster or --initial-advertise-peer-urls"
+        );
+        if members.len() > 1 {
+            return Err(message);
         }
-        let mut earlier = members[..position].iter();
-        if let Some((other, _)) =
-            earlier.find(|(other, at)| member_id(other) == member_id(name) || at == url)
-        {
-            return Err(format!(
-                "members {other:?} and {name:?} have the same ID or URL; give each its own name and one URL"
-            ));
-        }
+        warnings.push(message);
     }
     Ok(members)
 }
 
-fn advertised_client_urls(args: &Args) -> Result<Vec<String>, String> {
+/// Of several, the one that peers most likely dial.
+fn peer_listener<'a>(args: &'a Args, advertised: &'a Url, warnings: &mut Vec<String>) -> &'a Url {
+    let rank = |url: &&Url| (*url != advertised, !url.is_wildcard(), url.is_loopback());
+    let listen = args.listen_peer_urls.iter().min_by_key(rank).unwrap_or(advertised);
+    if args.listen_peer_urls.len() > 1 {
+        warnings.push(format!(
+            "a member has one peer listener: of --listen-peer-urls, {listen} is used"
+        ));
+    }
+    listen
+}
+
+fn advertised_client_urls(args: &Args, warnings: &mut Vec<String>) -> Vec<String> {
     let urls = if args.advertise_client_urls.is_empty() {
         &args.listen_client_urls
     } else {
         &args.advertise_client_urls
     };
-    match urls.iter().find(|url| url.is_wildcard()) {
-        Some(url) => {
-            Err(format!("clients cannot reach {url}; name a host in --advertise-client-urls"))
-        }
-        None => Ok(urls.iter().map(ToString::to_string).collect()),
-    }
+    warnings.extend(urls.iter().find(|url| url.is_wildcard()).map(|url| {
+        format!("clients that follow the member list cannot reach {url}; name a host in --advertise-client-urls")
+    }));
+    urls.iter().map(ToString::to_string).collect()
 }
 
-fn peer_security(args: &Args, listen: &Url, members: &[(String, Url)]) -> Result<Security, String> {
+fn peer_security(
+    args: &Args,
+    listen: &Url,
+    members: &[(String, Url)],
+    warnings: &mut Vec<String>,
+) -> Result<Security, String> {
     const FLAGS: &str = "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file";
     let files = args
         .peer_trusted_ca_file
@@ -189,46 +258,55 @@ fn peer_security(args: &Args, listen: &Url, members: &[(String, Url)]) -> Result
         .zip(args.peer_cert_file.as_ref())
         .zip(args.peer_key_file.as_ref());
     let mut urls = members.iter().map(|(_, url)| url).chain([listen]);
-    if let Some(url) = urls.find(|url| url.is_tls != files.is_some()) {
+    if let Some(url) = urls.find(|url| url.is_tls != (listen.is_tls && files.is_some())) {
         return Err(format!(
             "the peer URL is {url}; use https for all members together with {FLAGS}, or neither"
         ));
     }
     match files {
-        Some(((authorities, certificate), key)) => Tls::load(authorities, certificate, key)
-            .map(Security::Tls)
-            .map_err(|error| error.to_string()),
-        None if args.peer_client_cert_auth == Some(true) => {
-            Err(format!("--peer-client-cert-auth needs {FLAGS}"))
+        Some(((authorities, certificate), key)) if listen.is_tls => {
+            Tls::load(authorities, certificate, key)
+                .map(Security::Tls)
+                .map_err(|error| error.to_string())
         }
-        None => require_loopback(args, listen, FLAGS).map(|()| Security::None),
+        _ if args.peer_client_cert_auth => {
+            Err(format!("--peer-client-cert-auth needs https peer URLs and {FLAGS}"))
+        }
+        _ => {
+            warnings.extend(
+                files.map(|_| {
+                    format!("--peer-cert-file is not used, since the peer URL is {listen}")
+                }),
+            );
+            require_loopback(args, listen, FLAGS).map(|()| Security::None)
+        }
     }
 }
 
-fn client_tls(args: &Args) -> Result<Option<TlsAcceptor>, String> {
-    let (files, authorities) =
-        (args.cert_file.as_ref().zip(args.key_file.as_ref()), args.trusted_ca_file.as_deref());
-    if args.client_cert_auth == Some(true) && authorities.is_none() {
+fn client_tls(args: &Args, warnings: &mut Vec<String>) -> Result<Option<Arc<ClientTls>>, String> {
+    let files = args.cert_file.as_ref().zip(args.key_file.as_ref());
+    if args.client_cert_auth && args.trusted_ca_file.is_none() {
         return Err("--client-cert-auth needs --trusted-ca-file".to_owned());
     }
     for url in &args.listen_client_urls {
-        if !url.is_tls || authorities.is_none() {
+        if !url.is_tls || args.trusted_ca_file.is_none() {
             require_loopback(args, url, "--cert-file, --key-file and --trusted-ca-file")?;
         }
     }
+    let unused = "--cert-file is set, but no listener uses it; use https in --listen-client-urls";
     match (
         args.listen_client_urls.iter().chain(&args.listen_metrics_urls).find(|url| url.is_tls),
         files,
     ) {
         (Some(_), Some((certificate, key))) => {
-            tls::acceptor(certificate, key, authorities).map(Some)
+            Ok(Some(ClientTls::load(certificate, key, args)?.into()))
         }
         (Some(url), None) => Err(format!("{url} needs --cert-file and --key-file")),
-        (None, Some(_)) => {
-            Err("--cert-file is set, but no listener uses it; use https in --listen-client-urls"
-                .to_owned())
+        (None, Some(_)) if args.client_cert_auth => Err(unused.to_owned()),
+        (None, _) => {
+            warnings.extend(files.map(|_| unused.to_owned()));
+            Ok(None)
         }
-        (None, None) => Ok(None),
     }
 }
 
@@ -242,26 +320,17 @@ fn require_loopback(args: &Args, url: &Url, flags: &str) -> Result<(), String> {
 }
 
 fn set_timing(raft: &mut lessor_raft::Config, args: &Args) -> Result<(), String> {
-    let (heartbeat, election) = (args.heartbeat_interval, args.heartbeat_interval * 10);
-    if let Some(given) = args.election_timeout.filter(|given| *given != election) {
+    let heartbeat = args.heartbeat_interval;
+    let election = args.election_timeout.unwrap_or(heartbeat * 10);
+    if election < 5 * heartbeat {
         return Err(format!(
-            "--election-timeout is {given}, but must be ten times --heartbeat-interval ({heartbeat}); change either"
+            "--election-timeout is {election}, but must be at least five times --heartbeat-interval ({heartbeat}); change either"
         ));
     }
     raft.tick = Duration::from_millis(heartbeat);
+    raft.election_ticks = u32::try_from(election / heartbeat).expect("the flags have a range");
     // As in etcd: a lease outlasts an election, and a new leader adds that time to each.
     raft.leases.min_ttl = lessor::Ttl::from_secs((election * 3 / 2).div_ceil(1_000));
     raft.leases.extend = Duration::from_millis(election);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn member_ids_never_change() {
-        assert_eq!(
-            ["7", "default", "0", ""].map(|name| super::member_id(name).0),
-            [7, 3_814_588_639, 4_108_050_209, 1]
-        );
-    }
 }

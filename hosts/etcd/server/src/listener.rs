@@ -4,24 +4,25 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use lessor_raft::pem::explain_handshake;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 use tracing::{debug, info, warn};
 
 use crate::config::Config;
+use crate::logging::Backoff;
 use crate::rpc;
 use crate::service::Service;
+use crate::tls::ClientTls;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Also closes an idle HTTP/1.1 connection.
@@ -29,7 +30,6 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(600);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// h2 closes a connection that has more unread small frames than a 512th of this. A client sends one for each lease.
 const CONNECTION_WINDOW: u32 = 64 << 20;
-const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 /// File descriptors for the store, the peers and the metrics listeners.
 const RESERVED_FILES: u64 = 256;
 const MAX_METRICS_CONNECTIONS: usize = 64;
@@ -38,7 +38,7 @@ pub(crate) struct Listeners(Vec<Listener>);
 
 struct Listener {
     socket: TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Arc<ClientTls>>,
     serves_rpcs: bool,
     connections: Arc<Semaphore>,
 }
@@ -114,11 +114,9 @@ impl Listener {
     }
 }
 
-/// Clients retry in a loop, so this logs ever more rarely.
 fn warn_of_handshake(peer: SocketAddr, error: &std::io::Error) {
-    static FAILURES: AtomicU64 = AtomicU64::new(0);
-    let failures = FAILURES.fetch_add(1, Ordering::Relaxed) + 1;
-    if failures <= 16 || failures.is_power_of_two() {
+    static FAILURES: Backoff = Backoff::new();
+    if let Some(failures) = FAILURES.count() {
         warn!(%peer, %error, failures, "a client's TLS handshake failed");
     }
 }
@@ -129,7 +127,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 async fn serve_connection(
     stream: TcpStream,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Arc<ClientTls>>,
     service: Arc<Service>,
     serves_rpcs: bool,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
@@ -137,30 +135,47 @@ async fn serve_connection(
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL))?;
     // hyper's timeout starts only once it knows the protocol.
     timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut [0])).await??;
+    let peer = stream.peer_addr()?;
     let stream: Box<dyn Stream> = match tls {
         Some(tls) => {
-            let (peer, accepted) =
-                (stream.peer_addr()?, timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await?);
-            Box::new(accepted.inspect_err(|error| warn_of_handshake(peer, error))?)
+            let accepted = timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await?;
+            Box::new(
+                accepted
+                    .map_err(explain_handshake)
+                    .inspect_err(|error| warn_of_handshake(peer, error))?,
+            )
         }
         None => Box::new(stream),
     };
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    let Config { streams_per_connection: streams, pings, .. } = service.config;
     // A client may cancel many calls at once.
     http.http2()
+        .timer(TokioTimer::new())
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_concurrent_streams(MAX_STREAMS_PER_CONNECTION)
-        .max_pending_accept_reset_streams(MAX_STREAMS_PER_CONNECTION as usize);
+        .max_concurrent_streams(streams)
+        .max_pending_accept_reset_streams(streams as usize)
+        .keep_alive_interval(pings.map(|(interval, _)| interval))
+        .keep_alive_timeout(pings.unwrap_or_default().1);
+    let budget = service.admission.connection();
     let respond = service_fn(|request| {
-        let service = service.clone();
-        async move { Ok::<_, Infallible>(rpc::route(service, request, serves_rpcs).await) }
+        let (service, budget) = (service.clone(), budget.clone());
+        async move {
+            let response = rpc::route(service, budget.clone(), request, serves_rpcs).await;
+            Ok::<_, Infallible>(response.map(|body| budget.track(body)))
+        }
     });
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), respond));
     tokio::select! {
         biased;
         result = connection.as_mut() => return result,
         _ = service.shutdown.acquire() => connection.as_mut().graceful_shutdown(),
+        bytes = budget.stalled() => {
+            warn!(%peer, bytes, "closing a connection that does not read its responses");
+            metrics::counter!("lessor_server_connections_stalled_total").increment(1);
+            return Ok(());
+        }
     }
     connection.await
 }

@@ -1,137 +1,152 @@
 //! `lessor-server`: one member of a cluster that serves etcd's v3 protocol. docs/SERVER.md is the manual.
 
+use std::pin::{Pin, pin};
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lessor_etcd::{KeyStore, Node, Replica, with_tables};
-use lessor_raft::{OpenError, Remedy};
-use tokio::time::timeout;
+use lessor::driver::{Runtime as _, TokioRuntime};
+use lessor_etcd::Error;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use self::config::Config;
+use self::engine::{Engine, open_failure};
 use self::listener::Listeners;
-use self::service::Service;
+use self::service::{Defragmented, Service};
 
 mod admission;
-mod args;
+mod budget;
+mod compactor;
 mod config;
-mod environment;
+mod data_dir;
+mod engine;
+mod flags;
+mod identity;
 mod listener;
+mod logging;
 mod monitor;
+mod prometheus;
 mod rpc;
 mod service;
 mod tls;
 
-/// How long a shutdown waits for calls in flight, and then for the engine.
+/// How long a shutdown waits for calls in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why the server exits.
+struct Failure {
+    code: u8,
+    message: String,
+}
+
+impl Failure {
+    /// A restart with the same flags would not help.
+    fn flags(message: String) -> Self {
+        Self { code: 2, message }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self { code: 1, message }
+    }
+}
 
 fn main() -> ExitCode {
-    let args = environment::parse_args();
-    tracing_subscriber::fmt()
-        .with_max_level(args.log_level)
-        .with_writer(std::io::stderr)
-        .with_target(false)
-        .with_ansi(false)
-        .init();
-    let config = match environment::check().and_then(|()| Config::new(args)) {
+    let mut warnings = Vec::new();
+    let config = flags::parse(&mut warnings).and_then(|args| {
+        logging::install(args.log_level, &args.log_outputs)?;
+        Config::new(args, &mut warnings)
+    });
+    let config = match config {
         Ok(config) => config,
         Err(message) => {
             eprintln!("lessor-server: {message}");
             return ExitCode::from(2);
         }
     };
+    warnings.iter().for_each(|warning| warn!("{warning}"));
     let runtime = tokio::runtime::Runtime::new().expect("the system provides threads");
     let outcome = runtime.block_on(run(config));
     // A commit may hang on the disk.
     runtime.shutdown_background();
     outcome.map_or_else(
-        |message| {
+        |Failure { code, message }| {
             error!("{message}");
-            ExitCode::FAILURE
+            ExitCode::from(code)
         },
         |()| ExitCode::SUCCESS,
     )
 }
 
-async fn run(config: Config) -> Result<(), String> {
-    let terminated = termination().map_err(|error| format!("cannot handle signals: {error}"))?;
-    let metrics = service::install_metrics()?;
+async fn run(mut config: Config) -> Result<(), Failure> {
+    let mut terminated =
+        pin!(termination().map_err(|error| format!("cannot handle signals: {error}"))?);
+    let metrics = prometheus::install()?;
     let listeners = Listeners::bind(&config).await?;
-    prepare_store(&config)?;
-    let replica = Replica::new();
-    let opened = lessor_raft::open_with_backend(config.raft.clone(), |store| {
-        KeyStore::new(store, replica.clone())
-    });
-    let (handle, group) = opened.await.map_err(|error| open_failure(&error))?;
-    let status = group.status().await.map_err(|error| error.to_string());
-    let node = Node::new(handle.clone(), replica, config.node.clone());
-    let mut ended = Ok(());
-    if let Ok(status) = status {
-        let service = Arc::new(Service::new(&config, node, status, metrics));
-        info!(
-            id = config.own.id,
-            name = config.own.name,
-            members = config.member_list(),
-            "member started"
-        );
-        tokio::select! {
-            biased;
-            () = terminated => info!("shutting down"),
-            result = monitor::run(&service, &group, &config.own) => ended = result,
-            never = listeners.serve(&service) => match never {},
-        }
-        let _ = timeout(DRAIN_TIMEOUT, service.drain()).await;
+    data_dir::prepare(&config)?;
+    tokio::select! {
+        biased;
+        () = &mut terminated => return Ok(()),
+        resolved = identity::resolve(&mut config) => resolved?,
     }
-    // A leader hands over first.
-    let Ok(stopped) = timeout(STOP_TIMEOUT, handle.stop()).await else {
-        return Err(format!("the store did not close within {STOP_TIMEOUT:?}; check the disk"));
+    let engine = Engine::open(&config).await.map_err(|error| open_failure(&error))?;
+    let status = match engine.group.status().await {
+        Ok(status) => status,
+        Err(error) => return Err(engine.stop().await.err().unwrap_or(error.to_string()).into()),
     };
+    info!(
+        id = config.own.id,
+        name = config.own.name,
+        members = config.member_list(),
+        "member started"
+    );
+    let (sender, defragmentations) = mpsc::unbounded_channel();
+    let service = Arc::new(Service::new(config, engine, status, metrics, sender));
+    let ended = tokio::select! {
+        biased;
+        ended = run_engines(&service, defragmentations, terminated) => ended,
+        never = listeners.serve(&service) => match never {},
+        never = tls::reload_loop(&service.config) => match never {},
+    };
+    let _ = timeout(DRAIN_TIMEOUT, service.drain()).await;
+    let stopped = service.engine().stop().await;
     // Lets streams tell their clients.
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    stopped.map_err(|error| format!("{error} ({})", advice(Remedy::of(&error)))).and(ended)
+    sleep(Duration::from_millis(50)).await;
+    stopped.map_err(Failure::from).and(ended)
 }
 
-fn prepare_store(config: &Config) -> Result<(), String> {
-    let path = &config.raft.path;
-    let directory = path.parent().expect("it is in the data directory");
-    let mut builder = std::fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    let created = builder.recursive(true).create(directory);
-    created.map_err(|error| {
-        format!("cannot create {}: {error}; set --data-dir", directory.display())
-    })?;
-    let marker = directory.join(config::FORCED);
-    if !config.forces_new_cluster {
-        // It is usually absent.
-        let _ = std::fs::remove_file(marker);
-        return Ok(());
+/// Returns when the server is to exit. redb compacts only a file that nothing else has open, so a defragmentation
+/// restarts the engine, while the listeners stay.
+async fn run_engines(
+    service: &Service,
+    mut defragmentations: mpsc::UnboundedReceiver<Defragmented>,
+    mut terminated: Pin<&mut impl Future<Output = ()>>,
+) -> Result<(), Failure> {
+    loop {
+        let engine = service.engine();
+        let reply = tokio::select! {
+            biased;
+            () = &mut terminated => break,
+            ended = monitor::run(service, &engine) => return ended,
+            Some(reply) = defragmentations.recv() => reply,
+        };
+        info!("defragmenting; this member serves no requests until that is done");
+        let _paused = service.gate.write().await;
+        service.set_health(Err(Error::Stopped));
+        let _ = timeout(DRAIN_TIMEOUT, engine.drain()).await;
+        engine.stop().await?;
+        let result = engine::defragment(&service.config).await.map_err(|error| error.to_string());
+        service
+            .set_engine(Engine::open(&service.config).await.map_err(|error| open_failure(&error))?);
+        service.set_health(Err(Error::NoLeader));
+        // The client may have left.
+        let _ = reply.send(result);
     }
-    warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
-    lessor_raft::leave_group_with_backend(path, with_tables, |store| {
-        KeyStore::new(store, Replica::new())
-    })
-    .map_err(|error| open_failure(&error))?;
-    std::fs::write(&marker, "")
-        .map_err(|error| format!("cannot write {}: {error}", marker.display()))
-}
-
-fn open_failure(error: &OpenError) -> String {
-    format!("{error} ({})", advice(error.remedy()))
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
-fn advice(remedy: Remedy) -> &'static str {
-    match remedy {
-        Remedy::Replace => {
-            "replace this member: use a new --name, an empty --data-dir and --initial-cluster-state existing"
-        }
-        Remedy::Reconfigure => "check --name, --data-dir and --initial-cluster",
-        Remedy::Upgrade => "run a newer release",
-        _ => "restart this member once the cause is gone",
-    }
+    info!("shutting down");
+    Ok(())
 }
 
 #[cfg(unix)]
@@ -151,4 +166,12 @@ fn termination() -> std::io::Result<impl Future<Output = ()>> {
 #[cfg(not(unix))]
 fn termination() -> std::io::Result<impl Future<Output = ()>> {
     Ok(async { drop(tokio::signal::ctrl_c().await) })
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    TokioRuntime::new().run_blocking(work).await
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,44 +1,53 @@
-//! Background work: follows the Raft status, probes this member's health, and keeps the member list current.
+//! Background work: follows the Raft status, probes this member's health, keeps the member list current, and compacts.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{Member, MemberListRequest};
-use lessor_raft::{Group, MemberState};
-use tokio::time::{sleep, timeout};
+use lessor_raft::MemberState;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
+use crate::compactor::Compactor;
+use crate::engine::Engine;
 use crate::service::Service;
+use crate::{Failure, identity};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// Outlasts an election.
-const PROBE_TIMEOUT_TICKS: u32 = 40;
-/// Short enough for a client to renew at another member.
-const LEADERLESS_TICKS: u32 = 15;
+const TOKEN_INTERVAL: Duration = Duration::from_secs(2);
+/// In election timeouts, as are the next two. It outlasts an election.
+const PROBE_TIMEOUT: u32 = 4;
+const UNHEALTHY_WITHOUT_LEADER: f64 = 1.5;
+/// As in etcd, after this long without a leader the streams end that require one.
+const LEADER_GRACE: u32 = 3;
 
-/// Returns when the engine has ended, and with an error if this member was removed.
-pub(crate) async fn run(service: &Service, group: &Group, own: &Member) -> Result<(), String> {
+/// Returns when the engine has ended, and with an error if this member was removed or has the wrong token.
+pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failure> {
     tokio::select! {
         biased;
-        ended = follow_status(service, group) => ended,
-        never = probe(service, group, own) => match never {},
+        ended = follow_status(service, engine) => ended,
+        failure = check_token(service, engine) => Err(failure),
+        never = probe(service, engine) => match never {},
+        never = compact(service, engine) => match never {},
     }
 }
 
-async fn follow_status(service: &Service, group: &Group) -> Result<(), String> {
-    let mut leaderless = Duration::ZERO;
-    while let Ok(status) = group.status().await {
+async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure> {
+    let (mut leaderless, election) = (Duration::ZERO, service.config.election_timeout());
+    while let Ok(status) = engine.group.status().await {
         leaderless =
             if status.leader.is_some() { Duration::ZERO } else { leaderless + STATUS_INTERVAL };
-        if leaderless > service.tick * LEADERLESS_TICKS {
+        if leaderless > election.mul_f64(UNHEALTHY_WITHOUT_LEADER) {
             service.set_health(Err(Error::NoLeader));
         }
+        if leaderless > election * LEADER_GRACE {
+            service.leader_lost.notify_waiters();
+        }
         if status.state == Some(MemberState::Removed) {
-            return Err(
-                "this member was removed from the cluster; delete its data directory".to_owned()
-            );
+            let message = "this member was removed from the cluster; delete its data directory";
+            return Err(message.to_owned().into());
         }
         service.set_status(status);
         sleep(STATUS_INTERVAL).await;
@@ -46,14 +55,31 @@ async fn follow_status(service: &Service, group: &Group) -> Result<(), String> {
     Ok(())
 }
 
-async fn probe(service: &Service, group: &Group, own: &Member) -> Infallible {
+async fn check_token(service: &Service, engine: &Engine) -> Failure {
     loop {
-        let synced = timeout(service.tick * PROBE_TIMEOUT_TICKS, service.node.sync()).await;
-        let has_leader = service.status().leader.is_some();
+        sleep(TOKEN_INTERVAL).await;
+        if let Ok(roster) = engine.group.roster().await
+            && roster.leader.is_none()
+            && let Err(failure) = identity::check_token(&service.config, &roster).await
+        {
+            return failure;
+        }
+    }
+}
+
+async fn probe(service: &Service, engine: &Engine) -> Infallible {
+    loop {
         let mut health =
-            synced.unwrap_or(Err(if has_leader { Error::Lagging } else { Error::NoLeader }));
+            engine.node.sync_within(service.config.election_timeout() * PROBE_TIMEOUT).await;
+        // If the leader is slow instead, as with a large commit, no other member would serve a stream better.
+        if health == Err(Error::Lagging) {
+            service.lagging.notify_waiters();
+        }
+        if health.is_err() && service.status().leader.is_none() {
+            health = Err(Error::NoLeader);
+        }
         if health.is_ok()
-            && let Err(error) = update_members(service, group, own).await
+            && let Err(error) = update_members(engine, &service.config.own).await
         {
             warn!(%error, "cannot update the member list; will retry");
             // Clients that follow the list could not find a member that was never in it.
@@ -61,7 +87,7 @@ async fn probe(service: &Service, group: &Group, own: &Member) -> Infallible {
         }
         match health {
             _ if health == service.health() => {}
-            Ok(()) => info!("ready to serve clients"),
+            Ok(()) => report_ready(),
             Err(error) => warn!(%error, "this member cannot serve reads"),
         }
         service.set_health(health);
@@ -70,12 +96,39 @@ async fn probe(service: &Service, group: &Group, own: &Member) -> Infallible {
     }
 }
 
+fn report_ready() {
+    info!("ready to serve clients");
+    #[cfg(unix)]
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        warn!(%error, "cannot notify systemd");
+    }
+}
+
+/// Every member keeps track, so that a new leader can go on.
+async fn compact(service: &Service, engine: &Engine) -> Infallible {
+    let Some(mut compactor) = service.config.retention.map(Compactor::new) else {
+        return std::future::pending().await;
+    };
+    loop {
+        let (status, revision) =
+            (service.status(), engine.node.header().unwrap_or_default().revision);
+        if let Some(target) = compactor.handle_tick(revision)
+            && status.leader == Some(status.member)
+            && engine.node.usage().await.is_ok_and(|usage| usage.compacted < target)
+            && let Err(error) = engine.node.compact_automatically(target).await
+        {
+            warn!(%error, revision = target, "automatic compaction failed; will retry");
+        }
+        sleep(compactor.interval()).await;
+    }
+}
+
 /// Each member maintains its own entry, and the leader the set of entries.
-async fn update_members(service: &Service, group: &Group, own: &Member) -> Result<(), Error> {
-    let listed = service.node.member_list(MemberListRequest::default()).await?.members;
+async fn update_members(Engine { node, group, .. }: &Engine, own: &Member) -> Result<(), Error> {
+    let listed = node.member_list(MemberListRequest::default()).await?.members;
     let mut changed = false;
     if !listed.iter().any(|member| Member { is_learner: false, ..member.clone() } == *own) {
-        service.node.publish(own.clone()).await?;
+        node.publish(own.clone()).await?;
         changed = true;
     }
     if let Ok(actual) = group.members().await {
@@ -87,9 +140,9 @@ async fn update_members(service: &Service, group: &Group, own: &Member) -> Resul
             .map(|member| entry(member.id, member.is_learner))
             .eq(actual.iter().cloned())
         {
-            service.node.set_membership(actual).await?;
+            node.set_membership(actual).await?;
             changed = true;
         }
     }
-    if changed { service.node.sync().await } else { Ok(()) }
+    if changed { node.sync().await } else { Ok(()) }
 }

@@ -1,61 +1,129 @@
-//! TLS for clients.
+//! TLS for clients, and the reload of all certificates.
 
-use std::fmt::Display;
+use std::convert::Infallible;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use lessor_raft::pem::{PemFile, provider};
+use lessor_raft::{Security, TlsError};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
+use tokio_rustls::rustls::version::{TLS12, TLS13};
+use tokio_rustls::rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
+use tracing::{info, warn};
 
-/// With `authorities`, a client needs a certificate that one of them has signed.
-pub(crate) fn acceptor(
-    certificate: &Path,
-    key: &Path,
-    authorities: Option<&Path>,
-) -> Result<TlsAcceptor, String> {
-    #[expect(deprecated, reason = "aws-lc takes eight times as long to build")]
-    let provider = Arc::new(ring::default_provider());
-    let verifier = match authorities {
-        None => WebPkiClientVerifier::no_client_auth(),
-        Some(path) => {
-            let mut roots = RootCertStore::empty();
-            certificates(path)?
-                .into_iter()
-                .try_for_each(|root| roots.add(root))
-                .map_err(unusable(path))?;
-            WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
-                .build()
-                .map_err(unusable(path))?
-        }
-    };
-    let mut config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring has cipher suites for them")
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(
-            certificates(certificate)?,
-            PrivateKeyDer::from_pem_file(key).map_err(unusable(key))?,
-        )
-        .map_err(unusable(key))?;
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(Arc::new(config).into())
+use crate::config::Config;
+use crate::flags::{Args, TlsVersion};
+use crate::{blocking, lock};
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct ClientTls {
+    /// Has the versions and cipher suites.
+    builder: Builder,
+    current: Mutex<(Files, TlsAcceptor)>,
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Vec<_> =
-        CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(unusable(path))?;
-    if all.is_empty() { Err(unusable(path)("it has no certificate")) } else { Ok(all) }
+type Builder = ConfigBuilder<ServerConfig, WantsVerifier>;
+
+#[derive(Clone, PartialEq)]
+struct Files {
+    certificate: PemFile,
+    key: PemFile,
+    /// With them, a client needs a certificate that one has signed.
+    authorities: Option<PemFile>,
 }
 
-fn unusable<E: Display>(path: &Path) -> impl FnOnce(E) -> String {
-    move |error| {
-        format!(
-            "cannot use {}: {error}; expected PEM files with a certificate and its key",
-            path.display()
-        )
+impl ClientTls {
+    pub(crate) fn load(certificate: &Path, key: &Path, args: &Args) -> Result<Self, String> {
+        let builder = builder(args)?;
+        let load = || -> Result<_, TlsError> {
+            let (certificate, key) = (PemFile::read(certificate)?, PemFile::read(key)?);
+            let authorities = args.trusted_ca_file.as_deref().map(PemFile::read).transpose()?;
+            Files { certificate, key, authorities }.with_acceptor(&builder)
+        };
+        Ok(Self { current: load().map_err(|error| error.to_string())?.into(), builder })
     }
+
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        lock(&self.current).1.clone()
+    }
+
+    /// As [`lessor_raft::Tls::reload`].
+    fn reload(&self) -> Result<bool, TlsError> {
+        let old = lock(&self.current).0.clone();
+        let authorities = old.authorities.as_ref().map(PemFile::reread).transpose()?;
+        let files =
+            Files { certificate: old.certificate.reread()?, key: old.key.reread()?, authorities };
+        if files == old {
+            return Ok(false);
+        }
+        files.certificate.check_validity()?;
+        *lock(&self.current) = files.with_acceptor(&self.builder)?;
+        Ok(true)
+    }
+}
+
+impl Files {
+    fn with_acceptor(self, builder: &Builder) -> Result<(Self, TlsAcceptor), TlsError> {
+        let verifier = match &self.authorities {
+            None => WebPkiClientVerifier::no_client_auth(),
+            Some(file) => {
+                WebPkiClientVerifier::builder_with_provider(file.authorities()?, provider())
+                    .build()
+                    .map_err(|error| file.error(error))?
+            }
+        };
+        let identity = self.certificate.identity(&self.key)?;
+        let mut config =
+            builder.clone().with_client_cert_verifier(verifier).with_cert_resolver(identity);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok((self, Arc::new(config).into()))
+    }
+}
+
+fn builder(args: &Args) -> Result<Builder, String> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    // As in Go, the suites of TLS 1.3 are not configurable, and two names may lack their `_SHA256`.
+    provider.cipher_suites.retain(|suite| {
+        let name = suite.suite().as_str().unwrap_or_default();
+        let is_named =
+            |given: &String| [name, name.trim_end_matches("_SHA256")].contains(&&**given);
+        suite.tls13().is_some()
+            || args.cipher_suites.is_empty()
+            || args.cipher_suites.iter().any(is_named)
+    });
+    let allowed = args.tls_min_version..=args.tls_max_version;
+    let versions = [(TlsVersion::Tls12, &TLS12), (TlsVersion::Tls13, &TLS13)].into_iter();
+    let versions =
+        Vec::from_iter(versions.filter(|(it, _)| allowed.contains(it)).map(|(_, it)| it));
+    ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions).map_err(|_| {
+        "--tls-min-version, --tls-max-version and --cipher-suites leave no cipher suite; allow TLS1.3".to_owned()
+    })
+}
+
+/// Polls the files, since they are often replaced through symbolic links, which defeats notifications.
+pub(crate) async fn reload_loop(config: &Config) -> Infallible {
+    let peers = if let Security::Tls(tls) = &config.raft.security { Some(tls) } else { None };
+    let mut errors = [None, None];
+    while config.tls.is_some() || peers.is_some() {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let (clients, peers) = (config.tls.clone(), peers.cloned());
+        let results =
+            blocking(move || [clients.map(|it| it.reload()), peers.map(|it| it.reload())]).await;
+        for ((result, logged), side) in
+            results.into_iter().zip(&mut errors).zip(["clients", "peers"])
+        {
+            if let Some(Ok(true)) = result {
+                info!("reloaded the certificates for {side}");
+            }
+            let error = result.and_then(Result::err).map(|error| error.to_string());
+            if let Some(error) = error.as_ref().filter(|_| error != *logged) {
+                warn!(error, "keeping the old certificates for {side}");
+            }
+            *logged = error;
+        }
+    }
+    std::future::pending().await
 }

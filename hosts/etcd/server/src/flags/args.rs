@@ -1,14 +1,14 @@
 //! The command line. A flag with etcd's name has etcd's meaning.
 
-use std::fmt;
-use std::net::IpAddr;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
+use clap::ArgAction::Set;
 use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
-use clap::{Parser, ValueEnum};
+use clap::{Arg, Parser, ValueEnum};
 use tracing::Level;
+
+use super::values::{Url, duration, level, member, number};
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.
 #[derive(Parser)]
@@ -16,98 +16,138 @@ use tracing::Level;
     version,
     after_help = "\
 Without arguments it runs one durable member on 127.0.0.1:2379. `lessor-raft` administers a cluster.
+A flag that etcd has too can be set as a variable, such as ETCD_DATA_DIR. etcd's other flags are ignored with a
+warning, or refused if they ask for security that this server does not give.
 Exit codes: 0 stopped by a signal · 1 the member failed or was removed · 2 bad flags"
 )]
 pub(crate) struct Args {
-    /// This member's name. A positive number is also its ID; any other name is hashed
-    #[arg(long, env = "ETCD_NAME", default_value = "default", value_parser = NonEmptyStringValueParser::new())]
+    /// etcd's configuration file, in YAML. It replaces all of etcd's flags and variables
+    #[arg(long, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    /// This member's name. A positive number is also its first ID; any other name is hashed
+    #[arg(long, default_value = "default", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
     /// The directory of its store [default: its name, followed by .lessor]
-    #[arg(long, env = "ETCD_DATA_DIR", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Where to serve clients
     #[arg(
         long,
-        env = "ETCD_LISTEN_CLIENT_URLS",
         value_name = "URLS",
         value_delimiter = ',',
         default_value = "http://127.0.0.1:2379"
     )]
     pub(crate) listen_client_urls: Vec<Url>,
+    /// More URLs for clients; each serves both gRPC and JSON
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
+    pub(crate) listen_client_http_urls: Vec<Url>,
     /// The client URLs in the member list [default: --listen-client-urls]
-    #[arg(long, env = "ETCD_ADVERTISE_CLIENT_URLS", value_name = "URLS", value_delimiter = ',')]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
     pub(crate) advertise_client_urls: Vec<Url>,
     /// Where to serve only the health checks, /metrics and /version, to any host
-    #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", value_delimiter = ',')]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
     pub(crate) listen_metrics_urls: Vec<Url>,
-    /// Where to listen for other members [default: the advertised URL, or http://127.0.0.1:2380]
-    #[arg(long, env = "ETCD_LISTEN_PEER_URLS", value_name = "URL")]
-    pub(crate) listen_peer_urls: Option<Url>,
+    /// Where to listen for other members; one URL is used [default: the advertised URL, or http://127.0.0.1:2380]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
+    pub(crate) listen_peer_urls: Vec<Url>,
     /// Where other members reach this one [default: its entry in --initial-cluster, or --listen-peer-urls]
-    #[arg(long, env = "ETCD_INITIAL_ADVERTISE_PEER_URLS", value_name = "URL")]
-    pub(crate) initial_advertise_peer_urls: Option<Url>,
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
+    pub(crate) initial_advertise_peer_urls: Vec<Url>,
     /// All members with their peer URLs [default: this one alone]
-    #[arg(long, env = "ETCD_INITIAL_CLUSTER", value_name = "NAME=URL,…", value_delimiter = ',', value_parser = member)]
+    #[arg(long, value_name = "NAME=URL,…", value_delimiter = ',', value_parser = member)]
     pub(crate) initial_cluster: Vec<(String, Url)>,
-    /// With `existing`, a new member waits for `lessor-raft member add`
-    #[arg(long, env = "ETCD_INITIAL_CLUSTER_STATE", value_name = "STATE", default_value = "new")]
+    /// With `existing`, a new member joins once it is added
+    #[arg(long, value_name = "STATE", default_value = "new")]
     pub(crate) initial_cluster_state: ClusterState,
     /// The cluster's name: `--group` of `lessor-raft`
-    #[arg(long, env = "ETCD_INITIAL_CLUSTER_TOKEN", value_name = "NAME", default_value = "leases")]
+    #[arg(long, value_name = "NAME", default_value = "leases")]
     pub(crate) initial_cluster_token: String,
     /// Makes this member's store a cluster of one, after the others are lost for good
-    #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    pub(crate) force_new_cluster: Option<bool>,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) force_new_cluster: bool,
+    /// Keeps the revision and history of a restored or forced store; by default revisions skip ahead of the old cluster
+    #[arg(long, env = "LESSOR_KEEP_REVISION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) keep_revision: bool,
     /// In milliseconds
-    #[arg(long, env = "ETCD_HEARTBEAT_INTERVAL", value_name = "MS", default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=5_000))]
+    #[arg(long, value_name = "MS", default_value_t = 100, value_parser = number::<u64>(1..=10_000))]
     pub(crate) heartbeat_interval: u64,
-    /// In milliseconds; must be ten heartbeat intervals
-    #[arg(long, env = "ETCD_ELECTION_TIMEOUT", value_name = "MS")]
+    /// In milliseconds; at least five heartbeat intervals [default: ten]
+    #[arg(long, value_name = "MS", value_parser = number::<u64>(5..=50_000))]
     pub(crate) election_timeout: Option<u64>,
     /// The limit for keys, leases and history, which are all in memory; 0 is the default of 1 GiB
     #[arg(
         long,
-        env = "ETCD_QUOTA_BACKEND_BYTES",
         value_name = "BYTES",
         default_value_t = 0,
-        hide_default_value = true
+        hide_default_value = true, value_parser = number::<u64>(0..=u64::MAX)
     )]
     pub(crate) quota_backend_bytes: u64,
+    /// What --auto-compaction-retention counts
+    #[arg(long, value_name = "MODE", default_value = "periodic")]
+    pub(crate) auto_compaction_mode: CompactionMode,
+    /// How much history to keep at most: hours, a time such as 30m, or revisions; with 0 only the quota compacts
+    #[arg(long, value_name = "AMOUNT", default_value = "0")]
+    pub(crate) auto_compaction_retention: String,
+    /// The largest write
+    #[arg(long, value_name = "BYTES", default_value_t = lessor_etcd::Node::MAX_REQUEST_BYTES, value_parser = number::<usize>(1..=1 << 30))]
+    pub(crate) max_request_bytes: usize,
+    /// The longest list in a transaction
+    #[arg(long, value_name = "N", default_value_t = 128, value_parser = number::<usize>(1..=1 << 24))]
+    pub(crate) max_txn_ops: usize,
+    /// Calls and streams of one connection; more than the default is lowered to it
+    #[arg(long, value_name = "N", default_value_t = 4_096, value_parser = number::<u32>(0..=u32::MAX.into()))]
+    pub(crate) max_concurrent_streams: u32,
+    /// How often to ping a gRPC client; 0 for never
+    #[arg(long, value_name = "TIME", default_value = "2h", value_parser = duration)]
+    pub(crate) grpc_keepalive_interval: Duration,
+    /// How long to wait for its response before closing the connection; 0 for no pings
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration)]
+    pub(crate) grpc_keepalive_timeout: Duration,
+    /// Serves JSON below /v3/
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) enable_grpc_gateway: bool,
     /// How often idle watches get a progress notification, such as 500ms, 5s or 10m
-    #[arg(long, env = "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", alias = "watch-progress-notify-interval", value_name = "TIME", default_value = "10m", value_parser = interval)]
+    #[arg(long, alias = "watch-progress-notify-interval", value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(crate) experimental_watch_progress_notify_interval: Duration,
     /// The server's certificate chain for https client URLs, in PEM
-    #[arg(long, env = "ETCD_CERT_FILE", value_name = "FILE", requires = "key_file")]
+    #[arg(long, value_name = "FILE", requires = "key_file")]
     pub(crate) cert_file: Option<PathBuf>,
     /// Its private key
-    #[arg(long, env = "ETCD_KEY_FILE", value_name = "FILE", requires = "cert_file")]
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
     pub(crate) key_file: Option<PathBuf>,
     /// Requires of clients a certificate that one of these authorities has signed
-    #[arg(long, env = "ETCD_TRUSTED_CA_FILE", value_name = "FILE", requires = "cert_file")]
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
     pub(crate) trusted_ca_file: Option<PathBuf>,
     /// Refuses to start without --trusted-ca-file
-    #[arg(long, env = "ETCD_CLIENT_CERT_AUTH", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    pub(crate) client_cert_auth: Option<bool>,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) client_cert_auth: bool,
+    /// The oldest TLS version for clients; peers always use 1.3
+    #[arg(long, value_name = "VERSION", default_value = "TLS1.2")]
+    pub(crate) tls_min_version: TlsVersion,
+    /// The newest
+    #[arg(long, value_name = "VERSION", default_value = "TLS1.3")]
+    pub(crate) tls_max_version: TlsVersion,
+    /// The cipher suites for TLS 1.2, by their IANA names [default: all with ECDHE and AEAD]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) cipher_suites: Vec<String>,
     /// This member's certificate chain for https peer URLs, in PEM
-    #[arg(long, env = "ETCD_PEER_CERT_FILE", value_name = "FILE", requires_all = ["peer_key_file", "peer_trusted_ca_file"])]
+    #[arg(long, value_name = "FILE", requires_all = ["peer_key_file", "peer_trusted_ca_file"])]
     pub(crate) peer_cert_file: Option<PathBuf>,
     /// Its private key
-    #[arg(long, env = "ETCD_PEER_KEY_FILE", value_name = "FILE", requires = "peer_cert_file")]
+    #[arg(long, value_name = "FILE", requires = "peer_cert_file")]
     pub(crate) peer_key_file: Option<PathBuf>,
     /// The authorities that sign the members' certificates
-    #[arg(
-        long,
-        env = "ETCD_PEER_TRUSTED_CA_FILE",
-        value_name = "FILE",
-        requires = "peer_cert_file"
-    )]
+    #[arg(long, value_name = "FILE", requires = "peer_cert_file")]
     pub(crate) peer_trusted_ca_file: Option<PathBuf>,
     /// Refuses to start without --peer-trusted-ca-file
-    #[arg(long, env = "ETCD_PEER_CLIENT_CERT_AUTH", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new())]
-    pub(crate) peer_client_cert_auth: Option<bool>,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) peer_client_cert_auth: bool,
     /// Allows listeners beyond loopback without client certificates: any host that reaches them has full access
-    #[arg(long, env = "LESSOR_ALLOW_INSECURE", value_parser = BoolishValueParser::new())]
+    #[arg(long, env = "LESSOR_ALLOW_INSECURE", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) allow_insecure: bool,
+    /// Lets every client add and remove members, move the leader, defragment, and download all data
+    #[arg(long, env = "LESSOR_ENABLE_ADMIN_API", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) enable_admin_api: bool,
     /// Client connections; further ones are closed
     #[arg(long, env = "LESSOR_MAX_CONNECTIONS", value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1 << 24))]
     pub(crate) max_connections: u32,
@@ -115,8 +155,17 @@ pub(crate) struct Args {
     #[arg(long, env = "LESSOR_MAX_STREAMS", value_name = "N", default_value_t = 16_384, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_streams: u32,
     /// debug, info, warn or error
-    #[arg(long, env = "ETCD_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
+    #[arg(long, value_name = "LEVEL", default_value = "info", value_parser = level)]
     pub(crate) log_level: Level,
+    /// stderr, stdout, or files to append to
+    #[arg(
+        long,
+        alias = "log-output",
+        value_name = "TARGETS",
+        value_delimiter = ',',
+        default_value = "stderr"
+    )]
+    pub(crate) log_outputs: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -125,73 +174,24 @@ pub(crate) enum ClusterState {
     Existing,
 }
 
-/// `http://host:port` or `https://host:port`.
-#[derive(Clone, PartialEq)]
-pub(crate) struct Url {
-    pub(crate) is_tls: bool,
-    /// Host and port.
-    pub(crate) address: String,
-    host: String,
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum CompactionMode {
+    Periodic,
+    Revision,
 }
 
-impl Url {
-    pub(crate) fn is_loopback(&self) -> bool {
-        self.host == "localhost" || self.ip().is_some_and(|ip| ip.is_loopback())
-    }
-
-    pub(crate) fn is_wildcard(&self) -> bool {
-        self.ip().is_some_and(|ip| ip.is_unspecified())
-    }
-
-    fn ip(&self) -> Option<IpAddr> {
-        self.host.trim_start_matches('[').trim_end_matches(']').parse().ok()
-    }
+#[derive(Clone, Copy, PartialEq, PartialOrd, ValueEnum)]
+pub(crate) enum TlsVersion {
+    #[value(name = "TLS1.2")]
+    Tls12,
+    #[value(name = "TLS1.3")]
+    Tls13,
 }
 
-impl FromStr for Url {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let invalid = "expected one URL of the form http://HOST:PORT or https://HOST:PORT";
-        let uri: http::Uri = text.trim().parse().map_err(|_| invalid)?;
-        match (
-            uri.scheme_str(),
-            uri.host(),
-            uri.port_u16(),
-            uri.path_and_query().map(http::uri::PathAndQuery::as_str),
-        ) {
-            (Some(scheme @ ("http" | "https")), Some(host), Some(port), Some("/"))
-                if !host.is_empty() =>
-            {
-                Ok(Self {
-                    is_tls: scheme == "https",
-                    address: format!("{host}:{port}"),
-                    host: host.to_owned(),
-                })
-            }
-            _ => Err(invalid),
-        }
-    }
+pub(super) fn is_boolean(argument: &Arg) -> bool {
+    argument.get_value_names().is_some_and(|names| names == ["BOOL"])
 }
 
-impl fmt::Display for Url {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
-    }
-}
-
-fn member(text: &str) -> Result<(String, Url), &'static str> {
-    let (name, url) = text.split_once('=').ok_or("expected NAME=URL")?;
-    Ok((name.trim().to_owned(), url.parse()?))
-}
-
-fn interval(text: &str) -> Result<Duration, &'static str> {
-    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
-    let millis = units.iter().find_map(|(unit, millis)| {
-        text.strip_suffix(unit)?.parse::<u32>().ok().map(|it| u64::from(it) * millis)
-    });
-    millis
-        .filter(|millis| *millis >= 100)
-        .map(Duration::from_millis)
-        .ok_or("expected at least 100ms, in whole ms, s, m or h")
+pub(super) fn is_duration(argument: &Arg) -> bool {
+    argument.get_value_names().is_some_and(|names| names == ["TIME"])
 }

@@ -8,26 +8,33 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{
+    BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder,
+};
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
+use super::call::Call;
 use super::methods::METHODS;
-use super::{Call, Responses, too_large, unimplemented};
+use super::{Responses, too_large, unimplemented};
+use crate::budget::Budget;
 use crate::service::Service;
 
 pub(super) async fn serve(
     service: Arc<Service>,
+    budget: Arc<Budget>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Status> {
     let path = request.uri().path();
     let method =
         METHODS.iter().find(|method| method.path == path).ok_or_else(|| unimplemented(path))?;
-    let (call, request) = Call::admit(service, method, request)?;
-    Ok(Grpc::new(Opaque)
-        .max_decoding_message_size(method.max_message_bytes())
-        .streaming(call, request)
-        .await)
+    let mut grpc = Grpc::new(Opaque).accept_compressed(CompressionEncoding::Gzip);
+    // As in Go. Most clients accept gzip without wanting it.
+    if request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip") {
+        grpc = grpc.send_compressed(CompressionEncoding::Gzip);
+    }
+    let (call, request) = Call::admit(service, budget, method, request)?;
+    Ok(grpc.max_decoding_message_size(call.max_message_bytes()).streaming(call, request).await)
 }
 
 impl StreamingService<Bytes> for Call {
@@ -36,7 +43,7 @@ impl StreamingService<Bytes> for Call {
     type Future = BoxFuture<'static, Result<tonic::Response<Responses>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
-        let limit = self.method.max_message_bytes();
+        let limit = self.max_message_bytes();
         // Clients take `OutOfRange` for a revision error.
         let translate = move |status: Status| {
             if status.code() == Code::OutOfRange { too_large(limit) } else { status }

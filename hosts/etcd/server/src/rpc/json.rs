@@ -17,8 +17,11 @@ use serde_json::{Value, json};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use super::call::Call;
 use super::methods::{METHODS, Method};
-use super::{Call, blocking, response, too_large, unimplemented};
+use super::{response, too_large, unimplemented};
+use crate::blocking;
+use crate::budget::Budget;
 use crate::service::Service;
 
 /// Larger messages are translated off the async threads.
@@ -31,6 +34,7 @@ static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 pub(super) async fn serve(
     service: Arc<Service>,
+    budget: Arc<Budget>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Status> {
     let method = find(request.uri().path())?;
@@ -43,10 +47,10 @@ pub(super) async fn serve(
     let descriptor = descriptor(method);
     let (input, output, is_stream) =
         (descriptor.input(), descriptor.output(), descriptor.is_server_streaming());
-    let (call, request) = Call::admit(service, method, request)?;
+    let (call, request) = Call::admit(service, budget, method, request)?;
     // Base64 takes four bytes for three.
     let requests =
-        objects(request.into_body(), method.max_message_bytes() / 2 * 3).and_then(move |text| {
+        objects(request.into_body(), call.max_message_bytes() / 2 * 3).and_then(move |text| {
             let input = input.clone();
             translate(text.len(), move || to_protobuf(input, &text))
         });
@@ -118,6 +122,7 @@ fn http_status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
         Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::DeadlineExceeded | Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
@@ -234,14 +239,18 @@ impl Splitter {
 
 #[cfg(test)]
 mod tests {
+    use super::super::methods::Shape;
     use super::*;
 
     #[test]
     fn the_table_and_the_schema_have_the_same_methods() {
         for method in METHODS {
             assert_eq!(
-                descriptor(method).is_client_streaming(),
-                method.has_request_stream,
+                (
+                    descriptor(method).is_client_streaming(),
+                    descriptor(method).is_server_streaming()
+                ),
+                (method.shape == Shape::Bidirectional, method.shape != Shape::Unary),
                 "{}",
                 method.path
             );

@@ -1,25 +1,26 @@
 //! The methods that are served.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
-use lessor_etcd::Error;
-use lessor_etcd::proto::etcdserverpb::alarm_request::AlarmAction;
-use lessor_etcd::proto::etcdserverpb::{AlarmRequest, StatusRequest};
+use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
+use lessor_etcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::{
-    MAX_MESSAGE_BYTES, MAX_STREAMED_BYTES, READ_TIMEOUT, Requests, Responses, status, unimplemented,
-};
-use crate::admission::Class::{self, KeepAlive, Release, Request, Waiting};
-use crate::service::Service;
+use super::call::{Context, until};
+use super::statistics::Proposal;
+use super::{Requests, Responses, status};
+use crate::admission::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
+use crate::budget::LARGE_BYTES;
 
 /// Renews of one stream that are in flight together. They share a ReadIndex round.
-const PIPELINED_RENEWS: usize = 1_024;
+const PIPELINED_RENEWS: usize = 4_096;
+/// For the message of a call that has only one.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Method {
     /// `/<package>.<service>/<method>`
@@ -27,87 +28,165 @@ pub(super) struct Method {
     /// Below `/v3/`.
     pub(super) json_paths: &'static [&'static str],
     pub(super) class: Class,
-    pub(super) has_request_stream: bool,
+    pub(super) shape: Shape,
     pub(super) call: Handler,
 }
 
-type Handler = fn(Arc<Service>, Requests) -> Running;
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Shape {
+    Unary,
+    ServerStream,
+    Bidirectional,
+}
+
+type Handler = fn(Context, Requests) -> Running;
 type Running = BoxFuture<'static, Result<Responses, Status>>;
 
-macro_rules! node {
+/// A method of the node that changes nothing, so that its response can still be refused.
+macro_rules! read {
     ($method:ident) => {
-        |service, requests| {
-            async move { respond(service.node.$method(single(requests).await?).await) }.boxed()
+        |context, requests| {
+            async move {
+                let response = context.engine.node.$method(single(requests).await?).await;
+                respond_if_room(&context, &response.map_err(status)?)
+            }
+            .boxed()
         }
     };
 }
 
-pub(super) static METHODS: &[Method] = &[
-    method("/etcdserverpb.KV/Range", &["kv/range"], Request, node!(range)),
-    method("/etcdserverpb.KV/Put", &["kv/put"], Request, node!(put)),
-    method("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Release, node!(delete_range)),
-    method("/etcdserverpb.KV/Txn", &["kv/txn"], Request, node!(txn)),
-    method("/etcdserverpb.KV/Compact", &["kv/compaction"], Release, node!(compact)),
-    Method {
-        has_request_stream: true,
-        ..method("/etcdserverpb.Watch/Watch", &["watch"], Waiting, watch)
-    },
-    method("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Request, node!(grant)),
-    method(
-        "/etcdserverpb.Lease/LeaseRevoke",
-        &["lease/revoke", "kv/lease/revoke"],
-        Release,
-        node!(revoke),
-    ),
-    Method {
-        has_request_stream: true,
-        ..method("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], KeepAlive, keep_alive)
-    },
-    method(
-        "/etcdserverpb.Lease/LeaseTimeToLive",
-        &["lease/timetolive", "kv/lease/timetolive"],
-        Request,
-        node!(time_to_live),
-    ),
-    method(
-        "/etcdserverpb.Lease/LeaseLeases",
-        &["lease/leases", "kv/lease/leases"],
-        Request,
-        node!(leases),
-    ),
-    method(
-        "/etcdserverpb.Cluster/MemberList",
-        &["cluster/member/list"],
-        Request,
-        node!(member_list),
-    ),
-    method("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Request, report_status),
-    method("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Request, alarm),
-    method("/v3lockpb.Lock/Lock", &["lock/lock"], Waiting, node!(lock)),
-    method("/v3lockpb.Lock/Unlock", &["lock/unlock"], Release, node!(unlock)),
-    method("/v3electionpb.Election/Campaign", &["election/campaign"], Waiting, node!(campaign)),
-    method("/v3electionpb.Election/Proclaim", &["election/proclaim"], Request, node!(proclaim)),
-    method("/v3electionpb.Election/Leader", &["election/leader"], Request, node!(leader)),
-    method("/v3electionpb.Election/Observe", &["election/observe"], Waiting, observe),
-    method("/v3electionpb.Election/Resign", &["election/resign"], Release, node!(resign)),
-];
-
-impl Method {
-    pub(super) fn max_message_bytes(&self) -> usize {
-        if self.has_request_stream { MAX_STREAMED_BYTES } else { MAX_MESSAGE_BYTES }
-    }
+/// A method of the node that writes. If its response may be large, room is reserved before it is proposed.
+macro_rules! write {
+    ($method:ident) => {
+        write!($method, |_| false)
+    };
+    ($method:ident, $returns_keys:expr) => {
+        |context, requests| {
+            async move {
+                let request = single(requests).await?;
+                let _room = if $returns_keys(&request) {
+                    Some(context.budget.reserve().await?)
+                } else {
+                    None
+                };
+                Ok(respond(
+                    &Proposal::observe(context.engine.node.$method(request))
+                        .await
+                        .map_err(status)?,
+                ))
+            }
+            .boxed()
+        }
+    };
 }
 
-const fn method(
+/// A method of the node that waits for its turn.
+macro_rules! wait {
+    ($method:ident) => {
+        |context, requests| {
+            async move {
+                Ok(respond(
+                    &context.engine.node.$method(single(requests).await?).await.map_err(status)?,
+                ))
+            }
+            .boxed()
+        }
+    };
+}
+
+/// A method of the server itself.
+macro_rules! server {
+    ($method:ident) => {
+        |context, requests| {
+            async move { Ok(respond(&context.$method(single(requests).await?).await?)) }.boxed()
+        }
+    };
+    (stream $method:ident) => {
+        |context, requests| {
+            async move { Ok(encode(context.$method(single(requests).await?).await?)) }.boxed()
+        }
+    };
+}
+
+#[rustfmt::skip]
+pub(super) static METHODS: &[Method] = &[
+    unary("/etcdserverpb.KV/Range", &["kv/range"], Request, read!(range)),
+    unary("/etcdserverpb.KV/Put", &["kv/put"], Request, write!(put, |it: &PutRequest| it.prev_kv)),
+    unary("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Release,
+        write!(delete_range, |it: &DeleteRangeRequest| it.prev_kv)),
+    unary("/etcdserverpb.KV/Txn", &["kv/txn"], Request, txn),
+    unary("/etcdserverpb.KV/Compact", &["kv/compaction"], Release, write!(compact)),
+    bidirectional("/etcdserverpb.Watch/Watch", &["watch"], Waiting, watch),
+    unary("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Request, write!(grant)),
+    unary("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Release, write!(revoke)),
+    bidirectional("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], KeepAlive, keep_alive),
+    unary("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Request,
+        read!(time_to_live)),
+    unary("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Request, read!(leases)),
+    unary("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Request, server!(member_list)),
+    unary("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], Request, server!(member_add)),
+    unary("/etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], Request, server!(member_remove)),
+    unary("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Request, server!(status)),
+    unary("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Request, server!(alarm)),
+    unary("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Request, read!(hash_kv)),
+    unary("/etcdserverpb.Maintenance/MoveLeader", &["maintenance/transfer-leadership"], Request, server!(move_leader)),
+    unary("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Admin, server!(defragment)),
+    streaming("/etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], Admin, server!(stream snapshot)),
+    unary("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Request, server!(auth_status)),
+    unary("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Request, server!(authenticate)),
+    unary("/grpc.health.v1.Health/Check", &[], Admin, server!(check_health)),
+    streaming("/grpc.health.v1.Health/Watch", &[], Waiting, server!(stream watch_health)),
+    unary("/v3lockpb.Lock/Lock", &["lock/lock"], Waiting, wait!(lock)),
+    unary("/v3lockpb.Lock/Unlock", &["lock/unlock"], Release, write!(unlock)),
+    unary("/v3electionpb.Election/Campaign", &["election/campaign"], Waiting, wait!(campaign)),
+    unary("/v3electionpb.Election/Proclaim", &["election/proclaim"], Request, write!(proclaim)),
+    unary("/v3electionpb.Election/Leader", &["election/leader"], Request, read!(leader)),
+    streaming("/v3electionpb.Election/Observe", &["election/observe"], Waiting, observe),
+    unary("/v3electionpb.Election/Resign", &["election/resign"], Release, write!(resign)),
+];
+
+type Paths = &'static [&'static str];
+
+const fn unary(path: &'static str, json_paths: Paths, class: Class, call: Handler) -> Method {
+    Method { path, json_paths, class, shape: Shape::Unary, call }
+}
+
+const fn streaming(path: &'static str, json_paths: Paths, class: Class, call: Handler) -> Method {
+    Method { shape: Shape::ServerStream, ..unary(path, json_paths, class, call) }
+}
+
+const fn bidirectional(
     path: &'static str,
-    json_paths: &'static [&'static str],
+    json_paths: Paths,
     class: Class,
     call: Handler,
 ) -> Method {
-    Method { path, json_paths, class, has_request_stream: false, call }
+    Method { shape: Shape::Bidirectional, ..unary(path, json_paths, class, call) }
 }
 
-fn watch(service: Arc<Service>, requests: Requests) -> Running {
+fn txn(context: Context, requests: Requests) -> Running {
+    async move {
+        let (request, node) = (single(requests).await?, &context.engine.node);
+        if !has_operation(&request, |it| !matches!(it, Operation::RequestRange(_))) {
+            return respond_if_room(&context, &node.txn(request).await.map_err(status)?);
+        }
+        let returns_keys = has_operation(&request, |it| match it {
+            Operation::RequestPut(put) => put.prev_kv,
+            Operation::RequestDeleteRange(delete) => delete.prev_kv,
+            Operation::RequestRange(_) | Operation::RequestTxn(_) => true,
+        });
+        let _room = if returns_keys { Some(context.budget.reserve().await?) } else { None };
+        Ok(respond(&Proposal::observe(node.txn(request)).await.map_err(status)?))
+    }
+    .boxed()
+}
+
+/// At its top level, in either branch.
+fn has_operation(txn: &TxnRequest, is_wanted: fn(&Operation) -> bool) -> bool {
+    txn.success.iter().chain(&txn.failure).filter_map(|it| it.request.as_ref()).any(is_wanted)
+}
+
+fn watch(context: Context, requests: Requests) -> Running {
     async move {
         // A bad request ends the call; the end of the requests does not.
         let (failed, failure) = oneshot::channel();
@@ -121,39 +200,30 @@ fn watch(service: Arc<Service>, requests: Requests) -> Running {
             let Ok(status) = failure.await else { return std::future::pending().await };
             status
         };
-        Ok(super::until(encode(service.node.watch(requests)), failure))
+        Ok(until(encode(context.engine.node.watch(requests).map_err(status)), failure))
     }
     .boxed()
 }
 
-fn keep_alive(service: Arc<Service>, requests: Requests) -> Running {
-    let renews = requests.map_ok(move |request| {
-        let node = service.node.clone();
-        async move { Ok(node.keep_alive(decode(request)?).await.map_err(status)?.encode_to_vec()) }
-    });
-    ready(Ok(renews.try_buffered(PIPELINED_RENEWS).boxed())).boxed()
+fn keep_alive(context: Context, requests: Requests) -> Running {
+    let renew = move |request| {
+        let node = context.engine.node.clone();
+        async move { node.keep_alive(decode(request)?).await.map_err(status) }
+    };
+    ready(Ok(pipeline(requests, renew))).boxed()
 }
 
-fn observe(service: Arc<Service>, requests: Requests) -> Running {
-    async move { Ok(encode(service.node.observe(&single(requests).await?))) }.boxed()
+/// Responses come in any order, so that no lease waits for another. Each has its ID.
+fn pipeline<T: Message, F: Future<Output = Result<T, Status>> + Send + 'static>(
+    requests: Requests,
+    renew: impl FnMut(Bytes) -> F + Send + 'static,
+) -> Responses {
+    encode(requests.map_ok(renew).try_buffer_unordered(PIPELINED_RENEWS))
 }
 
-fn report_status(service: Arc<Service>, requests: Requests) -> Running {
-    async move {
-        let StatusRequest {} = single(requests).await?;
-        respond(service.report_status().await)
-    }
-    .boxed()
-}
-
-fn alarm(service: Arc<Service>, requests: Requests) -> Running {
-    async move {
-        if single::<AlarmRequest>(requests).await?.action != i32::from(AlarmAction::Get) {
-            return Err(unimplemented("changes of alarms, which end by themselves"));
-        }
-        respond(service.report_alarms().await)
-    }
-    .boxed()
+fn observe(context: Context, requests: Requests) -> Running {
+    async move { Ok(encode(context.engine.node.observe(&single(requests).await?).map_err(status))) }
+        .boxed()
 }
 
 async fn single<T: Message + Default>(mut requests: Requests) -> Result<T, Status> {
@@ -170,12 +240,34 @@ fn decode<T: Message + Default>(request: Bytes) -> Result<T, Status> {
     T::decode(request).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn respond(response: Result<impl Message, Error>) -> Result<Responses, Status> {
-    Ok(stream::iter([Ok(response.map_err(status)?.encode_to_vec())]).boxed())
+fn respond(response: &impl Message) -> Responses {
+    stream::iter([Ok(response.encode_to_vec())]).boxed()
+}
+
+fn respond_if_room(context: &Context, response: &impl Message) -> Result<Responses, Status> {
+    if response.encoded_len() >= LARGE_BYTES {
+        context.budget.check_room()?;
+    }
+    Ok(respond(response))
 }
 
 fn encode<T: Message>(
-    responses: impl Stream<Item = Result<T, Error>> + Send + 'static,
+    responses: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Responses {
-    responses.map(|response| Ok(response.map_err(status)?.encode_to_vec())).boxed()
+    responses.map_ok(|response| response.encode_to_vec()).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_renew_holds_up_no_other() {
+        let requests = stream::iter(["stalls", "next"]).map(|it| Ok(it.into())).boxed();
+        let mut responses = pipeline(requests, async |request: Bytes| {
+            if request == "stalls" { std::future::pending().await } else { Ok(request) }
+        });
+        let first = responses.next().now_or_never().flatten().unwrap().unwrap();
+        assert_eq!(first, Bytes::from("next").encode_to_vec());
+    }
 }

@@ -1,162 +1,105 @@
 //! Routes HTTP requests. gRPC and JSON share one table of methods, which take and return encoded protobuf messages.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::ready;
-use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::stream::BoxStream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
+use http_body_util::Full;
 use hyper::body::Incoming;
-use lessor::driver::{Runtime as _, TokioRuntime};
-use lessor_etcd::{Error, Node};
+use lessor_etcd::Error;
 use serde_json::json;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use self::methods::Method;
-use crate::admission::{Class, Permit};
+pub(crate) use self::statistics::register_metrics;
+use crate::budget::Budget;
+use crate::prometheus;
 use crate::service::{ETCD_VERSION, Service};
 
+mod call;
+mod cluster;
 mod grpc;
 mod json;
+mod maintenance;
 mod methods;
+mod statistics;
 
 type Requests = BoxStream<'static, Result<Bytes, Status>>;
 type Responses = BoxStream<'static, Result<Vec<u8>, Status>>;
 
-/// Above the limit for writes, as in etcd, so that a slightly larger one gets the error that clients know.
-const MAX_MESSAGE_BYTES: usize = Node::MAX_REQUEST_BYTES + (512 << 10);
-/// For each message of a request stream, which the limit on bytes in flight does not count.
-const MAX_STREAMED_BYTES: usize = 64 << 10;
-/// For the message of a call that has only one.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
-
 pub(crate) async fn route(
     service: Arc<Service>,
+    budget: Arc<Budget>,
     request: Request<Incoming>,
     serves_rpcs: bool,
 ) -> Response<Body> {
+    let content_type = request.headers().get(CONTENT_TYPE);
     match request.uri().path() {
         "/version" => {
             let versions = json!({ "etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0", "lessor": env!("CARGO_PKG_VERSION") });
             json::respond(StatusCode::OK, &versions)
         }
         "/livez" => response(StatusCode::OK, "text/plain", Body::new(Full::<Bytes>::from("ok\n"))),
-        "/health" | "/readyz" => match service.health() {
-            Ok(()) => json::respond(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
-            Err(error) => json::respond(
-                StatusCode::SERVICE_UNAVAILABLE,
-                &json!({ "health": "false", "reason": error.to_string() }),
-            ),
-        },
+        "/health" | "/readyz" => {
+            match health(&service, request.uri().query().unwrap_or_default()).await {
+                Ok(()) => json::respond(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
+                Err(error) => json::respond(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    &json!({ "health": "false", "reason": error.to_string() }),
+                ),
+            }
+        }
         "/metrics" => {
-            let body = Body::new(Full::<Bytes>::from(service.report_metrics().await));
+            let body = Body::new(Full::<Bytes>::from(prometheus::render(&service).await));
             response(StatusCode::OK, "text/plain; version=0.0.4", body)
         }
         _ if !serves_rpcs => {
             json::failure(&Status::not_found("this listener has /health, /metrics and /version"))
         }
-        _ => {
-            let content_type = request.headers().get(CONTENT_TYPE);
-            let response =
-                if content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
-                    grpc::serve(service.clone(), request).await.unwrap_or_else(Status::into_http)
-                } else {
-                    json::serve(service.clone(), request)
-                        .await
-                        .unwrap_or_else(|status| json::failure(&status))
-                };
-            response.map(|body| {
-                Body::new(
-                    body.map_frame(move |frame| {
-                        frame.map_data(|data| service.admission.track(data))
-                    }),
-                )
-            })
+        _ if content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) => {
+            grpc::serve(service, budget, request).await.unwrap_or_else(Status::into_http)
         }
-    }
-}
-
-/// An admitted call.
-#[derive(Clone)]
-struct Call {
-    service: Arc<Service>,
-    method: &'static Method,
-    requires_leader: bool,
-    permit: Arc<Permit>,
-}
-
-impl Call {
-    fn admit(
-        service: Arc<Service>,
-        method: &'static Method,
-        request: Request<Incoming>,
-    ) -> Result<(Self, Request<Body>), Status> {
-        let requires_leader = ["hasleader", "grpc-metadata-hasleader"]
-            .iter()
-            .any(|name| request.headers().get(*name).is_some_and(|value| value == "true"));
-        if requires_leader && service.status().leader.is_none() {
-            return Err(status(Error::NoLeader));
+        _ if !service.config.serves_json => {
+            json::failure(&Status::not_found("the JSON gateway is off; see --enable-grpc-gateway"))
         }
-        let permit = Arc::new(service.admission.admit(method.class).map_err(status)?);
-        let charged = (!method.has_request_stream).then(|| permit.clone());
-        let request = request.map(|body| {
-            Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
-                let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
-                if let (Some(permit), Some(data)) = (&charged, frame.data_ref()) {
-                    permit.charge(data.len()).map_err(status)?;
-                }
-                Ok::<_, Status>(frame)
-            })))
-        });
-        Ok((Self { service, method, requires_leader, permit }, request))
-    }
-
-    /// The responses hold the permit until the connection has taken the last.
-    async fn run(self, requests: Requests) -> Result<Responses, Status> {
-        let Self { service, method, requires_leader, permit } = self;
-        let (call, member) = ((method.call)(service.clone(), requests), service.clone());
-        let responses = if matches!(method.class, Class::Waiting | Class::KeepAlive) {
-            let needs_replica = method.class == Class::Waiting;
-            let mut unfit =
-                async move { status(member.unfit(requires_leader, needs_replica).await) }.boxed();
-            tokio::select! {
-                biased;
-                responses = call => until(responses?, unfit),
-                status = &mut unfit => return Err(status),
-            }
-        } else {
-            call.await?
-        };
-        let responses = responses.map(move |response| {
-            let (_permit, response) = (&permit, response?);
-            // `Unavailable`, because a write has been applied by now.
-            let refusal =
-                || Status::unavailable("too many large responses wait for their clients; retry");
-            service.admission.has_room_for(&response).then_some(response).ok_or_else(refusal)
-        });
-        Ok(responses.boxed())
+        _ => json::serve(service, budget, request)
+            .await
+            .unwrap_or_else(|status| json::failure(&status)),
     }
 }
 
-/// Ends the responses with an error, if that comes before their own end.
-fn until(responses: Responses, failed: impl Future<Output = Status> + Send + 'static) -> Responses {
-    let responses = responses.map(Some).chain(stream::iter([None]));
-    stream::select(responses, failed.map(|status| Some(Err(status))).into_stream())
-        .scan((), |(), response| ready(response))
-        .boxed()
+/// A liveness probe asks only whether this member can read its own copy, or is defragmenting it.
+async fn health(service: &Service, query: &str) -> Result<(), Error> {
+    let is_local = |pair| ["serializable=true", "exclude=linearizable_read"].contains(&pair);
+    if !query.split('&').any(is_local) {
+        return service.health();
+    }
+    if service.health() == Err(Error::Stopped) {
+        return Ok(());
+    }
+    service.engine().node.usage().await.map(drop)
 }
 
-fn status(error: Error) -> Status {
+pub(crate) fn status(error: Error) -> Status {
     Status::new(Code::from_i32(error.code()), error.to_string())
 }
 
-fn unimplemented(what: &str) -> Status {
-    Status::unimplemented(format!("lessor-server does not implement {what}; see docs/ETCD.md"))
+/// `path` is that of gRPC or of JSON.
+fn unimplemented(path: &str) -> Status {
+    let alternatives = [
+        ("auth", "there are no users or roles; restrict access with --trusted-ca-file"),
+        ("promote", "a new member becomes a voter by itself when it has caught up"),
+        ("update", "restart the member with its new --initial-advertise-peer-urls"),
+        ("hash", "use HashKV (`etcdctl endpoint hashkv`)"),
+        ("downgrade", "restore a backup from before the upgrade"),
+        ("rangestream", "use Range with a limit"),
+    ];
+    let name = path.to_lowercase();
+    let alternative = alternatives.iter().find(|(word, _)| name.contains(word));
+    let alternative = alternative.map_or("docs/ETCD.md lists the methods", |(_, it)| it);
+    Status::unimplemented(format!("lessor-server does not implement {path}; {alternative}"))
 }
 
 fn too_large(limit: usize) -> Status {
@@ -170,8 +113,4 @@ fn response(status: StatusCode, content_type: &'static str, body: Body) -> Respo
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
-}
-
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    TokioRuntime::new().run_blocking(work).await
 }

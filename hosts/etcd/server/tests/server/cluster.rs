@@ -1,26 +1,28 @@
 //! Three members, and their administration by `lessor-raft`.
 
 use lessor::{LogIndex, MemberId};
-use lessor_etcd::proto::etcdserverpb::{MemberListRequest, MemberListResponse, WatchCreateRequest};
+use lessor_etcd::proto::etcdserverpb::{
+    MemberListRequest, MemberListResponse, RangeRequest, RangeResponse, WatchCreateRequest,
+};
 use lessor_raft::{Admin, Security};
 use tonic::Code;
 
-use crate::process::{Server, eventually, free_address, served, within};
+use crate::process::{Server, eventually, free_address, is_renewed, served, within};
 use crate::protocol::{next, prefix, watch};
 use crate::timing::{self, assert_timely};
 
 const DAY: i64 = 86_400;
 
-fn member(id: usize, peers: &[String], flags: &str) -> Server {
+pub(crate) fn member(id: usize, peers: &[String], flags: &str) -> Server {
     let all =
         Vec::from_iter(peers.iter().zip(1..).map(|(address, id)| format!("{id}=http://{address}")))
             .join(",");
     Server::new("http", &format!("--name {id} --data-dir . --initial-cluster {all} {flags}"))
 }
 
-async fn three() -> (Vec<Server>, Vec<String>) {
+pub(crate) async fn three(flags: &str) -> (Vec<Server>, Vec<String>) {
     let peers = Vec::from_iter((0..3).map(|_| free_address()));
-    let mut servers = Vec::from_iter((1..=3).map(|id| member(id, &peers, "")));
+    let mut servers = Vec::from_iter((1..=3).map(|id| member(id, &peers, flags)));
     servers.iter_mut().for_each(|server| _ = server.spawn());
     for server in &mut servers {
         server.ready().await;
@@ -28,16 +30,16 @@ async fn three() -> (Vec<Server>, Vec<String>) {
     (servers, peers)
 }
 
-async fn leader(server: &Server) -> usize {
+pub(crate) async fn leader(server: &Server) -> usize {
     let known = async || server.client.status().await.leader.checked_sub(1);
     usize::try_from(timing::eventually("a leader", known).await).unwrap()
 }
 
-async fn put(server: &Server, key: &str, value: &str, lease: i64) {
+pub(crate) async fn put(server: &Server, key: &str, value: &str, lease: i64) {
     served(async || server.client.put(key, value, lease).await).await.unwrap();
 }
 
-async fn listed(server: &Server) -> Vec<u64> {
+pub(crate) async fn listed(server: &Server) -> Vec<u64> {
     let request = MemberListRequest { linearizable: true };
     let list = served(async || {
         server
@@ -56,7 +58,7 @@ async fn listed(server: &Server) -> Vec<u64> {
 
 #[tokio::test]
 async fn leases_and_watches_outlive_the_leader_and_no_quorum_is_unavailable() {
-    let (mut servers, _) = three().await;
+    let (mut servers, _) = three("").await;
     let first = leader(&servers[0]).await;
     let mut old = servers.remove(first);
     let lease = served(async || servers[0].client.grant(DAY).await).await.unwrap();
@@ -64,7 +66,10 @@ async fn leases_and_watches_outlive_the_leader_and_no_quorum_is_unavailable() {
         served(async || watch(&servers[1].client, prefix("a")).await).await.unwrap();
     assert_timely(old.signal("TERM").await.success(), "the leader did not stop in time");
     let renewed = servers[0].client.renew(lease).await;
-    assert_timely(matches!(renewed, Ok(DAY)), format_args!("after the handover: {renewed:?}"));
+    assert_timely(
+        renewed.as_ref().is_ok_and(|ttl| is_renewed(*ttl, DAY)),
+        format_args!("after the handover: {renewed:?}"),
+    );
     put(&servers[0], "a", "1", lease).await;
     let event = next(&mut events).await.events.remove(0).kv.unwrap();
     assert_eq!((event.version, servers[1].client.count("a").await), (1, 1));
@@ -75,12 +80,12 @@ async fn leases_and_watches_outlive_the_leader_and_no_quorum_is_unavailable() {
     assert_eq!(servers[0].http("GET /health", "").await.0, 503);
     old.spawn().ready().await;
     let renewed = served(async || old.client.renew(lease).await).await.unwrap();
-    assert_eq!((old.client.count("a").await, renewed), (1, DAY));
+    assert!(old.client.count("a").await == 1 && is_renewed(renewed, DAY));
 }
 
 #[tokio::test]
 async fn members_are_replaced_and_restored() {
-    let (mut servers, mut peers) = three().await;
+    let (mut servers, mut peers) = three("").await;
     put(&servers[0], "a", "1", 0).await;
     put(&servers[0], "a", "2", 0).await;
     // It is promoted before each change, since the leader may change at any time.
@@ -114,7 +119,14 @@ async fn members_are_replaced_and_restored() {
         |store| store,
     )
     .unwrap();
+    let last = served(async || joiner.client.put("later", "", 0).await)
+        .await
+        .unwrap()
+        .header
+        .unwrap()
+        .revision;
     restored.spawn().ready().await;
+    assert_revisions_rise(&restored, last).await;
     assert_eq!((restored.client.count("a").await, listed(&restored).await), (1, vec![1]));
 
     // Killed, so that its log has entries that its tables lack.
@@ -125,9 +137,85 @@ async fn members_are_replaced_and_restored() {
         "--name 4 --data-dir . --force-new-cluster --listen-peer-urls http://{}",
         free_address()
     );
-    joiner.arguments.splice(2.., flags.split(' ').map(Into::into));
-    joiner.spawn().ready().await;
+    joiner.respawn(&flags).ready().await;
+    assert_revisions_rise(&joiner, last + 100).await;
     assert_eq!((joiner.client.count("a").await, listed(&joiner).await), (2, vec![4]));
     joiner.signal("TERM").await;
     assert_eq!(joiner.spawn().exit().await.code(), Some(2), "the flag was left in place");
+}
+
+/// `last` is a revision that the old cluster has reached.
+pub(crate) async fn assert_revisions_rise(server: &Server, last: i64) {
+    let written = served(async || server.client.put("z", "", 0).await).await.unwrap();
+    assert!(written.header.unwrap().revision > last);
+    let resumed = WatchCreateRequest { start_revision: last + 1, ..prefix("quiet") };
+    let (_requests, mut events) =
+        served(async || watch(&server.client, resumed.clone()).await).await.unwrap();
+    assert!(next(&mut events).await.compact_revision > last);
+}
+
+#[tokio::test]
+async fn the_last_member_serves_its_own_writes() {
+    let (mut servers, _) = three("").await;
+    let last = servers.remove((leader(&servers[0]).await + 1) % 3);
+    for key in 0..50 {
+        put(&last, &format!("a{key}"), "", 0).await;
+    }
+    for server in &servers {
+        server.send("KILL").await;
+    }
+    let (key, range_end) = ("a".into(), "b".into());
+    let read = RangeRequest { key, range_end, serializable: true, ..Default::default() };
+    let read = last.client.call::<_, RangeResponse>("etcdserverpb.KV/Range", read).await;
+    // On a busy machine the last write may have been acknowledged before this member applied it.
+    assert_timely(
+        read.is_ok() && watch(&last.client, prefix("a")).await.is_ok(),
+        format_args!("{read:?}"),
+    );
+    assert!(read.ok().is_none_or(|read| read.count == 50));
+    eventually(async || last.http("GET /health", "").await.0 == 503).await;
+    assert_eq!(last.http("GET /health?exclude=NOSPACE&serializable=true", "").await.0, 200);
+}
+
+#[tokio::test]
+async fn a_member_with_another_token_exits_and_names_both() {
+    let (mut servers, peers) = three("--initial-cluster-token right").await;
+    servers[2].signal("TERM").await;
+    *servers[2].arguments.last_mut().unwrap() = "wrong".to_owned();
+    let peers = [peers, vec![free_address()]].concat();
+    servers.push(member(
+        4,
+        &peers,
+        "--initial-cluster-state existing --initial-cluster-token wrong",
+    ));
+    for server in &mut servers[2..] {
+        assert_eq!(server.spawn().exit().await.code(), Some(2));
+        let message = server.logged("--initial-cluster-token").await;
+        assert!(message.contains("\"right\"") && message.contains("\"wrong\""), "{message}");
+    }
+    put(&servers[0], "a", "", 0).await;
+}
+
+#[tokio::test]
+async fn a_quiet_watch_resumes_after_automatic_compaction_and_a_restart() {
+    let mut server = Server::start("--auto-compaction-retention 200ms").await;
+    for key in ["quiet", "a", "b", "a"] {
+        put(&server, key, "", 0).await;
+    }
+    assert_eq!(server.post("kv/deleterange", r#"{"key":"Yg=="}"#).await.0, 200);
+    put(&server, "a", "", 0).await;
+    eventually(async || {
+        server.post("kv/range", r#"{"key":"YQ==","revision":6}"#).await.1["code"] == 11
+    })
+    .await;
+    server.signal("KILL").await;
+    server.spawn().ready().await;
+    let resume = async |key| {
+        let request = WatchCreateRequest { start_revision: 3, ..prefix(key) };
+        served(async || watch(&server.client, request.clone()).await).await.unwrap()
+    };
+    let (mut quiet, mut deleted) = (resume("quiet").await, resume("b").await);
+    put(&server, "quiet", "", 0).await;
+    assert_eq!(next(&mut quiet.1).await.events.len(), 1);
+    assert!(next(&mut deleted.1).await.compact_revision >= 7);
 }

@@ -6,14 +6,14 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt as _};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, PutRequest, TxnRequest,
-    WatchCreateRequest,
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, TxnRequest, WatchCreateRequest,
 };
 use tokio::net::TcpStream;
 use tonic::Code;
 
 use crate::client::Client;
-use crate::process::{Server, eventually, http, served};
+use crate::process::{Server, eventually, http, is_renewed, served};
 use crate::protocol::{next, prefix, watch};
 use crate::timing::assert_timely;
 
@@ -94,6 +94,41 @@ async fn a_watcher_that_never_reads_is_compacted_and_delays_no_write() {
 }
 
 #[tokio::test]
+async fn unread_responses_cost_only_their_own_connection() {
+    let server = Server::start("").await;
+    let [stalled, other] = [(); 2].map(|()| Client::new(&format!("http://{}", server.address)));
+    for key in ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7", "b"] {
+        served(async || other.put(key, vec![0; 1 << 20], 0).await).await.unwrap();
+    }
+    let range = RangeRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
+    let mut unread = Vec::new();
+    while let Ok(response) =
+        stalled.stream::<_, RangeResponse>("etcdserverpb.KV/Range", range.clone()).await
+    {
+        unread.push(response);
+        assert!(unread.len() < 20, "the connection has no budget");
+    }
+    let replace = |value: &str| PutRequest {
+        key: "b".into(),
+        value: value.into(),
+        prev_kv: true,
+        ..Default::default()
+    };
+    let refused = stalled.call::<_, PutResponse>("etcdserverpb.KV/Put", replace("refused")).await;
+    // If the machine is slow, the connection is closed by now, and the client has a new one.
+    assert_timely(refused.is_err(), "a write was admitted");
+    let put = async || other.call::<_, PutResponse>("etcdserverpb.KV/Put", replace("other")).await;
+    let previous = served(put).await.unwrap().prev_kv.unwrap();
+    assert_eq!(previous.value == b"refused", refused.is_ok());
+    let read = served(async || {
+        other.call::<_, RangeResponse>("etcdserverpb.KV/Range", range.clone()).await
+    })
+    .await;
+    assert_eq!(read.unwrap().kvs.len(), 8);
+    server.logged("does not read its responses").await;
+}
+
+#[tokio::test]
 async fn a_revoke_of_100_000_keys_is_one_revision() {
     let server = Server::start("").await;
     let (client, id) = (&server.client, server.client.grant(86_400).await.unwrap());
@@ -160,10 +195,7 @@ async fn streams_and_connections_beyond_their_limits_are_refused() {
         let watches =
             join_all((0..4).map(|_| async { watch(&server.client, prefix("a")).await.unwrap() }))
                 .await;
-        assert_eq!(
-            watch(&server.client, prefix("a")).await.unwrap_err().code(),
-            Code::ResourceExhausted
-        );
+        assert_eq!(watch(&server.client, prefix("a")).await.unwrap_err().code(), Code::Unavailable);
         drop(watches);
         eventually(async || watch(&server.client, prefix("a")).await.is_ok()).await;
 
@@ -192,6 +224,6 @@ async fn a_burst_of_renews_keeps_its_connection() {
     }
     server.send("CONT").await;
     for _ in 0..=20_000 {
-        assert_eq!(next(&mut renewed).await.ttl, 86_400);
+        assert!(is_renewed(next(&mut renewed).await.ttl, 86_400));
     }
 }

@@ -1,9 +1,11 @@
 //! Runs the real program, on loopback ports of its own.
 
+mod admin;
 mod client;
 mod cluster;
 mod flags;
 mod limits;
+mod operation;
 mod process;
 mod protocol;
 mod released;

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
 
 use lessor_etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -27,6 +28,9 @@ pub(crate) struct Server {
     pub(crate) client: Client,
     pub(crate) arguments: Vec<String>,
     pub(crate) directory: TempDir,
+    pub(crate) variables: Vec<(String, String)>,
+    /// Of the last process.
+    log: Arc<Mutex<String>>,
     child: Option<Child>,
     ready: Option<oneshot::Receiver<()>>,
 }
@@ -62,21 +66,26 @@ impl Server {
         let (client, directory) =
             (Client::new(&format!("http://{address}")), tempfile::tempdir().unwrap());
         let arguments = arguments.split_whitespace().map(Into::into).collect();
-        Self { address, client, arguments, directory, child: None, ready: None }
+        let (variables, log) = Default::default();
+        Self { address, client, arguments, directory, variables, log, child: None, ready: None }
     }
 
     pub(crate) fn spawn(&mut self) -> &mut Self {
         let mut child = command(self.directory.path())
             .args(&self.arguments)
+            .envs(self.variables.clone())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
         let (mut lines, (sender, ready)) =
             (BufReader::new(child.stderr.take().unwrap()).lines(), oneshot::channel());
+        self.log = Arc::default();
+        let log = self.log.clone();
         tokio::spawn(async move {
             let mut sender = Some(sender);
             while let Ok(Some(line)) = lines.next_line().await {
                 eprintln!("{line}");
+                *log.lock().unwrap() += &format!("{line}\n");
                 sender.take_if(|_| line.contains("ready to serve")).map(|sender| sender.send(()));
             }
         });
@@ -87,6 +96,19 @@ impl Server {
 
     pub(crate) async fn ready(&mut self) {
         within(self.ready.take().unwrap()).await.expect("the server has exited");
+    }
+
+    /// Waits for a line of the log with this text, and returns it.
+    pub(crate) async fn logged(&self, text: &str) -> String {
+        let find =
+            || self.log.lock().unwrap().lines().find(|line| line.contains(text)).map(Into::into);
+        timing::eventually(text, async || find()).await
+    }
+
+    /// Starts again with other flags, apart from the client URL.
+    pub(crate) fn respawn(&mut self, flags: &str) -> &mut Self {
+        self.arguments.splice(2.., flags.split_whitespace().map(Into::into));
+        self.spawn()
     }
 
     pub(crate) async fn signal(&mut self, name: &str) -> ExitStatus {
@@ -130,6 +152,11 @@ pub(crate) async fn http(
     let _ = within(stream.read_to_end(&mut response)).await;
     let (head, body) = str::from_utf8(&response).ok()?.split_once("\r\n\r\n")?;
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+}
+
+/// Whether a keep-alive reports a TTL. A slow one deducts its age.
+pub(crate) fn is_renewed(reported: i64, ttl: i64) -> bool {
+    (ttl - 60..=ttl).contains(&reported)
 }
 
 /// Turns a hang into a failure.

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tonic::{Code, Status, Streaming};
 
 use crate::client::Client;
-use crate::process::{Server, eventually, free_address, within};
+use crate::process::{Server, eventually, free_address, is_renewed, within};
 use crate::timing::{self, assert_timely};
 
 pub(crate) async fn watch(
@@ -83,7 +83,7 @@ async fn a_store_of_format_1_opens() {
     assert_eq!(server.post("kv/range", &all(2)).await.1["code"], 11);
     assert_eq!(server.post("kv/range", &all(4)).await.1["kvs"], json!([a, b]));
     assert_eq!(server.post("kv/range", &all(0)).await.1["kvs"], json!([b]));
-    assert_eq!(server.client.renew(7).await.unwrap(), 3_600);
+    assert!(is_renewed(server.client.renew(7).await.unwrap(), 3_600));
 }
 
 #[tokio::test]
@@ -97,7 +97,8 @@ async fn the_gateway_speaks_as_etcd_does() {
         server.post("kv/put", r#"{"key":"YQ==","lease":"-5"}"#).await.1["header"]["revision"],
         "2"
     );
-    assert_eq!(server.post("lease/keepalive", r#"{"ID":-5}"#).await.1["result"]["TTL"], "3000");
+    let renewed = server.post("lease/keepalive", r#"{"ID":-5}"#).await.1;
+    assert!(is_renewed(renewed["result"]["TTL"].as_str().unwrap().parse().unwrap(), 3_000));
     assert_eq!(
         server.post("kv/lease/timetolive", r#"{"ID":-5,"keys":true}"#).await.1["keys"],
         json!(["YQ=="])
@@ -114,7 +115,7 @@ async fn the_gateway_speaks_as_etcd_does() {
     assert_eq!(
         server
             .client
-            .call::<_, ()>("etcdserverpb.Maintenance/Snapshot", ())
+            .call::<_, ()>("etcdserverpb.Maintenance/Downgrade", ())
             .await
             .unwrap_err()
             .code(),

@@ -25,6 +25,10 @@ async fn the_data_directory_of_a_killed_server_opens_whole() {
     assert_eq!((header.cluster_id, header.member_id), (3_730_135_679_887_991_513, 3_814_588_639));
     assert_history(&server.client, 10).await;
     assert_leases(&server.client, &[b"a", b"c\xff"], &[b"l/7"]).await;
+    // By now it has format 2.
+    server.signal("KILL").await;
+    server.spawn().ready().await;
+    assert_history(&server.client, 10).await;
 }
 
 #[tokio::test]
@@ -33,6 +37,7 @@ async fn a_backup_is_restored_whole() {
     let [backup, store] = ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
     unpack("backup.redb.gz", &backup);
     lessor_raft::restore(backup, store, LogIndex(1 << 40), |store| store).unwrap();
+    server.arguments.push("--keep-revision".to_owned());
     server.spawn().ready().await;
     assert_history(&server.client, 8).await;
     assert_leases(&server.client, &[b"c\xff"], &[b"b", b"l/7"]).await;

@@ -1,0 +1,175 @@
+//! What one connection may hold in responses that it has not read. HTTP/2 buffers them without a limit.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use hyper::body::{Frame, SizeHint};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::admission::{CLASSES, refuse};
+
+const MAX_UNSENT_BYTES: usize = 128 << 20;
+/// Beyond this much in all connections, only those that have no backlog get large responses.
+const MAX_TOTAL_BYTES: usize = 512 << 20;
+pub(crate) const LARGE_BYTES: usize = 64 << 10;
+/// Writes in flight that return keys. Their responses cannot be refused, so this bounds the excess over the budget.
+const MAX_READING_WRITES: usize = 128;
+/// A connection that has no room for so long, and takes less than one large response, is closed.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Budget {
+    /// The bytes of its requests in flight, by class.
+    pub(crate) received: [AtomicUsize; CLASSES],
+    unsent: AtomicUsize,
+    total: Arc<AtomicUsize>,
+    /// Wraps around.
+    written: AtomicUsize,
+    reading_writes: Semaphore,
+}
+
+/// Counts bytes as unsent until it is dropped.
+pub(crate) struct Charge(Arc<Budget>, usize);
+
+impl Budget {
+    pub(crate) fn new(total: Arc<AtomicUsize>) -> Self {
+        let (received, unsent, written) = Default::default();
+        Self {
+            received,
+            unsent,
+            total,
+            written,
+            reading_writes: Semaphore::new(MAX_READING_WRITES),
+        }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        let unsent = self.unsent.load(Ordering::Relaxed);
+        unsent < LARGE_BYTES
+            || unsent < MAX_UNSENT_BYTES && self.total.load(Ordering::Relaxed) < MAX_TOTAL_BYTES
+    }
+
+    /// Only for a call that has changed nothing yet.
+    pub(crate) fn check_room(&self) -> Result<(), Status> {
+        let why = "this connection has too many unread responses; read them, and retry";
+        if self.has_room() { Ok(()) } else { Err(refuse(Status::unavailable(why))) }
+    }
+
+    /// Decides, before a write is proposed, that its response will be sent.
+    pub(crate) async fn reserve(&self) -> Result<SemaphorePermit<'_>, Status> {
+        let turn = self.reading_writes.acquire().await.expect("it is never closed");
+        self.check_room().map(|()| turn)
+    }
+
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        self.unsent.fetch_add(bytes, Ordering::Relaxed);
+        self.total.fetch_add(bytes, Ordering::Relaxed);
+        Charge(self.clone(), bytes)
+    }
+
+    /// Counts the frames of a body until the connection has written or dropped them.
+    pub(crate) fn track(self: Arc<Self>, body: Body) -> TrackedBody {
+        TrackedBody(body, self)
+    }
+
+    /// Returns the unsent bytes once the connection has stalled.
+    pub(crate) async fn stalled(&self) -> usize {
+        loop {
+            let (had_room, before) = (self.has_room(), self.written.load(Ordering::Relaxed));
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            let written = self.written.load(Ordering::Relaxed).wrapping_sub(before);
+            if !had_room && !self.has_room() && written < LARGE_BYTES {
+                return self.unsent.load(Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.unsent.fetch_sub(self.1, Ordering::Relaxed);
+        self.0.total.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+pub(crate) struct TrackedBody(Body, Arc<Budget>);
+
+pub(crate) struct Unsent(Bytes, Charge);
+
+impl hyper::body::Body for TrackedBody {
+    type Data = Unsent;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Unsent>, Status>>> {
+        let Self(body, budget) = &mut *self;
+        let track = |data: Bytes| {
+            let charge = budget.charge(data.len());
+            Unsent(data, charge)
+        };
+        Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(track))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
+
+impl Buf for Unsent {
+    fn remaining(&self) -> usize {
+        self.0.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        let Self(data, Charge(budget, _)) = self;
+        budget.written.fetch_add(bytes, Ordering::Relaxed);
+        data.advance(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn unread_responses_cost_only_connections_with_a_backlog() {
+        let total = Arc::<AtomicUsize>::default();
+        let [stalled, busy, idle] = [(); 3].map(|()| Arc::new(Budget::new(total.clone())));
+        let _charges = (stalled.charge(MAX_UNSENT_BYTES), busy.charge(LARGE_BYTES));
+        assert!(!stalled.has_room() && busy.has_room());
+        let more = stalled.charge(MAX_TOTAL_BYTES);
+        assert!(!busy.has_room() && idle.has_room());
+        drop(more);
+        assert!(busy.has_room());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reader_is_not_stalled() {
+        let budget = Arc::new(Budget::new(Arc::default()));
+        let mut unsent = Unsent(vec![0; 9 * LARGE_BYTES].into(), budget.charge(MAX_UNSENT_BYTES));
+        let mut stalled = std::pin::pin!(budget.stalled());
+        while unsent.has_remaining() {
+            assert_eq!(stalled.as_mut().now_or_never(), None);
+            unsent.advance(LARGE_BYTES);
+            tokio::time::sleep(STALL_TIMEOUT).await;
+        }
+        assert_eq!(stalled.await, MAX_UNSENT_BYTES);
+    }
+}

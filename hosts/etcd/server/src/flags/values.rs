@@ -1,0 +1,105 @@
+//! The values of flags, in the forms that Go accepts.
+
+use std::fmt;
+use std::net::{IpAddr, ToSocketAddrs as _};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
+
+use tracing::Level;
+
+/// `http://host:port` or `https://host:port`.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Url {
+    pub(crate) is_tls: bool,
+    /// Host and port.
+    pub(crate) address: String,
+    host: String,
+}
+
+impl Url {
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.ip().is_some_and(|ip| ip.is_loopback())
+    }
+
+    pub(crate) fn is_wildcard(&self) -> bool {
+        self.ip().is_some_and(|ip| ip.is_unspecified())
+    }
+
+    /// Whether both name one port of one host, perhaps by different names. This may block.
+    pub(crate) fn resolves_like(&self, other: &Self) -> bool {
+        let resolve =
+            |url: &Self| Vec::from_iter(url.address.to_socket_addrs().into_iter().flatten());
+        self == other
+            || self.is_tls == other.is_tls
+                && resolve(self).iter().any(|it| resolve(other).contains(it))
+    }
+
+    fn ip(&self) -> Option<IpAddr> {
+        self.host.trim_start_matches('[').trim_end_matches(']').parse().ok()
+    }
+}
+
+impl FromStr for Url {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let invalid = "expected a URL of the form http://HOST:PORT or https://HOST:PORT";
+        let uri: http::Uri = text.trim().parse().map_err(|_| invalid)?;
+        match (
+            uri.scheme_str(),
+            uri.host(),
+            uri.port_u16(),
+            uri.path_and_query().map(http::uri::PathAndQuery::as_str),
+        ) {
+            (Some(scheme @ ("http" | "https")), Some(host), Some(port), Some("/"))
+                if !host.is_empty() =>
+            {
+                Ok(Self {
+                    is_tls: scheme == "https",
+                    address: format!("{host}:{port}"),
+                    host: host.to_owned(),
+                })
+            }
+            _ => Err(invalid),
+        }
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
+    }
+}
+
+pub(super) fn member(text: &str) -> Result<(String, Url), &'static str> {
+    let (name, url) = text.split_once('=').ok_or("expected NAME=URL")?;
+    Ok((name.trim().to_owned(), url.parse()?))
+}
+
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(&text.replace('µ', "u"))
+        .map_err(|error| format!("{error}; expected a time such as 500ms, 1.5s or 1h30m"))
+}
+
+/// Decimal or with `0x`, and with any underscores.
+pub(super) fn number<T: TryFrom<u64>>(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| {
+        let text = text.replace('_', "");
+        let number =
+            text.strip_prefix("0x").map_or(text.parse(), |hex| u64::from_str_radix(hex, 16));
+        let number = number.ok().filter(|number| range.contains(number));
+        number.and_then(|number| number.try_into().ok()).ok_or_else(|| {
+            format!("expected a whole number from {} to {}", range.start(), range.end())
+        })
+    }
+}
+
+pub(super) fn level(text: &str) -> Result<Level, &'static str> {
+    match text {
+        "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
+        text => text.parse().map_err(|_| "expected debug, info, warn or error"),
+    }
+}

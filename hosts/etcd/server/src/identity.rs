@@ -1,0 +1,165 @@
+//! Which ID this member has. A name has its [`member_id`] until that is retired. A later ID is kept in a file.
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lessor::MemberId;
+use lessor_raft::{Admin, Refusal, Roster, is_replacement_id};
+use tracing::{info, warn};
+
+use crate::Failure;
+use crate::config::Config;
+
+/// Format 1 is one line: `1`, the ID and the name, with spaces between them.
+const FILE: &str = "member-id";
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Replaces the IDs in the configuration, which come from names, by the actual ones.
+pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
+    let (first, path) = (config.raft.member, config.directory().join(FILE));
+    let failed = |error: io::Error| format!("{}: {error}", path.display());
+    let id = if config.raft.path.exists() {
+        match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => first,
+            text => parse(&text.map_err(failed)?, &config.own.name)
+                .map_err(io::Error::other)
+                .map_err(failed)?,
+        }
+    } else {
+        let id = discover(config).await?;
+        save(config, Some(id).filter(|id| *id != first)).map_err(failed)?;
+        id
+    };
+    if id != first {
+        let address = config.raft.members.remove(&first).expect("the list has this member");
+        config.raft.members.insert(id, address);
+        config.raft.joins = config.raft.members.len() > 1;
+        (config.raft.member, config.node.member, config.own.id) = (id, id, id.0);
+    }
+    Ok(())
+}
+
+/// Fails if a majority of the members have another token.
+pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), Failure> {
+    let raft = &config.raft;
+    let voters = roster.members.iter().filter(|entry| entry.votes);
+    let mut addresses =
+        Vec::from_iter(voters.map(|it| it.address.as_ref().or(raft.members.get(&it.member))));
+    if addresses.is_empty() {
+        addresses.extend(raft.members.values().map(Some));
+    }
+    // The token is checked before the ID, also by earlier releases.
+    let ask = |address| lessor_raft::status(&raft.security, &raft.group, MemberId(0), address);
+    let asked = join_all(addresses.iter().flatten().map(|address| ask(address))).await;
+    let refusals =
+        Vec::from_iter(asked.iter().filter_map(|result| other_token(result.as_ref().err()?)));
+    if 2 * refusals.len() > addresses.len() { Err(wrong_token(refusals[0])) } else { Ok(()) }
+}
+
+/// Asks the other members what they know of this one, whose data directory is empty.
+async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
+    let raft = &mut config.raft;
+    let (first, mut others) = (raft.member, raft.members.clone());
+    let address = others.remove(&first).expect("the list has this member");
+    let mut has_warned = false;
+    let roster = loop {
+        let ask = async |address: &String| {
+            let roster = Admin::roster_at(&raft.security, &raft.group, address);
+            tokio::time::timeout(ASK_TIMEOUT, roster).await?
+        };
+        let results = join_all(others.values().map(ask)).await;
+        let rosters = results.iter().flatten().filter(|roster| !roster.members.is_empty());
+        if let Some(newest) = rosters.max_by_key(|roster| roster.committed) {
+            break newest.clone();
+        }
+        let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+        let is_older_release =
+            errors.iter().filter_map(|it| Refusal::of(it)).any(Refusal::is_other_protocol);
+        if !raft.joins || others.is_empty() || is_older_release {
+            return Ok(first);
+        }
+        if let Some(refusal) = errors.iter().find_map(|error| other_token(error)) {
+            return Err(wrong_token(refusal));
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            let errors = Vec::from_iter(errors.iter().map(ToString::to_string)).join("; ");
+            warn!(errors, "no member of --initial-cluster responds; waiting for one");
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    };
+    let id = choose(&roster, first, &address).map_err(|lost| {
+        let name = &config.own.name;
+        format!(
+            "member {name:?} (ID {lost}, in hexadecimal {:x}) has lost its store, and must not vote again; remove \
+            it with `lessor-raft member remove` or `etcdctl member remove`, then start it and add it again",
+            lost.0
+        )
+    })?;
+    if roster.get(id).is_none() && id != first {
+        info!(
+            id = id.0,
+            "this name's earlier ID is retired; waiting for `member add` under a new one"
+        );
+    }
+    Ok(id)
+}
+
+/// The ID for an empty store, or that of the member whose store is lost.
+fn choose(roster: &Roster, first: MemberId, address: &str) -> Result<MemberId, MemberId> {
+    let added = || roster.at(address).filter(|entry| is_replacement_id(entry.member));
+    match roster.get(first).or_else(added) {
+        Some(entry) if entry.has_store => Err(entry.member),
+        Some(entry) => Ok(entry.member),
+        None if roster.retired.contains(&first) => Ok(roster.replacement_id(address)),
+        None => Ok(first),
+    }
+}
+
+fn other_token(error: &io::Error) -> Option<&Refusal> {
+    Refusal::of(error).filter(|refusal| refusal.is_other_group())
+}
+
+fn wrong_token(refusal: &Refusal) -> Failure {
+    Failure::flags(format!(
+        "the cluster has another token, and its members reply: {refusal}; correct --initial-cluster-token"
+    ))
+}
+
+fn parse(text: &str, name: &str) -> Result<MemberId, String> {
+    let fields = text.strip_prefix("1 ").and_then(|rest| rest.strip_suffix('\n')?.split_once(' '));
+    match fields.and_then(|(id, stored)| Some((id.parse().ok()?, stored))) {
+        Some((id, stored)) if stored == name => Ok(MemberId(id)),
+        Some((_, stored)) => Err(format!("the store is that of {stored:?}, not {name:?}; check --name and --data-dir")),
+        None => Err("expected `1 ID NAME`; write that with the ID from the member list, or run a newer release".to_owned()),
+    }
+}
+
+/// It is durable before the store exists, and without a store it does not count.
+fn save(config: &Config, id: Option<MemberId>) -> io::Result<()> {
+    let path = config.directory().join(FILE);
+    match id {
+        Some(id) => {
+            let mut file = std::fs::File::create(path)?;
+            writeln!(file, "1 {id} {}", config.own.name)?;
+            file.sync_all()?;
+        }
+        None if path.exists() => std::fs::remove_file(path)?,
+        None => return Ok(()),
+    }
+    crate::data_dir::sync(config.directory())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_format_1_is_read() {
+        let text = include_str!("../tests/fixtures/member-id-1");
+        assert_eq!(parse(text, "lessor 1"), Ok(MemberId(4_611_686_018_427_387_911)));
+        assert!(parse(text, "lessor").unwrap_err().contains("\"lessor 1\""));
+        assert!(parse("2 7 a\n", "a").unwrap_err().contains("newer release"));
+    }
+}

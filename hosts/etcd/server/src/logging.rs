@@ -1,0 +1,76 @@
+//! Where the log goes, and what is added to it.
+
+use std::fs::File;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber, warn};
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
+use tracing_subscriber::layer::{Context, SubscriberExt as _};
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Layer, fmt};
+
+pub(crate) fn install(level: Level, outputs: &[String]) -> Result<(), String> {
+    let writers = outputs.iter().map(|output| writer(output)).collect::<Result<Vec<_>, _>>()?;
+    let writer = writers.into_iter().reduce(|all, next| BoxMakeWriter::new(all.and(next)));
+    let text = fmt::layer()
+        .with_writer(writer.expect("it has a default"))
+        .with_target(false)
+        .with_ansi(false);
+    tracing_subscriber::registry()
+        .with(text.with_filter(LevelFilter::from_level(level)))
+        .with(BadAuthority.with_filter(Targets::new().with_target("h2::server", Level::DEBUG)))
+        .init();
+    Ok(())
+}
+
+fn writer(output: &str) -> Result<BoxMakeWriter, String> {
+    Ok(match output {
+        // Under systemd, standard error is the journal.
+        "stderr" | "default" | "systemd/journal" => BoxMakeWriter::new(std::io::stderr),
+        "stdout" => BoxMakeWriter::new(std::io::stdout),
+        path => BoxMakeWriter::new(File::options().append(true).create(true).open(path).map_err(
+            |error| {
+                format!("--log-outputs: cannot open {path}: {error}; name another file, or stderr")
+            },
+        )?),
+    })
+}
+
+/// Thins out a warning that clients cause in a loop: the first 16 pass, and then every power of two.
+pub(crate) struct Backoff(AtomicU64);
+
+impl Backoff {
+    pub(crate) const fn new() -> Self {
+        Self(AtomicU64::new(0))
+    }
+
+    /// The number of this occurrence, if it is to be logged.
+    pub(crate) fn count(&self) -> Option<u64> {
+        let count = self.0.fetch_add(1, Ordering::Relaxed) + 1;
+        (count <= 16 || count.is_power_of_two()).then_some(count)
+    }
+}
+
+/// h2 resets a call whose `:authority` is not a host and port before any handler sees it. It has no setting for that,
+/// and tells only its debug log.
+struct BadAuthority;
+
+impl<S: Subscriber> Layer<S> for BadAuthority {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        static RESETS: Backoff = Backoff::new();
+        event.record(&mut |_: &Field, message: &dyn std::fmt::Debug| {
+            let cause = format!("{message:?}");
+            if cause.contains("malformed authority")
+                && let Some(resets) = RESETS.count()
+            {
+                // In a task, because tracing does not support an event within an event.
+                tokio::spawn(async move { warn!(cause, resets, "{REMEDY}") });
+            }
+        });
+    }
+}
+
+const REMEDY: &str = "reset a call whose :authority is not HOST:PORT; in the client, set the channel option \
+    grpc.default_authority, give it one endpoint, or upgrade etcd's Go client to 3.5.1 or later";

@@ -1,0 +1,200 @@
+//! One call, from its admission to its last response: limits, deadline and the conditions that end a stream.
+
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use futures_util::future::ready;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use http::{HeaderMap, Request};
+use http_body_util::{BodyStream, StreamBody};
+use hyper::body::Incoming;
+use lessor_etcd::Error;
+use tokio::time::sleep;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::methods::{Method, Shape};
+use super::statistics::Observed;
+use super::{Requests, Responses, status};
+use crate::admission::{Class, Permit};
+use crate::budget::Budget;
+use crate::engine::Engine;
+use crate::service::Service;
+
+/// A message may exceed the limit for writes by this, as in etcd, so that it gets the error that clients know.
+const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
+/// For each message of a request stream, which the limit on bytes in flight does not count.
+const MAX_STREAMED_BYTES: usize = 64 << 10;
+/// How often a stream checks whether its connection has room again.
+const BACKPRESSURE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a handler works with.
+#[derive(Clone)]
+pub(super) struct Context {
+    pub(super) service: Arc<Service>,
+    pub(super) engine: Arc<Engine>,
+    pub(super) budget: Arc<Budget>,
+}
+
+/// An admitted call.
+#[derive(Clone)]
+pub(super) struct Call {
+    service: Arc<Service>,
+    budget: Arc<Budget>,
+    method: &'static Method,
+    requires_leader: bool,
+    timeout: Option<Duration>,
+    permit: Arc<Permit>,
+}
+
+impl Call {
+    pub(super) fn admit(
+        service: Arc<Service>,
+        budget: Arc<Budget>,
+        method: &'static Method,
+        request: Request<Incoming>,
+    ) -> Result<(Self, Request<Body>), Status> {
+        let requires_leader = ["hasleader", "grpc-metadata-hasleader"]
+            .iter()
+            .any(|name| request.headers().get(*name).is_some_and(|value| value == "true"));
+        let permit = if requires_leader && service.status().leader.is_none() {
+            Err(status(Error::NoLeader))
+        } else {
+            service.admission.admit(method.class, &budget)
+        };
+        let permit =
+            Arc::new(permit.inspect_err(|status| Observed::start(method).end(status.code()))?);
+        let (charged, timeout) = (
+            (method.shape != Shape::Bidirectional).then(|| permit.clone()),
+            timeout(request.headers()),
+        );
+        let request = request.map(|body| {
+            Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
+                let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
+                if let (Some(permit), Some(data)) = (&charged, frame.data_ref()) {
+                    permit.charge(data.len())?;
+                }
+                Ok::<_, Status>(frame)
+            })))
+        });
+        Ok((Self { service, budget, method, requires_leader, timeout, permit }, request))
+    }
+
+    pub(super) fn max_message_bytes(&self) -> usize {
+        match self.method.shape {
+            Shape::Bidirectional => MAX_STREAMED_BYTES,
+            Shape::Unary | Shape::ServerStream => {
+                self.service.config.node.limits.request_bytes + MESSAGE_OVERHEAD_BYTES
+            }
+        }
+    }
+
+    pub(super) async fn run(self, requests: Requests) -> Result<Responses, Status> {
+        let (mut observed, timeout) = (Observed::start(self.method), self.timeout);
+        let is_unary = self.method.shape == Shape::Unary;
+        let responses = self.start(Observed::requests(requests));
+        let responses = match timeout {
+            None => responses.await,
+            Some(timeout) if is_unary => {
+                tokio::time::timeout(timeout, responses).await.unwrap_or_else(|_| Err(expired()))
+            }
+            Some(timeout) => or_fail(responses, sleep(timeout).map(|()| expired())).await,
+        };
+        let responses = responses.inspect_err(|status| observed.end(status.code()))?;
+        Ok(observed.responses(responses))
+    }
+
+    async fn start(self, requests: Requests) -> Result<Responses, Status> {
+        let Self { service, budget, method, requires_leader, permit, .. } = self;
+        let gate =
+            if method.class == Class::Admin { None } else { Some(service.gate.read().await) };
+        let context =
+            Context { service: service.clone(), engine: service.engine(), budget: budget.clone() };
+        let call = (method.call)(context.clone(), requests);
+        let mut responses = if matches!(method.class, Class::Waiting | Class::KeepAlive) {
+            drop(gate);
+            let needs_replica = method.class == Class::Waiting;
+            let unfit = async move {
+                status(context.service.unfit(&context.engine, requires_leader, needs_replica).await)
+            };
+            or_fail(call, unfit).await?
+        } else {
+            call.await?
+        };
+        if method.shape == Shape::Unary {
+            // From here on it counts for its connection alone, which may never take it.
+            let response = responses.try_next().await?.unwrap_or_default();
+            let charge = budget.charge(response.len());
+            return Ok(stream::iter([(response, charge)])
+                .map(|(response, _)| Ok(response))
+                .boxed());
+        }
+        let responses = responses.inspect(move |_| _ = &permit).boxed();
+        Ok(if method.class == Class::KeepAlive {
+            responses
+        } else {
+            with_backpressure(responses, budget)
+        })
+    }
+}
+
+/// Fails a call, or ends its responses with the error, if that comes before their own end.
+async fn or_fail(
+    call: impl Future<Output = Result<Responses, Status>>,
+    failed: impl Future<Output = Status> + Send + 'static,
+) -> Result<Responses, Status> {
+    let mut failed = failed.boxed();
+    tokio::select! {
+        biased;
+        responses = call => Ok(until(responses?, failed)),
+        status = &mut failed => Err(status),
+    }
+}
+
+/// Ends the responses with an error, if that comes before their own end.
+pub(super) fn until(
+    responses: Responses,
+    failed: impl Future<Output = Status> + Send + 'static,
+) -> Responses {
+    let responses = responses.map(Some).chain(stream::iter([None]));
+    // They take turns, so the response of a unary call comes first, and a busy stream still ends.
+    stream::select(responses, failed.map(|status| Some(Err(status))).into_stream())
+        .scan((), |(), response| ready(response))
+        .boxed()
+}
+
+/// Builds no response while the connection has no room for it.
+fn with_backpressure(mut responses: Responses, budget: Arc<Budget>) -> Responses {
+    let mut pause = None;
+    stream::poll_fn(move |cx| -> Poll<_> {
+        while !budget.has_room() {
+            ready!(
+                pause.get_or_insert_with(|| Box::pin(sleep(BACKPRESSURE_INTERVAL))).poll_unpin(cx)
+            );
+            pause = None;
+        }
+        responses.poll_next_unpin(cx)
+    })
+    .boxed()
+}
+
+fn expired() -> Status {
+    Status::deadline_exceeded("context deadline exceeded")
+}
+
+/// The header `grpc-timeout`. A malformed one is ignored.
+fn timeout(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3_600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    Some(unit * number.parse().ok()?)
+}

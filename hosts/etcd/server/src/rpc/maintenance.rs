@@ -1,0 +1,178 @@
+//! The calls that report on this member, or work on its store.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::time::Duration;
+
+use futures_util::{Stream, stream};
+use lessor_etcd::Error;
+use lessor_etcd::proto::etcdserverpb::alarm_request::AlarmAction;
+use lessor_etcd::proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusRequest, AuthStatusResponse,
+    AuthenticateRequest, AuthenticateResponse, DefragmentRequest, DefragmentResponse,
+    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
+};
+use lessor_etcd::proto::health::health_check_response::ServingStatus;
+use lessor_etcd::proto::health::{HealthCheckRequest, HealthCheckResponse};
+use lessor_raft::MemberState;
+use ring::digest::{self, SHA256};
+use tokio::sync::oneshot;
+use tonic::Status;
+use tracing::info;
+
+use super::call::Context;
+use super::status;
+use crate::blocking;
+use crate::data_dir::SNAPSHOT_PREFIX;
+use crate::service::ETCD_VERSION;
+
+const SNAPSHOT_CHUNK_BYTES: u64 = 256 << 10;
+const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Context {
+    pub(super) async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Status> {
+        let usage = self.engine.node.usage().await.map_err(status)?;
+        let status = self.service.status();
+        let errors = [(status.leader.is_none(), Error::NoLeader), (usage.is_full, Error::NoSpace)];
+        let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        Ok(StatusResponse {
+            header: self.engine.node.header(),
+            version: ETCD_VERSION.to_owned(),
+            db_size: signed(self.service.file_bytes().await),
+            db_size_in_use: signed(usage.bytes),
+            leader: status.leader.map_or(0, |leader| leader.0),
+            raft_index: status.committed.0,
+            raft_term: status.term.0,
+            raft_applied_index: status.applied.0,
+            errors: errors
+                .iter()
+                .filter(|(applies, _)| *applies)
+                .map(|(_, error)| error.to_string())
+                .collect(),
+            is_learner: status.state == Some(MemberState::Learner),
+        })
+    }
+
+    pub(super) async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+        if request.action != i32::from(AlarmAction::Get) {
+            return Err(Status::unimplemented(
+                "lessor-server does not implement changes of alarms; NOSPACE ends by itself when keys are deleted",
+            ));
+        }
+        let node = &self.engine.node;
+        node.sync().await.map_err(status)?;
+        let alarm =
+            AlarmMember { member_id: self.service.config.own.id, alarm: AlarmType::Nospace.into() };
+        let alarms = Vec::from_iter(node.usage().await.map_err(status)?.is_full.then_some(alarm));
+        Ok(AlarmResponse { header: node.header(), alarms })
+    }
+
+    pub(super) async fn defragment(
+        &self,
+        _: DefragmentRequest,
+    ) -> Result<DefragmentResponse, Status> {
+        self.require_admin()?;
+        let (reply, result) = oneshot::channel();
+        let _ = self.service.defragmentations.send(reply);
+        result.await.map_err(|_| status(Error::Stopped))?.map_err(Status::internal)?;
+        Ok(DefragmentResponse { header: self.service.engine().node.header() })
+    }
+
+    /// A verified backup, and then its SHA-256, which etcd's client requires.
+    pub(super) async fn snapshot(
+        &self,
+        _: SnapshotRequest,
+    ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + use<>, Status> {
+        self.require_admin()?;
+        let failed =
+            |error: io::Error| Status::internal(format!("cannot take a snapshot: {error}"));
+        let (_gate, roster) = (self.service.gate.read().await, self.roster().await?);
+        // Without a quorum, what this member has is the best that there is.
+        if roster.leader.is_some() {
+            self.engine.node.sync().await.map_err(status)?;
+        }
+        let own = self.admin(&roster, roster.member);
+        let own =
+            own.ok_or_else(|| Status::unavailable("this member has not joined its cluster yet"))?;
+        let parent = self.service.config.directory().to_owned();
+        let create = move || tempfile::Builder::new().prefix(SNAPSHOT_PREFIX).tempdir_in(parent);
+        let directory = blocking(create).await.map_err(failed)?;
+        let path = directory.path().join("backup");
+        let index = own.backup(&path).await.map_err(io::Error::other).map_err(failed)?;
+        info!(index = index.0, "sending a snapshot to a client");
+        let file = File::open(path).map_err(failed)?;
+        let left = file.metadata().map_err(failed)?.len();
+        let state = Some((file, directory, digest::Context::new(&SHA256), left));
+        let header = self.engine.node.header();
+        Ok(stream::try_unfold(state, move |state| {
+            blocking(move || {
+                let Some((file, directory, mut hash, left)) = state else { return Ok(None) };
+                let mut blob = Vec::new();
+                let read =
+                    (&file).take(SNAPSHOT_CHUNK_BYTES).read_to_end(&mut blob).map_err(failed)?;
+                hash.update(&blob);
+                let remaining_bytes = left - read as u64;
+                let (blob, state) = match read {
+                    0 => (hash.finish().as_ref().to_vec(), None),
+                    _ => (blob, Some((file, directory, hash, remaining_bytes))),
+                };
+                Ok(Some((SnapshotResponse { header, remaining_bytes, blob }, state)))
+            })
+        }))
+    }
+
+    pub(super) async fn auth_status(
+        &self,
+        _: AuthStatusRequest,
+    ) -> Result<AuthStatusResponse, Status> {
+        Ok(AuthStatusResponse {
+            header: self.engine.node.header(),
+            enabled: false,
+            auth_revision: 1,
+        })
+    }
+
+    /// On this error, a client with credentials goes on without them.
+    pub(super) async fn authenticate(
+        &self,
+        _: AuthenticateRequest,
+    ) -> Result<AuthenticateResponse, Status> {
+        Err(Status::failed_precondition("etcdserver: authentication is not enabled"))
+    }
+
+    pub(super) async fn check_health(
+        &self,
+        request: HealthCheckRequest,
+    ) -> Result<HealthCheckResponse, Status> {
+        let status = self.serving_status(&request);
+        if status == ServingStatus::ServiceUnknown {
+            return Err(Status::not_found("unknown service; ask for \"\" or \"readiness\""));
+        }
+        Ok(HealthCheckResponse { status: status.into() })
+    }
+
+    pub(super) async fn watch_health(
+        &self,
+        request: HealthCheckRequest,
+    ) -> Result<impl Stream<Item = Result<HealthCheckResponse, Status>> + use<>, Status> {
+        Ok(stream::unfold((self.clone(), request, None), |(context, request, last)| async move {
+            while last == Some(context.serving_status(&request)) {
+                tokio::time::sleep(HEALTH_INTERVAL).await;
+            }
+            let status = context.serving_status(&request);
+            Some((
+                Ok(HealthCheckResponse { status: status.into() }),
+                (context, request, Some(status)),
+            ))
+        }))
+    }
+
+    /// As in etcd, the server as a whole is serving even without a leader.
+    fn serving_status(&self, request: &HealthCheckRequest) -> ServingStatus {
+        match (&*request.service, self.service.health()) {
+            ("", Err(Error::Stopped)) | ("readiness", Err(_)) => ServingStatus::NotServing,
+            ("" | "readiness", _) => ServingStatus::Serving,
+            _ => ServingStatus::ServiceUnknown,
+        }
+    }
+}
