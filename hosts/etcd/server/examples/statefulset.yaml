@@ -1,7 +1,16 @@
-# Three members with mutual TLS. Build an image that has lessor-server, and create the secrets lessor-client-tls and
-# lessor-peer-tls, each with ca.crt, tls.crt and tls.key. Give them different authorities: a peer has full access to
-# the log. The certificates name lessor-0.lessor, lessor-1.lessor and lessor-2.lessor.
-# A pod whose volume is lost fails on every start; replace that member under a new name.
+# Three members with mutual TLS. Build the image from the Dockerfile beside this file, and create the secrets
+# lessor-client-tls and lessor-peer-tls, each with ca.crt, tls.crt and tls.key. Give them different authorities: a peer
+# has full access to the log. Both certificates name lessor-0.lessor, lessor-1.lessor and lessor-2.lessor, and that for
+# clients also lessor-client. Renewed secrets take effect without a restart.
+#
+# A pod whose volume is lost exits until its member is removed, and then waits to be added. For lessor-1:
+#   admin() {
+#     kubectl exec lessor-0 -- lessor-raft "$@" lessor-0=lessor-0.lessor:2380 lessor-1=lessor-1.lessor:2380 \
+#       lessor-2=lessor-2.lessor:2380 --authorities /tls/peer/ca.crt --certificate /tls/peer/tls.crt --key /tls/peer/tls.key
+#   }
+#   admin member remove lessor-1
+#   kubectl delete pod lessor-1     # skips the restart delay; wait until it logs "member started"
+#   admin member add lessor-1
 apiVersion: v1
 kind: Service
 metadata: { name: lessor }
@@ -10,6 +19,13 @@ spec:
   publishNotReadyAddresses: true # members must reach each other before any is ready
   selector: { app: lessor }
   ports: [{ name: clients, port: 2379 }, { name: peers, port: 2380 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: lessor-client } # only ready members
+spec:
+  selector: { app: lessor }
+  ports: [{ name: clients, port: 2379 }]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -22,6 +38,7 @@ spec:
   template:
     metadata: { labels: { app: lessor } }
     spec:
+      securityContext: { runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch }
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -45,8 +62,10 @@ spec:
             - --peer-trusted-ca-file=/tls/peer/ca.crt
           env:
             - { name: ETCD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+          # Opening a large store verifies all of it.
+          startupProbe: { httpGet: { path: /livez, port: 2381 }, periodSeconds: 5, failureThreshold: 120 }
           readinessProbe: { httpGet: { path: /health, port: 2381 } }
-          livenessProbe: { httpGet: { path: /version, port: 2381 }, initialDelaySeconds: 60 }
+          livenessProbe: { httpGet: { path: /livez, port: 2381 }, timeoutSeconds: 5 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/lessor }
             - { name: client-tls, mountPath: /tls/client, readOnly: true }
