@@ -33,7 +33,8 @@ struct Mailbox {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Edge {
-    Key(Key),
+    /// At a key, or right after it.
+    Key(Key, bool),
     End,
 }
 
@@ -66,7 +67,7 @@ impl Subscriptions {
             if index.ranges.max_interval_end().is_none() {
                 break;
             }
-            let point = Edge::Key(key.clone())..after(key);
+            let point = Edge::Key(key.clone(), false)..Edge::Key(key.clone(), true);
             let hit = Vec::from_iter(index.ranges.iter_overlaps(&point).map(|(it, _)| it.clone()));
             for (id, token) in hit.iter().filter_map(|range| index.ranges.remove(range)).flatten() {
                 let mailbox = index.mailboxes.get_mut(&id).expect("a drop unsubscribes");
@@ -98,11 +99,12 @@ impl Subscriber {
     /// revision already, which the caller must read first.
     pub(crate) fn subscribe(&mut self, token: i64, range: KeyRange<'_>, seen: i64) -> bool {
         let end = match range.bounds().1 {
-            Bound::Included(key) => after(key),
-            Bound::Excluded(end) => Edge::Key(end.into()),
+            Bound::Included(key) => Edge::Key(key.into(), true),
+            Bound::Excluded(end) => Edge::Key(end.into(), false),
             Bound::Unbounded => Edge::End,
         };
-        let (range, mut index) = (Edge::Key(range.key.into())..end, self.subscriptions.lock());
+        let (range, mut index) =
+            (Edge::Key(range.key.into(), false)..end, self.subscriptions.lock());
         if index.revision != seen {
             return false;
         }
@@ -153,11 +155,6 @@ impl Index {
             self.ranges.remove(range);
         }
     }
-}
-
-/// The smallest key above this one.
-fn after(key: &[u8]) -> Edge {
-    Edge::Key(key.iter().copied().chain([0]).collect())
 }
 
 #[cfg(test)]

@@ -2,8 +2,6 @@
 //! that a watch from before the compaction has missed nothing.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use super::KeyRange;
 use crate::proto::store::{Erased as Record, erased::Span};
@@ -13,76 +11,59 @@ const MAX_SPANS: usize = 1_024;
 /// Keys that begin with the same so many bytes count as one.
 const MAX_KEY_BYTES: usize = 128;
 
-pub(super) struct Erased {
-    /// Nothing is known about the revisions before it.
-    floor: i64,
-    /// Disjoint. By its last key, each has its first key and the newest erased revision.
-    spans: BTreeMap<Vec<u8>, (Vec<u8>, i64)>,
-}
+pub(super) struct Erased(pub(super) Record);
 
 impl Erased {
+    /// Nothing is known about the revisions before `floor`.
     pub(super) fn new(floor: i64) -> Self {
-        Self { floor, spans: BTreeMap::new() }
+        Self(Record { floor, spans: Vec::new() })
     }
 
-    pub(super) fn floor(&self) -> i64 {
-        self.floor
-    }
-
-    pub(super) fn insert(&mut self, key: &[u8], revision: i64) {
-        let key = shorten(key);
-        match self.spans.range_mut::<[u8], _>((Bound::Included(key), Bound::Unbounded)).next() {
-            Some((_, (first, newest))) if **first <= *key => *newest = revision.max(*newest),
-            _ => drop(self.spans.insert(key.to_vec(), (key.to_vec(), revision))),
+    /// Takes keys with the last revision that was erased of each. The spans stay sorted and disjoint.
+    pub(super) fn extend(&mut self, keys: Vec<(&[u8], i64)>) {
+        let known = self.0.spans.iter().map(|span| (&*span.first, &*span.last, span.revision));
+        let new = keys.into_iter().map(|(key, revision)| (shorten(key), shorten(key), revision));
+        let mut spans = Vec::from_iter(known.chain(new));
+        spans.sort_by_key(|(first, ..)| *first);
+        spans.dedup_by(|next, span| next.0 <= span.1 && join(span, *next));
+        if spans.len() > MAX_SPANS {
+            // Close the gaps with the longest common prefix, where a watched prefix is least likely.
+            let common = spans.windows(2).map(|pair| common_prefix(pair[0].1, pair[1].0));
+            let mut gaps = Vec::from_iter(common.map(Reverse).zip(0..));
+            let (closed, ..) = gaps.select_nth_unstable(spans.len() - MAX_SPANS);
+            let mut is_closed = vec![false; spans.len()];
+            closed.iter().for_each(|(_, gap)| is_closed[*gap] = true);
+            let mut is_closed = is_closed.into_iter();
+            spans.dedup_by(|next, span| is_closed.next() == Some(true) && join(span, *next));
         }
-        if self.spans.len() > MAX_SPANS {
-            self.merge();
-        }
+        let own = |(first, last, revision): Borrowed<'_>| Span {
+            first: first.into(),
+            last: last.into(),
+            revision,
+        };
+        self.0.spans = spans.iter().copied().map(own).collect();
     }
 
     /// Whether a change in the range, from this revision on, may have been erased.
     pub(super) fn overlaps(&self, range: KeyRange<'_>, revision: i64) -> bool {
-        let from = (Bound::Included(shorten(range.key)), Bound::Unbounded);
-        let spans = self.spans.range::<[u8], _>(from).map(|(_, span)| span);
-        spans
-            .take_while(|(first, _)| **first <= *range.key || range.contains(first))
-            .any(|(_, newest)| *newest >= revision)
+        let spans = &self.0.spans;
+        let later = spans[spans.partition_point(|span| *span.last < *shorten(range.key))..].iter();
+        let mut inside =
+            later.take_while(|span| *span.first <= *range.key || range.contains(&span.first));
+        inside.any(|span| span.revision >= revision)
     }
+}
 
-    /// Closes a quarter of the gaps: those with the longest common prefix, where a watched prefix is least likely.
-    fn merge(&mut self) {
-        let neighbours = self.spans.keys().zip(self.spans.values().skip(1));
-        let common = neighbours.map(|(last, (first, _))| {
-            last.iter().zip(first).take_while(|(one, other)| one == other).count()
-        });
-        let mut gaps = Vec::from_iter(common.zip(0..));
-        gaps.sort_by_key(|(common, _)| Reverse(*common));
-        let mut is_closed = vec![false; self.spans.len()];
-        gaps[..MAX_SPANS / 4].iter().for_each(|(_, gap)| is_closed[*gap] = true);
-        let (mut open, mut merged) = (None, Vec::new());
-        for ((last, (first, newest)), is_closed) in
-            std::mem::take(&mut self.spans).into_iter().zip(is_closed)
-        {
-            let (first, before) = open.take().unwrap_or((first, newest));
-            let span = (first, newest.max(before));
-            if is_closed { open = Some(span) } else { merged.push((last, span)) }
-        }
-        self.spans = merged.into_iter().collect();
-    }
+type Borrowed<'a> = (&'a [u8], &'a [u8], i64);
 
-    pub(super) fn to_record(&self) -> Record {
-        let span = |(last, (first, revision)): (&Vec<u8>, &(Vec<u8>, i64))| Span {
-            first: first.clone(),
-            last: last.clone(),
-            revision: *revision,
-        };
-        Record { floor: self.floor, spans: self.spans.iter().map(span).collect() }
-    }
+/// Returns true, for `dedup_by`.
+fn join<'a>(span: &mut Borrowed<'a>, (_, last, revision): Borrowed<'a>) -> bool {
+    *span = (span.0, last.max(span.1), revision.max(span.2));
+    true
+}
 
-    pub(super) fn from_record(Record { floor, spans }: Record) -> Self {
-        let spans = spans.into_iter().map(|span| (span.last, (span.first, span.revision)));
-        Self { floor, spans: spans.collect() }
-    }
+fn common_prefix(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
 fn shorten(key: &[u8]) -> &[u8] {
@@ -101,9 +82,11 @@ mod tests {
             format!("{prefix}{:x}", revision.wrapping_mul(0x2545_f491_4f6c_dd1d)).into_bytes()
         };
         let mut erased = Erased::new(-1);
-        (1..20_000).for_each(|revision| erased.insert(&key(revision), revision));
-        let erased = Erased::from_record(erased.to_record());
-        assert!(erased.spans.len() <= MAX_SPANS);
+        let keys = Vec::from_iter((1..20_000).map(|revision| (key(revision), revision)));
+        for batch in keys.chunks(700) {
+            erased.extend(batch.iter().map(|(key, revision)| (&**key, *revision)).collect());
+        }
+        assert_eq!(erased.0.spans.len(), MAX_SPANS);
         assert!((1..20_000).all(|at| erased.overlaps(KeyRange::new(&key(at), b""), at)));
         assert!(erased.overlaps(KeyRange::new(b"/", b"\0"), 19_999));
         assert!(!erased.overlaps(KeyRange::new(b"/", b"\0"), 20_000));

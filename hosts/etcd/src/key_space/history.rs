@@ -1,5 +1,6 @@
 //! Every retained version of every key, indexed by key, by revision and by lease.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -88,6 +89,30 @@ impl Totals {
 /// members must agree on it.
 const VERSION_OVERHEAD: u64 = 256;
 
+/// A change in the order of revisions. It has what a compaction needs to know without a lookup of the key.
+pub(super) struct Logged {
+    pub(super) key: Key,
+    revision: i64,
+    sequence: u32,
+    pub(super) is_deletion: bool,
+    /// The bytes that a compaction frees when it reaches this revision: the replaced version, if that is older.
+    freed_at: u32,
+    /// And when it passes it: the tombstone, and a replaced version of the same revision.
+    freed_after: u32,
+}
+
+impl Logged {
+    pub(super) fn at(&self) -> Position {
+        Position { revision: self.revision, sequence: self.sequence }
+    }
+
+    /// What a compaction from one revision up to another frees, if this change lies between them.
+    fn freed(&self, from: i64, to: i64) -> u64 {
+        u64::from(if self.revision > from { self.freed_at } else { 0 })
+            + u64::from(if self.revision < to { self.freed_after } else { 0 })
+    }
+}
+
 /// Why a compaction happens.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Cause {
@@ -100,7 +125,7 @@ pub(crate) struct History {
     /// Oldest first, never empty.
     keys: BTreeMap<Key, VecDeque<Version>>,
     /// All changes from `compacted` on.
-    changes: VecDeque<(Position, Key)>,
+    changes: VecDeque<Logged>,
     live: Live,
     /// -1 before the first compaction, as in etcd.
     compacted: i64,
@@ -125,7 +150,7 @@ impl History {
 
     /// A compaction keeps the changes of its revision, so the last one remains unless [`advance`](Self::advance) drops it.
     pub(crate) fn revision(&self) -> i64 {
-        self.changes.back().map_or(self.compacted.max(1), |(at, _)| at.revision)
+        self.changes.back().map_or(self.compacted.max(1), |last| last.revision)
     }
 
     pub(crate) fn compacted(&self) -> i64 {
@@ -151,10 +176,8 @@ impl History {
 
     /// The digest without the changes after a revision, which must not be compacted.
     pub(crate) fn digest_at(&self, revision: i64) -> u64 {
-        let later = self.changes.range(self.first_change(revision + 1)..);
-        later.fold(self.digest(), |sum, (at, key)| {
-            sum.wrapping_sub(self.version(key, *at).hash(key))
-        })
+        let later = self.log_from(revision + 1);
+        later.fold(self.digest(), |sum, it| sum.wrapping_sub(self.version(it).hash(&it.key)))
     }
 
     pub(super) fn erased(&self) -> &Erased {
@@ -168,7 +191,7 @@ impl History {
     /// Whether only automatic compactions have passed `revision`, and the range has certainly had no change from
     /// there up to the compaction.
     pub(crate) fn was_quiet(&self, range: KeyRange<'_>, revision: i64, counts_puts: bool) -> bool {
-        if revision < self.erased.floor() {
+        if revision < self.erased.0.floor {
             return false;
         }
         let mut remaining =
@@ -214,10 +237,14 @@ impl History {
         });
         let first =
             if range.is_single() { self.changes.len() } else { self.first_change(revision) };
-        let of_range = self.changes.range(first..).map(move |(at, key)| {
-            (at.revision, range.contains(key).then(|| (key, self.version(key, *at))))
+        let of_range = self.changes.range(first..).map(move |it| {
+            (it.revision, range.contains(&it.key).then(|| (&it.key, self.version(it))))
         });
         of_key.chain(of_range)
+    }
+
+    pub(super) fn log_from(&self, revision: i64) -> impl Iterator<Item = &Logged> {
+        self.changes.range(self.first_change(revision)..)
     }
 
     /// The events from `revision` up to the compaction, if they are still there.
@@ -251,13 +278,13 @@ impl History {
 
     /// The position of the next change of `revision`.
     pub(crate) fn next_position(&self, revision: i64) -> Position {
-        let last = self.changes.back().filter(|(at, _)| at.revision == revision);
-        Position { revision, sequence: last.map_or(0, |(at, _)| at.sequence + 1) }
+        let last = self.changes.back().filter(|last| last.revision == revision);
+        Position { revision, sequence: last.map_or(0, |last| last.sequence + 1) }
     }
 
-    pub(crate) fn push(&mut self, key: &[u8], version: Version) {
+    pub(crate) fn push(&mut self, key: impl Into<Key>, version: Version) {
         assert!(
-            self.changes.back().is_none_or(|(last, _)| *last < version.at),
+            self.changes.back().is_none_or(|last| last.at() < version.at),
             "changes are out of order"
         );
         let entry = self.keys.entry(key.into());
@@ -267,14 +294,20 @@ impl History {
         self.live.replace(&key, versions.back(), Some(&version));
         self.totals.add(&key, &version);
         if version.at.revision >= self.compacted {
-            self.changes.push_back((version.at, key));
+            self.changes.push_back(logged(key, versions.back(), &version));
+        }
+        if !version.is_live() {
+            // Most deleted keys never return.
+            versions.reserve_exact(usize::from(versions.len() == 1));
         }
         versions.push_back(version);
     }
 
     /// Undoes the changes after a revision.
     pub(crate) fn truncate(&mut self, revision: i64) {
-        while let Some((_, key)) = self.changes.pop_back_if(|(at, _)| at.revision > revision) {
+        while let Some(Logged { key, .. }) =
+            self.changes.pop_back_if(|last| last.revision > revision)
+        {
             let versions = self.keys.get_mut(&key).expect("a change has a version");
             let version = versions.pop_back().expect("a key has a version");
             self.live.replace(&key, Some(&version), versions.back());
@@ -292,20 +325,20 @@ impl History {
             "cannot compact to {revision}"
         );
         self.just_compacted = self.recent_events(revision);
-        self.compacted = revision;
-        let mut dropped = Vec::new();
-        for (_, key) in self.changes.iter().take_while(|(at, _)| at.revision <= revision) {
-            let Some(versions) = self.keys.get_mut(key) else { continue };
-            let erased = trim(key, versions, revision, &mut self.totals, &mut dropped);
-            if let (Some(erased), Cause::Automatic) = (erased, cause) {
-                self.erased.insert(key, erased);
-            }
-            if versions.is_empty() {
-                self.keys.remove(key);
+        let (before, mut dropped) = (std::mem::replace(&mut self.compacted, revision), Vec::new());
+        let mut erased = Vec::new();
+        let passed = self.changes.iter().take_while(|it| it.revision <= revision);
+        for Logged { key, .. } in passed.filter(|it| it.freed(before, revision) > 0) {
+            let Entry::Occupied(mut versions) = self.keys.entry(key.clone()) else { continue };
+            let last = trim(key, versions.get_mut(), revision, &mut self.totals, &mut dropped);
+            erased.extend(last.map(|last| (&**key, last)));
+            if versions.get().is_empty() {
+                versions.remove();
             }
         }
-        if cause == Cause::Request {
-            self.erased = Erased::new(revision);
+        match cause {
+            Cause::Request => self.erased = Erased::new(revision),
+            Cause::Automatic => self.erased.extend(erased),
         }
         self.changes.drain(..self.first_change(revision));
         dropped
@@ -329,21 +362,31 @@ impl History {
         self.prune()
     }
 
-    /// The revision up to which a compaction passes about so many changes; `None` if nothing is left to compact.
-    pub(crate) fn compaction_step(&self, changes: usize) -> Option<i64> {
-        let reached = self.changes.get(changes).or(self.changes.back())?.0.revision;
-        (self.compacted < self.revision()).then(|| reached.max(self.compacted + 1))
+    /// Where a compaction leaves at most so many dead bytes, or else the last revision. It goes in steps of eight
+    /// changes, which is part of the format.
+    pub(super) fn compaction_for(&self, dead_bytes: u64) -> i64 {
+        let (mut revision, mut first, mut dead) = (self.compacted, 0, self.dead_bytes());
+        while dead > dead_bytes && revision < self.revision() {
+            let step = self.changes.get(first + 8).map_or(self.revision(), |it| it.revision);
+            let reached = step.max(revision + 1);
+            for change in self.changes.range(first..).take_while(|it| it.revision <= reached) {
+                dead -= change.freed(revision, reached);
+                first += usize::from(change.revision < reached);
+            }
+            revision = reached;
+        }
+        revision
     }
 
     fn recent_events(&self, until: i64) -> (i64, Vec<Event>) {
         let StoreLimits { recent_changes, recent_bytes, .. } = self.limits;
         let (mut from, mut events, mut bytes) = (self.compacted, Vec::new(), 0);
-        for (index, (at, key)) in self.changes.range(..self.first_change(until)).enumerate().rev() {
+        for (index, change) in self.changes.range(..self.first_change(until)).enumerate().rev() {
             if bytes > recent_bytes || self.changes.len() - index > recent_changes {
-                from = at.revision + 1;
+                from = change.revision + 1;
                 break;
             }
-            let event = self.event(key, self.version(key, *at), true);
+            let event = self.event(&change.key, self.version(change), true);
             bytes += event.encoded_len();
             events.push(event);
         }
@@ -352,12 +395,12 @@ impl History {
     }
 
     fn first_change(&self, revision: i64) -> usize {
-        self.changes.partition_point(|(at, _)| at.revision < revision)
+        self.changes.partition_point(|change| change.revision < revision)
     }
 
-    fn version(&self, key: &[u8], at: Position) -> &Version {
-        let versions = &self.keys[key];
-        &versions[versions.partition_point(|version| version.at < at)]
+    pub(super) fn version(&self, change: &Logged) -> &Version {
+        let versions = &self.keys[&change.key];
+        &versions[versions.partition_point(|version| version.at < change.at())]
     }
 }
 
@@ -384,6 +427,17 @@ impl Live {
     }
 }
 
+fn logged(key: Key, previous: Option<&Version>, version: &Version) -> Logged {
+    let Position { revision, sequence } = version.at;
+    let bytes = |it: &Version| u32::try_from(it.bytes(&key)).expect("a request is far smaller");
+    let replaced = previous.filter(|it| it.is_live());
+    let older = replaced.filter(|it| it.at.revision < revision).map_or(0, bytes);
+    let is_deletion = !version.is_live();
+    let freed_after =
+        replaced.map_or(0, bytes) - older + if is_deletion { bytes(version) } else { 0 };
+    Logged { key, revision, sequence, is_deletion, freed_at: older, freed_after }
+}
+
 /// Drops the versions of a key that no read from `revision` on needs. Returns the last revision among them that an
 /// older remaining version does not stand for: that of a deletion, or of any version if none remains.
 fn trim(
@@ -403,7 +457,7 @@ fn trim(
             erased = Some(version.at.revision);
         }
     }
-    if versions.len() < versions.capacity() / 4 {
+    if (1..versions.capacity() / 4).contains(&versions.len()) {
         versions.shrink_to_fit();
     }
     erased

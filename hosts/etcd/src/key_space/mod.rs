@@ -195,18 +195,16 @@ impl KeySpace {
         Ok(())
     }
 
-    /// Automatic compaction. Its steps are small, because the log cannot be written during a commit.
+    /// Automatic compaction. It frees little at a time, because the log cannot be written during a commit.
     fn trim_history(&mut self, limit: u64) {
         if self.history.dead_bytes() <= limit {
             return;
         }
-        let target = limit - (limit / 8).min(1 << 20);
-        while self.history.dead_bytes() > target
-            && let Some(revision) = self.history.compaction_step(8)
-        {
+        let revision = self.history.compaction_for(limit - (limit / 8).min(1 << 20));
+        if revision > self.history.compacted() {
             self.rows.discard(self.history.compact(revision, Cause::Automatic));
+            self.save_compaction();
         }
-        self.save_compaction();
     }
 
     fn publish(&mut self, Publish { member, cluster_id }: Publish) {

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use prost::Message as _;
 
+use super::Key;
 use super::erased::Erased;
-use super::history::{History, Position, Version};
-use super::{Key, KeyRange};
+use super::history::{History, Logged, Position, Version};
 use crate::StoreLimits;
 use crate::proto::store::{Change, Digest, Erased as ErasedRecord, Meta, Row};
 
@@ -62,7 +62,7 @@ impl Rows {
                 }
                 ERASED => {
                     let record = ErasedRecord::decode(row.value()).map_err(malformed)?;
-                    history.set_erased(Erased::from_record(record));
+                    history.set_erased(Erased(record));
                 }
                 DIGEST => rows.digest = Some(Digest::decode(row.value()).map_err(malformed)?.sum),
                 at => {
@@ -80,24 +80,20 @@ impl Rows {
 
     /// Saves the changes from a revision on.
     pub(super) fn save_changes(&mut self, history: &History, revision: i64) {
-        let changes = history.changes_from(KeyRange::new(&[], &[0]), revision);
-        let mut changes = changes.filter_map(|(_, change)| change).peekable();
-        while let Some((key, version)) = changes.next() {
-            let at = version.at;
+        let mut changes = history.log_from(revision).peekable();
+        while let Some(logged @ Logged { key, .. }) = changes.next() {
+            let (at, mut change) = (logged.at(), Change { key: key.to_vec(), ..Change::default() });
             self.changed.push((at.revision, key.clone()));
-            let mut change = Change {
-                key: key.to_vec(),
-                create_revision: version.created,
-                version: version.number,
-                value: version.value.to_vec(),
-                lease: version.lease,
-                also_deleted: Vec::new(),
-            };
+            if !logged.is_deletion {
+                let Version { created, number, lease, value, .. } = history.version(logged);
+                (change.create_revision, change.version) = (*created, *number);
+                (change.lease, change.value) = (*lease, value.to_vec());
+            }
             let mut bytes = key.len();
-            while !version.is_live()
+            while logged.is_deletion
                 && bytes < PACKED_BYTES
-                && let Some((key, _)) =
-                    changes.next_if(|(_, next)| !next.is_live() && next.at.revision == at.revision)
+                && let Some(Logged { key, .. }) =
+                    changes.next_if(|next| next.is_deletion && next.at().revision == at.revision)
             {
                 bytes += key.len() + 3;
                 self.changed.push((at.revision, key.clone()));
@@ -112,7 +108,7 @@ impl Rows {
     }
 
     pub(super) fn save_erased(&mut self, erased: &Erased) {
-        self.push(ERASED, Some(erased.to_record().encode_to_vec()));
+        self.push(ERASED, Some(erased.0.encode_to_vec()));
     }
 
     /// Takes the versions that one compaction has dropped.
@@ -145,8 +141,8 @@ impl Rows {
 fn push_change(history: &mut History, at: Position, change: Change) {
     let Change { key, create_revision: created, version: number, value, lease, also_deleted } =
         change;
-    history.push(&key, Version { at, created, number, lease, value: value.into() });
+    history.push(key, Version { at, created, number, lease, value: value.into() });
     for (key, sequence) in also_deleted.iter().zip(at.sequence + 1..) {
-        history.push(key, Version { at: Position { sequence, ..at }, ..Version::default() });
+        history.push(&**key, Version { at: Position { sequence, ..at }, ..Version::default() });
     }
 }

@@ -156,7 +156,7 @@ impl Writer<'_> {
         };
         let prev_kv =
             previous.filter(|_| put.prev_kv).map(|it| self.budget.send(it.to_proto(&put.key)));
-        self.history.push(&put.key, version);
+        self.history.push(&*put.key, version);
         Ok(PutResponse { header: header_at(self.revision), prev_kv: prev_kv.transpose()? })
     }
 
@@ -179,6 +179,9 @@ impl Writer<'_> {
 
 pub(super) fn delete_keys(history: &mut History, revision: i64, keys: &[Key]) {
     for key in keys {
-        history.push(key, Version { at: history.next_position(revision), ..Version::default() });
+        history.push(
+            key.clone(),
+            Version { at: history.next_position(revision), ..Version::default() },
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The data directory and the backup of release e71565a open with their whole content.
+//! The data directory and the backup of release e71565a, and a store of format 2, open with their whole content.
 
 use std::fs::File;
 use std::path::Path;
@@ -14,12 +14,12 @@ use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::process::{Server, free_address, served};
-use crate::protocol::{next, watch};
+use crate::protocol::{next, prefix, watch};
 
 #[tokio::test]
 async fn the_data_directory_of_a_killed_server_opens_whole() {
     let mut server = server();
-    unpack("data/lessor.redb.gz", &server.directory.path().join("lessor.redb"));
+    unpack("e71565a/data/lessor.redb.gz", &server.directory.path().join("lessor.redb"));
     server.spawn().ready().await;
     let header = server.client.status().await.header.unwrap();
     assert_eq!((header.cluster_id, header.member_id), (3_730_135_679_887_991_513, 3_814_588_639));
@@ -35,7 +35,7 @@ async fn the_data_directory_of_a_killed_server_opens_whole() {
 async fn a_backup_is_restored_whole() {
     let mut server = server();
     let [backup, store] = ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
-    unpack("backup.redb.gz", &backup);
+    unpack("e71565a/backup.redb.gz", &backup);
     lessor_raft::restore(backup, store, LogIndex(1 << 40), |store| store).unwrap();
     server.arguments.push("--keep-revision".to_owned());
     server.spawn().ready().await;
@@ -43,12 +43,37 @@ async fn a_backup_is_restored_whole() {
     assert_leases(&server.client, &[b"c\xff"], &[b"b", b"l/7"]).await;
 }
 
+/// The fixture put `a` under lease 7, put and deleted `gone`, put `b`, and was compacted automatically at 5. It then put
+/// `c`, deleted `b` and `c` together, and was killed.
+#[tokio::test]
+async fn a_store_of_format_2_opens() {
+    let mut server = server();
+    unpack("store-2.redb.gz", &server.directory.path().join("lessor.redb"));
+    server.spawn().ready().await;
+    let hash = server.post("maintenance/hashkv", "{}").await.1;
+    assert_eq!((&hash["hash"], &hash["compact_revision"]), (&1_145_312_363.into(), &"5".into()));
+    let keys = async |revision| {
+        let found = range(&server.client, revision).await.unwrap().kvs.into_iter();
+        Vec::from_iter(found.map(|it| (it.key[0], it.lease)))
+    };
+    assert_eq!(
+        (keys(6).await, keys(7).await),
+        (vec![(b'a', 7), (b'b', 0), (b'c', 0)], vec![(b'a', 7)])
+    );
+    for (key, expected) in [("gone", (0, 5)), ("c", (2, 0))] {
+        let request = WatchCreateRequest { start_revision: 3, ..prefix(key) };
+        let (_requests, mut responses) = watch(&server.client, request).await.unwrap();
+        let response = next(&mut responses).await;
+        assert_eq!((response.events.len(), response.compact_revision), expected);
+    }
+}
+
 fn server() -> Server {
     Server::new("http", &format!("--listen-peer-urls http://{} --data-dir .", free_address()))
 }
 
 fn unpack(fixture: &str, to: &Path) {
-    let fixture = File::open(Path::new("tests/fixtures/e71565a").join(fixture)).unwrap();
+    let fixture = File::open(Path::new("tests/fixtures").join(fixture)).unwrap();
     std::io::copy(&mut GzDecoder::new(fixture), &mut File::create(to).unwrap()).unwrap();
 }
 
