@@ -3,10 +3,10 @@
 //! A subscription fires once, and is then gone. A revision with many changes so costs each subscriber one wake-up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, Range};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use interavl::IntervalTree;
+use rb_interval_map::{Interval, IntervalMap};
 use tokio::sync::Notify;
 
 use crate::key_space::{Key, KeyRange};
@@ -18,14 +18,14 @@ struct Index {
     /// The last revision whose changes have fired.
     revision: i64,
     /// The subscribers and tokens of each range.
-    ranges: IntervalTree<Edge, BTreeSet<(u64, i64)>>,
+    ranges: IntervalMap<Edge, BTreeSet<(u64, i64)>>,
     mailboxes: BTreeMap<u64, Mailbox>,
     next_id: u64,
 }
 
 #[derive(Default)]
 struct Mailbox {
-    waiting: BTreeMap<i64, Range<Edge>>,
+    waiting: BTreeMap<i64, Interval<Edge>>,
     /// For each token, the first revision that may concern it.
     fired: BTreeMap<i64, i64>,
     notify: Arc<Notify>,
@@ -47,7 +47,7 @@ pub(crate) struct Subscriber {
 
 impl Subscriptions {
     pub(crate) fn new(revision: i64) -> Self {
-        let (ranges, mailboxes) = Default::default();
+        let (ranges, mailboxes) = (IntervalMap::new(), BTreeMap::new());
         Self(Arc::new(Mutex::new(Index { revision, ranges, mailboxes, next_id: 0 })))
     }
 
@@ -64,11 +64,12 @@ impl Subscriptions {
         let index = &mut *self.lock();
         index.revision = revision;
         for (revision, key) in changes {
-            if index.ranges.max_interval_end().is_none() {
+            if index.ranges.is_empty() {
                 break;
             }
-            let point = Edge::Key(key.clone(), false)..Edge::Key(key.clone(), true);
-            let hit = Vec::from_iter(index.ranges.iter_overlaps(&point).map(|(it, _)| it.clone()));
+            let point = Interval::new(Edge::Key(key.clone(), false), Edge::Key(key.clone(), true));
+            let hit = index.ranges.find_all_overlap(&point).into_iter();
+            let hit = Vec::from_iter(hit.map(|(range, _)| range.clone()));
             for (id, token) in hit.iter().filter_map(|range| index.ranges.remove(range)).flatten() {
                 let mailbox = index.mailboxes.get_mut(&id).expect("a drop unsubscribes");
                 mailbox.waiting.remove(&token);
@@ -82,7 +83,7 @@ impl Subscriptions {
     pub(crate) fn handle_reset(&self, revision: i64) {
         let index = &mut *self.lock();
         let next = std::mem::replace(&mut index.revision, revision) + 1;
-        index.ranges = IntervalTree::default();
+        index.ranges = IntervalMap::new();
         for Mailbox { waiting, fired, notify } in index.mailboxes.values_mut() {
             fired.extend(std::mem::take(waiting).into_keys().map(|token| (token, next)));
             notify.notify_one();
@@ -104,11 +105,11 @@ impl Subscriber {
             Bound::Unbounded => Edge::End,
         };
         let (range, mut index) =
-            (Edge::Key(range.key.into(), false)..end, self.subscriptions.lock());
+            (Interval::new(Edge::Key(range.key.into(), false), end), self.subscriptions.lock());
         if index.revision != seen {
             return false;
         }
-        index.ranges.entry(range.clone()).or_default().insert((self.id, token));
+        index.ranges.entry(range.clone()).or_insert(BTreeSet::new()).insert((self.id, token));
         let earlier = index.mailbox(self.id).waiting.insert(token, range);
         assert!(earlier.is_none(), "token {token} is subscribed twice");
         true
@@ -148,7 +149,7 @@ impl Index {
         self.mailboxes.get_mut(&id).expect("a subscriber has a mailbox")
     }
 
-    fn remove(&mut self, range: &Range<Edge>, subscription: (u64, i64)) {
+    fn remove(&mut self, range: &Interval<Edge>, subscription: (u64, i64)) {
         let all = self.ranges.get_mut(range).expect("a waiting token is indexed");
         all.remove(&subscription);
         if all.is_empty() {
@@ -178,8 +179,39 @@ mod tests {
                 let expected = BTreeMap::from_iter(range.contains(key).then_some((7, 2)));
                 assert_eq!(subscriber.take_fired(), expected);
                 drop(subscriber);
-                assert_eq!(subscriptions.lock().ranges.iter().count(), 0);
+                assert!(subscriptions.lock().ranges.is_empty());
             }
+        }
+    }
+
+    #[test]
+    fn many_ranges_come_and_go() {
+        let subscriptions = Subscriptions::new(1);
+        let (mut subscriber, mut waiting) = (subscriptions.subscriber(), BTreeMap::new());
+        let mut random = 1_u32;
+        let mut draw = || {
+            random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            u16::try_from(random >> 17).unwrap()
+        };
+        for revision in 2..5_000 {
+            for _ in 0..8 {
+                let (token, start) = (i64::from(draw() % 600), draw());
+                let range = [start, start + 1 + draw() % 400].map(u16::to_be_bytes);
+                subscriber.unsubscribe(token);
+                assert!(subscriber.subscribe(
+                    token,
+                    KeyRange::new(&range[0], &range[1]),
+                    revision - 1
+                ));
+                waiting.insert(token, range[0]..range[1]);
+            }
+            let key = draw().to_be_bytes();
+            subscriptions.handle_changes(revision, &[(revision, key.into())]);
+            let expected = waiting.extract_if(.., |_, range| range.contains(&key));
+            assert_eq!(
+                subscriber.take_fired(),
+                expected.map(|(token, _)| (token, revision)).collect()
+            );
         }
     }
 

@@ -20,7 +20,7 @@ func idleStreams() {
 	cost := func() float64 {
 		before, puts := cpuSeconds(), 0
 		for began := time.Now(); time.Since(began) < 8*time.Second; puts++ {
-			must(writer.Put(background, fmt.Sprint("busy/", puts%100), "value"))
+			must(writer.Put(background, fmt.Sprint("written/", puts%100), "value"))
 		}
 		return (cpuSeconds() - before) * 1000 / float64(puts)
 	}
@@ -63,7 +63,7 @@ func largeRevoke() {
 	parallel(4000, 16, func(batch int) {
 		puts := make([]clientv3.Op, 100)
 		for i := range puts {
-			puts[i] = clientv3.OpPut(fmt.Sprintf("key/%02d/%04d", i, batch), "value", clientv3.WithLease(lease))
+			puts[i] = clientv3.OpPut(fmt.Sprintf("revoked/%02d/%04d", i, batch), "value", clientv3.WithLease(lease))
 		}
 		must(client.Txn(background).Then(puts...).Commit())
 	})
@@ -73,14 +73,14 @@ func largeRevoke() {
 	var longest, stalled time.Duration
 	for puts := 0; puts < 1000; puts++ {
 		began := time.Now()
-		other.Put(background, "other", "")
+		other.Put(background, "written", "")
 		if waited := time.Since(began); waited > 100*time.Millisecond {
 			if stalled += waited; waited > longest {
 				longest = waited
 			}
 		}
 	}
-	if left := must(other.Get(background, "key/", clientv3.WithPrefix(), clientv3.WithCountOnly())).Count; left != 0 {
+	if left := must(other.Get(background, "revoked/", clientv3.WithPrefix(), clientv3.WithCountOnly())).Count; left != 0 {
 		log.Fatalf("%d keys are left", left)
 	}
 	must(other.Put(background, "quiet/0/", ""))

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use lessor::backend::RedbBackend;
-use lessor::driver::Handle;
+use lessor::driver::{DriverError, Handle};
 use lessor_etcd::{KeyStore, Node, Replica, with_tables};
-use lessor_raft::{Group, OpenError, Remedy};
+use lessor_raft::{Group, OpenError, RaftError, Remedy};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -44,6 +44,13 @@ impl Engine {
         while self.node.has_waiters() {
             sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    /// Whether the engine has ended because the cluster knows another store under its ID.
+    pub(crate) async fn is_rejected(&self) -> bool {
+        let Ok(Err(error)) = timeout(STOP_TIMEOUT, self.handle.stop()).await else { return false };
+        let DriverError::Log(error) = &*error else { return false };
+        matches!(error.downcast_ref(), Some(RaftError::StoreMismatch { .. }))
     }
 
     /// A leader hands over first.

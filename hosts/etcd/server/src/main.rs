@@ -92,6 +92,7 @@ async fn run(mut config: Config) -> Result<(), Failure> {
         () = &mut terminated => return Ok(()),
         resolved = identity::resolve(&mut config) => resolved?,
     }
+    let is_new = !config.raft.path.exists();
     let engine = Engine::open(&config).await.map_err(|error| open_failure(&error))?;
     let status = match engine.group.status().await {
         Ok(status) => status,
@@ -113,6 +114,11 @@ async fn run(mut config: Config) -> Result<(), Failure> {
     };
     let _ = timeout(DRAIN_TIMEOUT, service.drain()).await;
     let stopped = service.engine().stop().await;
+    // No peer responded at the start, and the ID turns out to be taken or retired. With the store gone, the next start
+    // asks again.
+    if is_new && !service.was_healthy() && service.engine().is_rejected().await {
+        let _ = std::fs::remove_file(&service.config.raft.path);
+    }
     // Lets streams tell their clients.
     sleep(Duration::from_millis(50)).await;
     stopped.map_err(Failure::from).and(ended)
@@ -133,8 +139,14 @@ async fn run_engines(
             ended = monitor::run(service, &engine) => return ended,
             Some(reply) = defragmentations.recv() => reply,
         };
+        // New calls queue behind this wait.
+        let Ok(_paused) = timeout(DRAIN_TIMEOUT, service.gate.write()).await else {
+            let _ = reply.send(Err(format!(
+                "calls in flight did not end within {DRAIN_TIMEOUT:?}; try again"
+            )));
+            continue;
+        };
         info!("defragmenting; this member serves no requests until that is done");
-        let _paused = service.gate.write().await;
         service.set_health(Err(Error::Stopped));
         let _ = timeout(DRAIN_TIMEOUT, engine.drain()).await;
         engine.stop().await?;

@@ -1,5 +1,6 @@
 //! What all connections share.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ pub(crate) struct Service {
     status: Mutex<Status>,
     /// The result of the last probe.
     health: Mutex<Result<(), Error>>,
+    was_healthy: AtomicBool,
 }
 
 impl Service {
@@ -58,6 +60,7 @@ impl Service {
             engine: Mutex::new(engine.into()),
             status: Mutex::new(status),
             health: Mutex::new(Err(Error::NoLeader)),
+            was_healthy: AtomicBool::new(false),
         }
     }
 
@@ -84,6 +87,11 @@ impl Service {
 
     pub(crate) fn set_health(&self, health: Result<(), Error>) {
         *lock(&self.health) = health;
+        self.was_healthy.fetch_or(health.is_ok(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn was_healthy(&self) -> bool {
+        self.was_healthy.load(Ordering::Relaxed)
     }
 
     /// Returns when a stream should move to another member: this one has no leader and the client requires one, or

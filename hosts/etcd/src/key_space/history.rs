@@ -189,13 +189,22 @@ impl History {
     }
 
     /// Whether only automatic compactions have passed `revision`, and the range has certainly had no change from
-    /// there up to the compaction.
-    pub(crate) fn was_quiet(&self, range: KeyRange<'_>, revision: i64, counts_puts: bool) -> bool {
+    /// there up to the compaction. Each key that it visits is deducted from `visits`.
+    pub(crate) fn was_quiet(
+        &self,
+        range: KeyRange<'_>,
+        revision: i64,
+        counts_puts: bool,
+        visits: &mut usize,
+    ) -> bool {
         if revision < self.erased.0.floor {
             return false;
         }
-        let mut remaining =
-            self.scan(range, self.compacted).flatten().map(|(_, it)| it.at.revision);
+        let mut remaining = self
+            .scan(range, self.compacted)
+            .inspect(|_| *visits = visits.saturating_sub(1))
+            .flatten()
+            .map(|(_, it)| it.at.revision);
         let oldest = range.is_single().then(|| self.get(range.key, self.compacted)).flatten();
         // The summary can be coarse, but a key that is older than the watch proves it alone.
         oldest.is_some_and(|version| version.at.revision < revision)

@@ -162,7 +162,10 @@ fn a_lost_or_altered_row_is_refused() {
         run(&mut space, [request]);
     }
     table.write(&space.take_rows().0);
-    assert_eq!(load(&table.read(), BTreeSet::new()).unwrap().history.digest(), 0);
+    assert_eq!(
+        load(&table.read(), BTreeSet::new()).unwrap().history.digest(),
+        space.history.digest()
+    );
     for at in Vec::from_iter(table.0.keys().copied().filter(|(revision, _)| *revision > 0)) {
         let row = table.0.remove(&at).unwrap();
         assert!(load(&table.read(), BTreeSet::new()).err().unwrap().contains("digest"), "{at:?}");
@@ -214,7 +217,7 @@ fn an_advanced_key_space_keeps_its_keys_and_no_history() {
     let mut space = load(&table.read(), BTreeSet::new()).unwrap();
     let history = &space.history;
     assert_eq!((history.revision(), history.compacted(), history.dead_bytes()), (1_000, 1_000, 0));
-    assert!(!history.was_quiet(KeyRange::new(b"a", b""), 5, true));
+    assert!(!history.was_quiet(KeyRange::new(b"a", b""), 5, true, &mut 0));
     run(&mut space, [put("a", 1, 0)]);
     let version = space.history.get(b"a", i64::MAX).unwrap();
     assert_eq!((version.created, version.at.revision), (2, 1_001));

@@ -281,7 +281,7 @@ impl Watch {
                 view.history.just_compacted(self.next).filter(|_| self.has_started)
             {
                 events.extend(missed.filter_map(|event| self.select(event)));
-            } else if !view.history.was_quiet(self.range(), self.next, self.wants(true)) {
+            } else if !view.history.was_quiet(self.range(), self.next, self.wants(true), budget) {
                 return Some(WatchResponse {
                     canceled: true,
                     compact_revision: compacted,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
-use lessor_raft::{Admin, AdminError, GroupError, Security, Tls};
+use lessor_raft::{Admin, AdminError, GroupError, Refusal, Security, Tls};
 use tokio::time::{sleep, timeout};
 
 use crate::Failure;
@@ -78,7 +78,7 @@ impl Group {
     }
 
     /// Repeats an idempotent call until a leader completes or refuses it.
-    pub(crate) async fn at_leader(
+    async fn at_leader(
         &self,
         call: impl AsyncFn(&Admin) -> Result<(), AdminError>,
     ) -> Result<(), Failure> {
@@ -98,6 +98,22 @@ impl Group {
             }
             sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// The leader is told its address, since the new member may know the others only by retired IDs.
+    pub(crate) async fn add(&self, id: MemberId) -> Result<(), Failure> {
+        let listed = self.members.iter().find(|(member, ..)| *member == id);
+        let add = async |admin: &Admin| {
+            if let Some((_, address, _)) = listed {
+                match admin.register(id, address).await {
+                    Err(AdminError::Connection(error))
+                        if Refusal::of(&error).is_some_and(Refusal::is_other_protocol) => {}
+                    registered => registered?,
+                }
+            }
+            admin.add(id).await
+        };
+        self.at_leader(add).await
     }
 
     /// Returns whether it was a member.

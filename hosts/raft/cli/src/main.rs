@@ -44,8 +44,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             let advice = format!(
                 "member {id} may be a learner now: check that it runs, then repeat this or remove it"
             );
-            within(leader.timeout, &advice, group.at_leader(async |admin| admin.add(id).await))
-                .await?;
+            within(leader.timeout, &advice, group.add(id)).await?;
             println!("member {id} votes");
         }
         Command::Member(MemberCommand::Remove { member, leader }) => {

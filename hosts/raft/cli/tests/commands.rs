@@ -144,7 +144,13 @@ async fn a_name_follows_its_member_through_a_replacement() {
     let named = format!("a=http://{a},b=http://{b}");
     site.members[0].0 = member_id("a");
     let open = async |member: MemberId, address: &str, joins| {
-        let members = [site.members[0].clone(), (member, address.to_owned())];
+        // The replacement knows its peer by an ID that is not right.
+        let peer = if lessor_raft::is_replacement_id(member) {
+            (MemberId(9), a.clone())
+        } else {
+            site.members[0].clone()
+        };
+        let members = [peer, (member, address.to_owned())];
         let path = site.directory.path().join(member.to_string());
         let mut config = Config::new(member, path, BTreeMap::from(members));
         config.joins = joins;

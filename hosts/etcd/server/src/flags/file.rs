@@ -44,7 +44,7 @@ pub(super) fn read(command: &Command, path: &Path) -> Result<Settings, String> {
             let inner = to_text(inner);
             let name = match (side, inner.starts_with("allowed-")) {
                 (_, true) => format!("{side}-cert-{inner}"),
-                ("client", false) => inner.clone(),
+                ("client", false) if inner != "crl-file" => inner.clone(),
                 (_, false) => format!("{side}-{inner}"),
             };
             add(name, format!("{key}.{inner}"), value);

@@ -142,7 +142,7 @@ fn is_list(argument: &Arg) -> bool {
     argument.get_value_delimiter().is_some()
 }
 
-/// An empty value stands for the default, except that of the name, and a list may have empty places.
+/// An empty value stands for the default, except as a name or token, and a list may have empty places.
 fn to_flag(argument: &Arg, mut value: OsString) -> Option<OsString> {
     let long = argument.get_long()?;
     if is_list(argument) {
@@ -154,6 +154,6 @@ fn to_flag(argument: &Arg, mut value: OsString) -> Option<OsString> {
         }
         value = items.join(",").into();
     }
-    (!value.is_empty() || long == "name")
+    (!value.is_empty() || ["name", "initial-cluster-token"].contains(&long))
         .then(|| [format!("--{long}=").into(), value].into_iter().collect())
 }

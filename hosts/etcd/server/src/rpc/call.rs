@@ -44,6 +44,7 @@ pub(super) struct Call {
     budget: Arc<Budget>,
     method: &'static Method,
     requires_leader: bool,
+    is_compressed: bool,
     timeout: Option<Duration>,
     permit: Arc<Permit>,
 }
@@ -69,6 +70,7 @@ impl Call {
             (method.shape != Shape::Bidirectional).then(|| permit.clone()),
             timeout(request.headers()),
         );
+        let is_compressed = charged.is_some() && request.headers().contains_key("grpc-encoding");
         let request = request.map(|body| {
             Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
                 let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
@@ -78,7 +80,10 @@ impl Call {
                 Ok::<_, Status>(frame)
             })))
         });
-        Ok((Self { service, budget, method, requires_leader, timeout, permit }, request))
+        Ok((
+            Self { service, budget, method, requires_leader, is_compressed, timeout, permit },
+            request,
+        ))
     }
 
     pub(super) fn max_message_bytes(&self) -> usize {
@@ -90,7 +95,12 @@ impl Call {
         }
     }
 
-    pub(super) async fn run(self, requests: Requests) -> Result<Responses, Status> {
+    pub(super) async fn run(self, mut requests: Requests) -> Result<Responses, Status> {
+        if self.is_compressed {
+            let permit = self.permit.clone();
+            requests =
+                requests.and_then(move |it| ready(permit.charge(it.len()).map(|()| it))).boxed();
+        }
         let (mut observed, timeout) = (Observed::start(self.method), self.timeout);
         let is_unary = self.method.shape == Shape::Unary;
         let responses = self.start(Observed::requests(requests));
@@ -107,8 +117,12 @@ impl Call {
 
     async fn start(self, requests: Requests) -> Result<Responses, Status> {
         let Self { service, budget, method, requires_leader, permit, .. } = self;
-        let gate =
-            if method.class == Class::Admin { None } else { Some(service.gate.read().await) };
+        let gate = match method.class {
+            Class::Admin => None,
+            // Its lease must not wait for a defragmentation while other members could renew it.
+            Class::KeepAlive => Some(service.gate.try_read().map_err(|_| status(Error::Stopped))?),
+            Class::Request | Class::Release | Class::Waiting => Some(service.gate.read().await),
+        };
         let context =
             Context { service: service.clone(), engine: service.engine(), budget: budget.clone() };
         let call = (method.call)(context.clone(), requests);

@@ -64,6 +64,15 @@ async fn a_member_that_lost_its_disk_returns_under_its_name() {
         remove(&servers[1], id).await;
         eventually(async || listed(&servers[0]).await == [1, 2]).await;
         if starts_first {
+            // If no peer responds at its start, it tries its first ID, and leaves no store behind.
+            for server in &servers {
+                server.send("STOP").await;
+            }
+            lost.spawn().logged("member started").await;
+            for server in &servers {
+                server.send("CONT").await;
+            }
+            assert_eq!(lost.exit().await.code(), Some(1));
             lost.spawn().logged("member started").await;
         }
         let added = add(&servers[0], &peers[2]).await;
