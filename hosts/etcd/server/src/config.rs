@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
+use lessor_raft::pem::PemFile;
 use lessor_raft::{Security, Tls, member_id};
 
 use crate::compactor::Retention;
@@ -67,6 +68,17 @@ impl Config {
             return Err(format!(
                 "{directory} has etcd's data files, which cannot be read; use another --data-dir"
             ));
+        }
+        let of_etcd = format!("{}.etcd", args.name);
+        if args.data_dir.is_none() && Path::new(&of_etcd).exists() {
+            warnings.push(format!(
+                "etcd's data in {of_etcd} cannot be read; using {}",
+                directory.display()
+            ));
+        }
+        for path in [&args.cert_file, &args.peer_cert_file].into_iter().flatten() {
+            let checked = PemFile::read(path).and_then(|file| file.check_validity());
+            warnings.extend(checked.err().map(|error| error.to_string()));
         }
         if forces_new_cluster && !directory.join(STORE).exists() {
             return Err(format!(

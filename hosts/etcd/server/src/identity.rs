@@ -97,11 +97,16 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
             lost.0
         )
     })?;
-    if roster.get(id).is_none() && id != first {
-        info!(
-            id = id.0,
-            "this name's earlier ID is retired; waiting for `member add` under a new one"
-        );
+    // The cluster runs without this member, so it cannot found it, whatever --initial-cluster-state says.
+    if roster.get(id).is_none() {
+        config.raft.joins = true;
+        info!(id = id.0, "not a member of the running cluster; waiting for `member add`");
+    }
+    for (other, address) in others.into_iter().filter(|(other, _)| roster.get(*other).is_none()) {
+        if let Some(replacement) = roster.at(&address).filter(|it| is_replacement_id(it.member)) {
+            config.raft.members.remove(&other);
+            config.raft.members.insert(replacement.member, address);
+        }
     }
     Ok(id)
 }

@@ -89,6 +89,11 @@ impl Group {
             match call(admin).await {
                 Err(AdminError::Group(GroupError::NotLeader { .. } | GroupError::Stopped)) => {}
                 Err(AdminError::Group(GroupError::Leads)) => self.hand_over(leader).await?,
+                Err(error @ AdminError::Group(GroupError::Removed(_))) => {
+                    return Err(Failure::group(format!(
+                        "{error}. A lessor-server takes a new ID by itself: start it first, then repeat this"
+                    )));
+                }
                 Err(AdminError::Connection(error)) => {
                     if std::mem::replace(&mut reported, error.to_string()) != reported {
                         eprintln!("lessor-raft: member {leader}: {error}; retrying");
@@ -113,6 +118,7 @@ impl Group {
             }
             admin.add(id).await
         };
+        eprintln!("lessor-raft: waiting until member {id} runs and has caught up");
         self.at_leader(add).await
     }
 

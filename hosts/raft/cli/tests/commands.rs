@@ -167,7 +167,7 @@ async fn a_name_follows_its_member_through_a_replacement() {
     eventually("a free port", async || TcpListener::bind(&b).ok()).await;
     let (third, _) = open(replacement, &b, true).await;
     let added = site.run_timely(&format!("member add b {named}")).await;
-    assert_eq!(added, format!("member {replacement} votes\n"));
+    assert!(added.starts_with(&format!("member {replacement} votes\n")), "{added}");
     eventually("its address", async || group.roster().await.ok()?.at(&b).cloned()).await;
     site.run_timely(&format!("status {named}")).await;
     site.run_timely(&format!("member remove b {named}")).await;

@@ -10,6 +10,7 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 
@@ -86,12 +87,20 @@ impl PemFile {
         match verified {
             Err(
                 error @ Error::InvalidCertificate(
-                    CertificateError::ExpiredContext { .. }
+                    CertificateError::Expired
+                    | CertificateError::ExpiredContext { .. }
                     | CertificateError::NotValidYetContext { .. },
                 ),
             ) => Err(self.error(explain(&error))),
             _ => Ok(()),
         }
+    }
+
+    /// Fails if `verifier` would refuse its chain.
+    pub(super) fn check_with(&self, verifier: &dyn ClientCertVerifier) -> Result<(), TlsError> {
+        let chain = self.certificates()?;
+        let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
+        verified.map(drop).map_err(|error| self.error(explain(&error)))
     }
 
     /// An error that names this file.
@@ -174,6 +183,14 @@ fn explain(error: &Error) -> String {
         (
             "NotValidForName",
             "list the host in its subjectAltName; the common name does not count".into(),
+        ),
+        (
+            "AlertReceived(HandshakeFailure",
+            format!("the other side has no algorithm in common; its key must be {KEY_TYPES}"),
+        ),
+        (
+            "AlertReceived(BadCertificate",
+            "the other side rejects ours; check its expiry, its names and its authority".into(),
         ),
         (
             "UnknownIssuer",

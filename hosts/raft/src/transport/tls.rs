@@ -29,6 +29,8 @@ struct Loaded {
     files: [PemFile; 3],
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
+    /// Why these authorities do not vouch for this certificate.
+    distrust: Option<TlsError>,
 }
 
 impl Tls {
@@ -55,7 +57,8 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// A file cannot be used, or the new certificate is outside its validity period. Then the old ones stay in use.
+    /// A file cannot be used, the new certificate is outside its validity period, or peers with these authorities
+    /// would refuse it although they accepted the old one. Then the old files stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let old = lock(&self.0).files.clone();
         let [authorities, certificate, key] = old.each_ref().map(PemFile::reread);
@@ -64,7 +67,11 @@ impl Tls {
             return Ok(false);
         }
         files[1].check_validity()?;
-        *lock(&self.0) = Loaded::new(files)?;
+        let (mut new, mut current) = (Loaded::new(files)?, lock(&self.0));
+        if let Some(error) = new.distrust.take_if(|_| current.distrust.is_none()) {
+            return Err(error);
+        }
+        *current = new;
         Ok(true)
     }
 
@@ -103,11 +110,12 @@ impl Loaded {
         let members = WebPkiClientVerifier::builder_with_provider(roots, provider())
             .build()
             .map_err(|error| authorities.error(error))?;
+        let distrust = certificate.check_with(&*members).err();
         let server = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .expect("ring has cipher suites for it")
             .with_client_cert_verifier(members)
             .with_cert_resolver(identity);
-        Ok(Self { files, client: Arc::new(client), server: Arc::new(server) })
+        Ok(Self { files, client: Arc::new(client), server: Arc::new(server), distrust })
     }
 }

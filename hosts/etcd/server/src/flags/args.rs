@@ -8,7 +8,7 @@ use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
 use clap::{Arg, Parser, ValueEnum};
 use tracing::Level;
 
-use super::values::{Url, duration, level, member, number};
+use super::values::{Url, duration, level, member, number, quota};
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.
 #[derive(Parser)]
@@ -74,12 +74,12 @@ pub(crate) struct Args {
     /// In milliseconds; at least five heartbeat intervals [default: ten]
     #[arg(long, value_name = "MS", value_parser = number::<u64>(5..=50_000))]
     pub(crate) election_timeout: Option<u64>,
-    /// The limit for keys, leases and history, which are all in memory; 0 is the default of 1 GiB
+    /// The limit for keys, leases and history, which are all in memory; 0 is the default of 1 GiB, and -1 none
     #[arg(
         long,
         value_name = "BYTES",
         default_value_t = 0,
-        hide_default_value = true, value_parser = number::<u64>(0..=u64::MAX)
+        hide_default_value = true, value_parser = quota
     )]
     pub(crate) quota_backend_bytes: u64,
     /// What --auto-compaction-retention counts

@@ -24,6 +24,7 @@ const EXPERIMENTAL_VALUES: &str = "backend-bbolt-freelist-type bootstrap-defrag-
     distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate \
     distributed-tracing-service-name downgrade-check-time enable-v2v3 snapshot-catchup-entries warning-apply-duration";
 
+const NO_USERS: &str = "there are no users or roles; use client certificates";
 const OWN_CERTIFICATES: &str = "it generates no certificates; give the files of your own";
 const ANY_OF_THE_AUTHORITY: &str = "every certificate of a trusted authority is accepted; give this listener an authority of its own";
 const NO_REVOCATION: &str =
@@ -34,7 +35,7 @@ const NO_DISCOVERY: &str = "there is no discovery; list the members in --initial
 
 /// The name, the value that asks for nothing, and why others are refused.
 const REFUSED: &[(&str, &str, &str)] = &[
-    ("auth-token", "simple", "there are no users or roles; use client certificates"),
+    ("auth-token", "simple", NO_USERS),
     ("auto-tls", "false", OWN_CERTIFICATES),
     ("client-cert-allowed-cn", "", ANY_OF_THE_AUTHORITY),
     ("client-cert-allowed-hostname", "", ANY_OF_THE_AUTHORITY),
@@ -49,6 +50,8 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("peer-client-key-file", "", ONE_CERTIFICATE),
     ("peer-crl-file", "", NO_REVOCATION),
     ("proxy", "off", "there is no proxy mode; every member forwards to the leader"),
+    // Not of etcd, but of a popular image, where it turns on authentication.
+    ("root-password", "", NO_USERS),
 ];
 
 /// `None` if it is none of these flags.

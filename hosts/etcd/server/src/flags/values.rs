@@ -97,6 +97,16 @@ pub(super) fn number<T: TryFrom<u64>>(
     }
 }
 
+/// As in etcd, a negative one is no limit.
+pub(super) fn quota(text: &str) -> Result<u64, String> {
+    const UNLIMITED: u64 = 1 << 62;
+    if text.parse::<i64>().is_ok_and(i64::is_negative) {
+        Ok(UNLIMITED)
+    } else {
+        number(0..=u64::MAX)(text)
+    }
+}
+
 pub(super) fn level(text: &str) -> Result<Level, &'static str> {
     match text {
         "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),

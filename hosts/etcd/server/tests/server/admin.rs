@@ -177,7 +177,8 @@ async fn a_defragmented_store_is_smaller_and_its_snapshot_restores() {
         (store.len() % 512, hash),
         (0, ring::digest::digest(&ring::digest::SHA256, store).as_ref())
     );
-    let mut restored = member(1, &[free_address()], "");
+    let peer = free_address();
+    let mut restored = member(1, std::slice::from_ref(&peer), "--enable-admin-api");
     let [backup, store] =
         ["backup", "lessor.redb"].map(|name| restored.directory.path().join(name));
     std::fs::write(&backup, file).unwrap();
@@ -185,4 +186,12 @@ async fn a_defragmented_store_is_smaller_and_its_snapshot_restores() {
     restored.spawn().ready().await;
     assert_eq!(restored.client.count("a").await, 1);
     assert_revisions_rise(&restored, revision + 1_000).await;
+
+    // The others join with the flags of founders.
+    let peers = [peer, free_address(), free_address()];
+    let mut second = member(2, &peers, "");
+    second.spawn().logged("member started").await;
+    assert!(matches!(add(&restored, &peers[1]).await, Ok(_) | Err(Code::FailedPrecondition)));
+    second.ready().await;
+    assert_eq!(second.client.count("a").await, 1);
 }

@@ -124,6 +124,10 @@ async fn renewed_certificates_are_used_and_bad_ones_are_not() {
     eventually(async || is_served(&old, &old_peer).await == [true; 2]).await;
 
     new.install(&server);
+    std::fs::write(path("ca"), old.authority.pem()).unwrap();
+    server.logged("no trusted authority signed it").await;
+
+    new.install(&server);
     let new_peer = load();
     eventually(async || is_served(&new, &new_peer).await == [true; 2]).await;
     assert_eq!(is_served(&old, &old_peer).await, [false; 2]);
