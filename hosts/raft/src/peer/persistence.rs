@@ -143,10 +143,28 @@ impl Deferred {
         let kind = |message: &Message| (message.to, message.msg_type, message.reject);
         let earlier = self.messages.iter().position(|other| kind(other) == kind(&message));
         let earlier = earlier.map(|position| self.messages.remove(position));
-        let says_more = |earlier: &Message| {
-            !earlier.reject && (earlier.term, earlier.index) > (message.term, message.index)
-        };
+        // Only a heartbeat response with a context confirms a ReadIndex round.
+        let content =
+            |message: &Message| (message.term, message.index, !message.context.is_empty());
+        let says_more = |earlier: &Message| !earlier.reject && content(earlier) > content(&message);
         let earlier = earlier.filter(says_more);
         self.messages.push(earlier.unwrap_or(message));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::MessageType::MsgHeartbeatResponse;
+
+    use super::*;
+
+    #[test]
+    fn a_plain_heartbeat_response_does_not_supersede_one_for_a_read() {
+        let mut deferred = Deferred::default();
+        for context in ["first", "second", ""] {
+            let (msg_type, context) = (MsgHeartbeatResponse, context.into());
+            deferred.send(Message { msg_type, term: 3, context, ..Message::default() });
+        }
+        assert_eq!(Vec::from_iter(deferred.messages.iter().map(|it| &it.context)), ["second"]);
     }
 }
