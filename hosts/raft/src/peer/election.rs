@@ -81,6 +81,13 @@ impl ElectionTimer {
         }
     }
 
+    /// A peer has voted for a rival in `term`. The disks may be fast again, so the first retry does not wait for them.
+    pub(super) fn handle_rejection(&mut self, term: u64) {
+        if self.failures == 0 {
+            self.handle_pre_vote(term);
+        }
+    }
+
     /// Notes that `term` has a leader.
     pub(super) fn handle_leader(&mut self, term: u64) {
         (self.failures, self.decided) = (0, Some(term));
