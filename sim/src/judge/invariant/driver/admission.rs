@@ -78,7 +78,8 @@ impl Invariant for Admission {
             Fact::Forgot { ticket } | Fact::Told { ticket, .. } => {
                 let crowded = queue.admitted.len() + queue.queued.len() > permits(scene);
                 queue.admitted.remove(ticket);
-                if crowded {
+                // A cancelled call has held a permit since it was sent, which the count does not show.
+                if crowded || matches!(fact, Fact::Forgot { .. }) {
                     queue.wait_from(scene.now, |request| !is_renew(request));
                 }
             }
