@@ -66,8 +66,8 @@ mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 
 # Rust's own llvm-cov is a component of rustup that may be missing; Debian's reads the same files.
-# which lines of lessor a campaign enters, without any test (docs/TESTING.md)
-coverage seeds="500":
+# which regions of lessor and lessor-raft a campaign enters, without any test (docs/TESTING.md)
+coverage seeds="600":
     #!/usr/bin/env bash
     set -euo pipefail
     command -v llvm-cov-19 >/dev/null || {
@@ -82,9 +82,11 @@ coverage seeds="500":
     rm -f "$folder"/*.profraw
     LLVM_PROFILE_FILE="$folder/%p.profraw" "$program" fuzz --seeds {{ seeds }}
     llvm-profdata-19 merge -sparse "$folder"/*.profraw -o "$folder/all.profdata"
-    what=("$program" -instr-profile "$folder/all.profdata" --ignore-filename-regex '/(sim|spec|hosts|registry|rustc|build)/')
-    llvm-cov-19 show "${what[@]}" -format html -output-dir "$folder/html"
-    llvm-cov-19 report "${what[@]}"
+    # Real I/O, TLS, formatting and the test kit are left out.
+    aside='/testing/|/(compat|describe|display|entropy|error|files|metrics|open|parse_error|pem|pinned|platform|suspend|system|tls)\.rs$'
+    what=("$program" -instr-profile "$folder/all.profdata" --ignore-filename-regex "$aside")
+    llvm-cov-19 show "${what[@]}" -format html -output-dir "$folder/html" lessor/src hosts/raft/src
+    for crate in lessor hosts/raft; do llvm-cov-19 report "${what[@]}" $crate/src; done
     echo "line by line: $folder/html/index.html"
 
 # The test is instrumented too, since the crate's generic and async functions are compiled into it.

@@ -29,7 +29,7 @@ async fn strangers_are_refused_and_the_group_goes_on() {
     let refused = say(&group, b"\x05\0\0\0hello").await;
     assert_eq!(refused, "the handshake is not that of lessor-raft; check the address");
     let newer = say(&group, b"\x0d\0\0\0lessor-raft\0\x09").await;
-    assert_eq!(newer, "protocol 9 is not supported, only 4 to 5; upgrade the older side");
+    assert_eq!(newer, "protocol 9 is not supported, only 4 to 6; upgrade the older side");
     let cut = say(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
     assert_eq!(cut, "malformed handshake");
 

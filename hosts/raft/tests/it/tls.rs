@@ -92,7 +92,7 @@ fn a_file_that_is_no_certificate_is_refused_with_its_name() {
     // The key of another certificate.
     fs::copy(authority.file("authority.pem"), authority.file("member.pem")).unwrap();
     let refused = authority.load().unwrap_err().to_string();
-    assert!(refused.contains("member.key: cannot be used"), "{refused}");
+    assert!(refused.contains("member.key: not the key of the first certificate"), "{refused}");
     fs::remove_file(authority.file("member.key")).unwrap();
     let refused = authority.load().unwrap_err().to_string();
     assert!(refused.contains("member.key: cannot be read"), "{refused}");
