@@ -1,4 +1,5 @@
-//! Which ID this member has. A name has its [`member_id`] until that is retired. A later ID is kept in a file.
+//! Which ID this member has. A name has its [first ID](lessor_raft::member_id) until that is retired. A later one
+//! is kept in a file.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
