@@ -603,10 +603,10 @@ fn split_vote_is_not_repeated() {
     for size in [3, 5, 6] {
         let founders: Vec<_> = (1..=size).map(MemberId).collect();
         let mut world = World::founded_by(&founders, 1);
-        for failover in 0..300 {
+        for failover in 0..500 {
             world.cut_off = None;
-            world.run(10);
-            let old = world.run_until_elected();
+            world.run(30);
+            let (old, _) = world.group();
             let term = world.machines[&old].peer.node.raft.term;
             world.cut_off = Some(old);
             let start = world.machines[&old].peer.now();
