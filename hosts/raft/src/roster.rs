@@ -52,7 +52,7 @@ impl Roster {
     }
 
     /// An ID that the group has never used, for a member at this address. It is the same for every caller, so the
-    /// member and whoever adds it agree.
+    /// member and the admin client agree.
     #[must_use]
     pub fn replacement_id(&self, address: &str) -> MemberId {
         let candidate = |generation| {

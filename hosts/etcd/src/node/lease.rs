@@ -61,7 +61,7 @@ impl Node {
         Ok(LeaseKeepAliveResponse { header, id: request.id, ttl })
     }
 
-    /// A renew can be held up on its way back, or behind a client that reads slowly. It is then repeated, and if that
+    /// A renew can be delayed on its way back, or behind a client that reads slowly. It is then repeated, and if that
     /// is slow too, its age is deducted.
     async fn renew(&self, id: LeaseId) -> Result<i64, Error> {
         let executor = self.0.handle.executor();
