@@ -76,15 +76,20 @@ impl ElectionTimer {
     /// A peer asks for pre-votes for the term after `term`, so its vote is not waiting for an fsync. If its log is
     /// shorter, only this member can win, and one slow save long ago must not delay that.
     pub(super) fn handle_pre_vote(&mut self, term: u64) {
-        if self.decided < Some(term) && self.abandoned.replace(term) != Some(term) {
-            self.sampled = None;
-        }
+        self.drop_fsync_allowance(term);
     }
 
     /// A peer has voted for a rival in `term`. The disks may be fast again, so the first retry does not wait for them.
     pub(super) fn handle_rejection(&mut self, term: u64) {
         if self.failures == 0 {
-            self.handle_pre_vote(term);
+            self.drop_fsync_allowance(term);
+        }
+    }
+
+    /// Samples the timeout of an undecided `term` again, once, without the time allowed for fsync.
+    fn drop_fsync_allowance(&mut self, term: u64) {
+        if self.decided < Some(term) && self.abandoned.replace(term) != Some(term) {
+            self.sampled = None;
         }
     }
 
