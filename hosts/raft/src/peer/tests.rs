@@ -600,13 +600,13 @@ fn a_learner_that_never_got_a_snapshot_learns_of_its_removal() {
 /// be rejected by a majority.
 #[test]
 fn split_vote_is_not_repeated() {
-    for size in [3, 5, 6] {
+    for (size, settles) in [(3, true), (3, false), (5, false), (6, false)] {
         let founders: Vec<_> = (1..=size).map(MemberId).collect();
         let mut world = World::founded_by(&founders, 1);
         for failover in 0..500 {
             world.cut_off = None;
-            world.run(30);
-            let (old, _) = world.group();
+            world.run(if settles { 30 } else { 10 });
+            let old = if settles { world.group().0 } else { world.run_until_elected() };
             let term = world.machines[&old].peer.node.raft.term;
             world.cut_off = Some(old);
             let start = world.machines[&old].peer.now();
