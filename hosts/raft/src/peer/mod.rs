@@ -174,8 +174,14 @@ impl Peer {
         if self.leads() {
             self.election.handle_leader(self.node.raft.term);
             self.node.tick();
-            if self.roles.is_handing_over(term) && self.node.raft.lead_transferee.is_none() {
-                // The successor did not take over, so an election decides.
+            // If the successor did not take over, an election decides.
+            let has_failed_handover =
+                self.roles.is_handing_over(term) && self.node.raft.lead_transferee.is_none();
+            // raft-rs checks its quorum only once per timeout. For up to two, the heartbeats of a leader that receives
+            // nothing would keep the others from electing.
+            let has_lost_quorum =
+                |leader: &Leader| leader.replication.has_lost_quorum(now, &self.node);
+            if has_failed_handover || self.leader.as_ref().is_some_and(has_lost_quorum) {
                 self.node.raft.become_follower(term, INVALID_ID);
             }
         } else if self.persistence.has_term(term) || self.node.raft.leader_id != INVALID_ID {
@@ -189,6 +195,13 @@ impl Peer {
         }
         self.track_leadership();
         if let Some(leader) = &mut self.leader {
+            let log = &self.node.raft.raft_log;
+            if self.persistence.save_age(now) == timeout.div_ceil(2)
+                && log.persisted == log.last_index()
+            {
+                // A save without entries may hang too, and only entries can be compared with a quorum's.
+                leader.probe_disks(now, &mut self.node);
+            }
             let blocked = self.sender.blocked(now, &self.node, &leader.replication);
             leader.handle_tick(now, &mut self.node, self.applied.0, &blocked, &mut self.outbox);
             self.sender.handle_tick(

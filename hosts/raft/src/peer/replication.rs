@@ -26,6 +26,8 @@ pub(super) struct Replication {
     election_timeout: Tick,
     /// Commits up to this index are announced without delay.
     watched_until: u64,
+    /// Ticks since the election.
+    age: Tick,
 }
 
 #[derive(Default)]
@@ -57,7 +59,7 @@ impl Replication {
     pub(super) fn new(node: &Node) -> Self {
         let election_timeout = node.raft.election_timeout() as Tick;
         let mut replication =
-            Self { followers: BTreeMap::new(), election_timeout, watched_until: 0 };
+            Self { followers: BTreeMap::new(), election_timeout, watched_until: 0, age: 0 };
         replication.handle_configuration(node);
         replication
     }
@@ -168,6 +170,7 @@ impl Replication {
     pub(super) fn handle_tick(&mut self, now: Tick, node: &mut Node) -> Vec<Message> {
         let (committed, last) = (node.raft.raft_log.committed, node.raft.raft_log.last_index());
         let mut probes = Vec::new();
+        self.age += 1;
         for (&id, follower) in &mut self.followers {
             let progress = progress(node, id);
             let (matched, index) = (progress.matched, progress.next_idx - 1);
@@ -207,6 +210,14 @@ impl Replication {
 
     pub(super) fn responsive(&self, now: Tick) -> impl Iterator<Item = u64> {
         self.followers.keys().copied().filter(move |id| self.is_responsive(now, *id))
+    }
+
+    /// Whether an election timeout has passed since the election, and since the last quorum of responses.
+    pub(super) fn has_lost_quorum(&self, now: Tick, node: &Node) -> bool {
+        let voters = &node.store().voters.members.voters;
+        let is_active = |id: &&u64| **id == node.raft.id || self.is_responsive(now, **id);
+        self.age >= self.election_timeout
+            && 2 * voters.iter().filter(is_active).count() <= voters.len()
     }
 
     /// Whether it responds, and has saved what was committed two election timeouts ago.

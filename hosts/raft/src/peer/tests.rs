@@ -47,8 +47,10 @@ struct World {
     random: ChaCha8Rng,
     machines: BTreeMap<u64, Machine>,
     network: Vec<(u64, u64, Vec<u8>)>,
-    /// Who neither sends nor hears anything.
+    /// The member that neither sends nor receives.
     cut_off: Option<u64>,
+    /// The member that sends, but does not receive.
+    blocked: Option<u64>,
     /// So many more snapshot chunks arrive with a flipped bit.
     corruptions: u32,
     judge: LogChecker,
@@ -71,6 +73,7 @@ impl World {
             machines: BTreeMap::new(),
             network: Vec::new(),
             cut_off: None,
+            blocked: None,
             corruptions: 0,
             judge: LogChecker::new(),
             end: LogIndex(0),
@@ -209,7 +212,7 @@ impl World {
             *message.last_mut().unwrap() ^= 1;
         }
         let is_there = |member| self.cut_off != Some(member) && !self.ended.contains_key(&member);
-        if !is_there(from) || !is_there(to) {
+        if !is_there(from) || !is_there(to) || self.blocked == Some(to) {
             return;
         }
         let mut refusal = None;
@@ -440,6 +443,19 @@ impl World {
         world.run(60);
         let leader = world.group().0;
         (world, leader, leader % 3 + 1)
+    }
+}
+
+#[test]
+fn leader_steps_down_one_timeout_after_last_quorum() {
+    for phase in 0..10 {
+        let (mut world, leader, _) = World::settled(1);
+        world.run(phase);
+        world.blocked = Some(leader);
+        world.run(9);
+        assert!(world.machine(leader).peer.leads(), "phase {phase}");
+        world.run(1);
+        assert!(!world.machine(leader).peer.leads(), "phase {phase}");
     }
 }
 
