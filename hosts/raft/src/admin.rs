@@ -82,8 +82,14 @@ impl Admin {
     ///
     /// Why it does not respond. Release 0.1.1 and earlier ones [refuse](crate::Refusal::is_other_protocol) the call.
     pub async fn roster_at(security: &Security, group: &str, address: &str) -> io::Result<Roster> {
-        let client = Self::new(security, group, MemberId(0), address).connect(NEWEST_PROTOCOL);
-        let Reply::Roster(roster) = call(&client, Call::Roster).await? else {
+        Self::new(security, group, MemberId(0), address).roster().await
+    }
+
+    /// For the simulator, which needs [`with_platform`](Self::with_platform).
+    #[doc(hidden)]
+    pub async fn roster(&self) -> io::Result<Roster> {
+        let Reply::Roster(roster) = call(&self.connect(NEWEST_PROTOCOL), Call::Roster).await?
+        else {
             return Err(unexpected());
         };
         roster.map(Roster::from).ok_or_else(not_running)

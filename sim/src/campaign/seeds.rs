@@ -558,7 +558,7 @@ const ENOUGH_FOR_MARKS: usize = 5_000;
 /// What fewer than about ten seeds in a hundred reach, so that a small campaign may miss it by chance.
 const RARE: &str = "S4d S19 S25 S26 S27 S28 S28a S29 S30 S30a S31 S33 S34 S37 \
                     L11 L13 L14 L15 L16 L17 L18 L19 L21 L22 refuse-deletion join leave \
-                    drift full-disk open-again put-back replace-disk restore rot subscribe";
+                    descriptors drift edit-store full-disk open-again put-back replace-disk restore rot subscribe";
 
 #[cfg(test)]
 mod tests {

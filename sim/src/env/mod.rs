@@ -9,3 +9,4 @@ pub mod lessee;
 pub mod packet;
 pub(crate) mod probe;
 pub mod raft;
+pub(crate) mod store_edit;

@@ -1,6 +1,7 @@
 //! Faults that are defined in one file and registered by name.
 
 mod client;
+mod edit_store;
 mod flap;
 mod injector;
 mod load;
@@ -9,7 +10,7 @@ mod registry;
 mod trigger;
 
 pub use self::injector::{Context, Injector, Rng};
-pub(crate) use self::operation::{Condition, Operation, Tuning};
+pub(crate) use self::operation::{Condition, Operation, Rebuild, Tuning};
 pub(crate) use self::registry::Registry;
 
 /// The built-in injectors.
@@ -18,9 +19,11 @@ pub(crate) fn registry() -> Registry {
         .with::<crate::scenario::client_fault::ClientFault>("client")
         .with::<crate::scenario::recipe::Recipe>("recipe")
         .with::<client::Recipes>("recipes")
+        .with::<edit_store::EditStore>("edit-store")
         .with::<flap::Flap>("flap")
         .with::<load::Load>("load")
         .with::<load::Retry>("retry")
+        .with::<operation::Descriptors>("descriptors")
         .with::<operation::FullSpool>("full-spool")
         .with::<operation::Mistakes>("mistakes")
         .with::<operation::Move>("move")

@@ -6,6 +6,7 @@ use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 
 use super::injector::{Context, Injector};
+use crate::env::store_edit::{Edit, LogEdit};
 use crate::scenario::client_fault::ClientFault;
 use crate::scenario::recipe::Recipe;
 use crate::scenario::{Fault, Scenario, unknown_member};
@@ -19,13 +20,25 @@ pub(crate) enum Operation {
     Impose(Condition),
     ResetConnections,
     Move,
-    Rebuild {
-        from_backup: bool,
-    },
+    Rebuild(Rebuild),
+    EditStore(Edit),
     SendOversized,
     /// The modelled log delivers its next entries to this follower as a snapshot.
     SendSnapshot(MemberId),
     MakeMistakes,
+}
+
+impl Operation {
+    /// Whether the cluster must serve through it as if nothing had happened.
+    pub(crate) fn is_harmless(&self) -> bool {
+        matches!(
+            self,
+            Self::MakeMistakes
+                | Self::Recipe(_)
+                | Self::Rebuild(Rebuild { dry_run: true, .. })
+                | Self::Impose(Condition::Descriptors(_))
+        )
+    }
 }
 
 /// Lasts as long as its step. Rates are in bytes per second.
@@ -35,6 +48,8 @@ pub(crate) enum Condition {
     DiskThroughput(NonZeroU32),
     Refusing,
     SpoolFull,
+    /// The most accepted connections that can be open.
+    Descriptors(usize),
 }
 
 /// The limits and the transport of all Raft members.
@@ -105,6 +120,31 @@ impl Injector for Refuse {
     }
 }
 
+/// A member's `accept` fails while it has so many accepted connections open.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Descriptors {
+    limit: usize,
+}
+
+impl Injector for Descriptors {
+    fn validate(&self, scenario: &Scenario) -> Result<(), String> {
+        // Each peer has three connections, and may be replacing them.
+        let least = 8 * usize::from(scenario.members);
+        if self.limit < least {
+            return Err(format!(
+                "`limit` is {}, but the members need {least}; raise it",
+                self.limit
+            ));
+        }
+        Ok(())
+    }
+
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Impose(Condition::Descriptors(self.limit)));
+    }
+}
+
 /// Each of a member's connections breaks in the middle of its next write.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -130,15 +170,21 @@ impl Injector for Move {
 }
 
 /// The cluster is rebuilt from a member's backup, or else by `leave_group` on its store.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Rebuild {
-    from_backup: bool,
+pub(crate) struct Rebuild {
+    pub(crate) from_backup: bool,
+    /// Only checks the store that the procedure gives, and leaves the cluster running.
+    #[serde(default)]
+    pub(crate) dry_run: bool,
+    /// First checks that `leave_group` rejects a copy with this edit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) edit_log: Option<LogEdit>,
 }
 
 impl Injector for Rebuild {
     fn on_wake(&mut self, context: &mut Context) {
-        context.operation = Some(Operation::Rebuild { from_backup: self.from_backup });
+        context.operation = Some(Operation::Rebuild(*self));
     }
 }
 

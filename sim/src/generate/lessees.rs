@@ -328,6 +328,32 @@ pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<Step> {
     steps
 }
 
+/// A lease grows past the 32 items from which the core keeps them in a tree, loses some, and ends.
+pub(super) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<Step> {
+    if !draw.chance(6) {
+        return Vec::new();
+    }
+    let (id, count) = (LeaseId::new(910_000).expect("it is not 0"), 33 + draw.below(16));
+    let item = |number| Item::from(format!("tree/{number:02}"));
+    let (mut at, ttl) = (draw.moment(until / 2), draw.span(3, 8).into());
+    let mut steps = vec![step(at, ask(Request::Grant { id: Some(id), ttl }))];
+    at += Duration::from_millis(500);
+    steps.push(step(at, ask(Request::Attach { id, items: (0..count).map(item).collect() })));
+    for _ in 0..2 + draw.below(6) {
+        let first = draw.below(count);
+        let items = (first..=first + draw.below(24)).map(item).collect();
+        let request = match draw.below(6) {
+            0..3 => Request::Detach { id, items },
+            3 => Request::Claim { id, items },
+            4 => Request::Items { id, after: Some(item(first)), limit: 8 },
+            _ => Request::Revoke { id },
+        };
+        at += draw.span_ms(1, 400);
+        steps.push(step(at, ask(request)));
+    }
+    steps
+}
+
 fn items(draw: &mut Draw) -> Vec<Item> {
     let count = 1 + draw.below(3);
     let items = (0..count).map(|_| draw.pick(&ITEMS).into());

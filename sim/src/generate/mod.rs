@@ -126,6 +126,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     steps.extend(lessees::without_ids(&mut stream("without-ids"), unrest));
     steps.extend(lessees::pages(&mut stream("pages"), unrest));
     steps.extend(lessees::moves(&mut stream("moves"), unrest));
+    steps.extend(lessees::large_lease(&mut stream("large-lease"), unrest));
     steps.extend(lessees::ties(&mut stream("ties"), unrest));
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
     let (mut swarm, limits) = (stream("swarm"), Limits { members, until: unrest, operations });

@@ -160,6 +160,10 @@ impl Plan<'_> {
     /// Nothing fails, so the bounds on latency and traffic apply.
     fn routine(&mut self) {
         let (leader, follower) = self.settle();
+        if self.draw.chance(50) {
+            let member = self.draw.pick(&[leader, follower]);
+            self.add(0, inject("descriptors", member, Some(EPISODE), toml! { limit = 100 }));
+        }
         self.add(0, inject("mistakes", leader, None, Table::new()));
         self.add(1_500, inject("mistakes", follower, None, Table::new()));
         self.start += Duration::from_secs(3);
@@ -200,6 +204,7 @@ impl Plan<'_> {
                 }
             }
         }
+        self.rehearse_rebuild();
         let on = self.draw.pick(&[Window::SnapshotSend, Window::SnapshotReceive, Window::Snapshot]);
         self.maybe_aim_at(on, 40);
         self.end_episode();
@@ -210,7 +215,27 @@ impl Plan<'_> {
         let (leader, follower) = self.settle();
         let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
         let span = Some(by);
-        match self.draw.below(10) {
+        match self.draw.below(12) {
+            10 => {
+                // Only the snapshot that a follower needs can show that the leader's disk hangs.
+                self.is_idle = true;
+                self.fault(0, Fault::Kill { member: follower });
+                self.load_for(0, Duration::from_secs(3));
+                self.hang(3_900, leader);
+                self.fault(4_000, Fault::Restart { member: follower });
+                self.start += Duration::from_secs(4);
+            }
+            11 => {
+                // The leader's disk hangs while it has no quorum without itself to compare with.
+                self.is_idle = true;
+                self.fault(
+                    0,
+                    Fault::Isolate { member: follower, span: Some(Span(Duration::from_secs(3))) },
+                );
+                self.hang(500, leader);
+                self.load_for(600, Duration::from_millis(500));
+                self.start += Duration::from_secs(3);
+            }
             0 | 1 => {
                 self.fault(
                     0,
@@ -268,6 +293,7 @@ impl Plan<'_> {
                 self.load(0);
             }
         }
+        self.rehearse_rebuild();
         let on = self.draw.pick(&[Window::Vote, Window::Vote, Window::Handover]);
         self.maybe_aim_at(on, 25);
         self.end_episode();
@@ -371,6 +397,28 @@ impl Plan<'_> {
         self.end_episode();
     }
 
+    /// The operator tests a backup, or `leave_group` on a copy, in the middle of the episode.
+    fn rehearse_rebuild(&mut self) {
+        if self.draw.chance(50) {
+            let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(30));
+            let mut parameters = toml! {
+                from_backup = from_backup
+                dry_run = true
+            };
+            if self.draw.chance(50) {
+                parameters.insert("edit_log".to_owned(), self.draw.pick(&LOG_EDITS).into());
+            }
+            let at_ms = self.draw.below(6_000).into();
+            self.add(at_ms, inject("rebuild", member, None, parameters));
+        }
+    }
+
+    /// The member's next disk operation outlasts the episode.
+    fn hang(&mut self, at_ms: u64, member: MemberId) {
+        let (by, span) = (Span(EPISODE * 3 / 2), Some(Span(Duration::from_secs(1))));
+        self.fault(at_ms, Fault::SlowDisk { member, by, span });
+    }
+
     fn maybe_aim_at(&mut self, on: Window, percent: u32) {
         if self.draw.chance(percent) {
             let trigger = aim_at(self.draw, on, &limits(self.members));
@@ -385,6 +433,10 @@ impl Plan<'_> {
 
     /// Writes that fill the log several times over, or hardly at all.
     fn load(&mut self, at_ms: u64) {
+        self.load_for(at_ms, Duration::from_secs(7));
+    }
+
+    fn load_for(&mut self, at_ms: u64, span: Duration) {
         let (lease, keys) = (960_000 + i64::from(self.draw.below(1_000)), self.draw.pick(&[4, 40]));
         let key_bytes = self.max_log_bytes / self.draw.pick(&[20, 400]);
         let parameters = toml! {
@@ -393,7 +445,7 @@ impl Plan<'_> {
             keys = keys
             key_bytes = key_bytes
         };
-        self.add(at_ms, inject("load", MemberId(1), Some(Duration::from_secs(7)), parameters));
+        self.add(at_ms, inject("load", MemberId(1), Some(span), parameters));
     }
 
     fn throttle(&mut self, member: MemberId) {
@@ -442,6 +494,9 @@ fn rate(bytes_per_second: u32) -> Table {
     toml! { bytes_per_second = bytes_per_second }
 }
 
-const NEED_STREAMS: [&str; 4] = ["mistakes", "oversized", "reset", "throttle"];
+const LOG_EDITS: [&str; 5] =
+    ["newer-format", "missing-vote", "malformed-index", "malformed-entry", "missing-table"];
+const NEED_STREAMS: [&str; 6] =
+    ["descriptors", "mistakes", "oversized", "rebuild", "reset", "throttle"];
 /// Twice as long as a failover may take.
 const EPISODE: Duration = Duration::from_secs(8);

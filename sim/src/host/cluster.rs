@@ -22,7 +22,7 @@ use super::raft::remedy_of;
 use super::runtime::LesseeClock;
 use super::seat::{Seat, Service, Services};
 use super::testbed::Parts;
-use super::{GLANCE, Shared, TRY_AGAIN, lock};
+use super::{GLANCE, Shared, TRY_AGAIN, lock, spin};
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
@@ -221,9 +221,9 @@ impl Cluster {
                     operator.change_group(member, joins).await;
                 });
             }
-            HostAction::Rebuild { member, from_backup } => {
+            HostAction::Rebuild { member, how } => {
                 let operator = self.operator();
-                madsim::task::spawn(async move { operator.rebuild(member, from_backup).await });
+                madsim::task::spawn(async move { operator.rebuild(member, how).await });
             }
             HostAction::MakeMistakes(member) => {
                 let (operator, turn) = (self.operator(), self.operator.clone());
@@ -370,7 +370,7 @@ impl Cluster {
             exporter: exporter.clone(),
         };
         let running = node.spawn(async move {
-            let running = exporter.export(host.run(seat));
+            let running = spin::detect(shared.clone(), member, exporter.export(host.run(seat)));
             let outcome = scheduled(&shared, member, running).await;
             if let Some(remedy) = outcome.as_ref().err().and_then(remedy_of) {
                 shared.tell(|world| world.remedy_named(member, process, remedy));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use lessor::MemberId;
 use lessor_raft::simulation::{Platform as _, Stream};
-use lessor_raft::{Admin, AdminError, GroupError, MemberState, Security};
+use lessor_raft::{AdminError, GroupError, MemberState, Refusal};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::operator::{GROUP, Operator};
@@ -17,11 +17,12 @@ type CallResult = Result<(), Option<GroupError>>;
 impl Operator {
     pub(super) async fn make_mistakes(&self, at: MemberId) {
         use AdminCall::{
-            AddItself, AddZero, Flood, RemoveItself, RemoveUnknown, WrongGroup, WrongMember,
-            WrongProtocol,
+            AddItself, AddZero, Flood, ReadRefusal, RegisterItself, RemoveItself, RemoveUnknown,
+            WrongGroup, WrongMember, WrongProtocol,
         };
-        let of_membership = [AddItself, AddZero, RemoveItself, RemoveUnknown];
-        let of_transport = [WrongGroup, WrongMember, WrongProtocol, Flood];
+        let of_membership = [AddItself, RegisterItself, AddZero, RemoveItself, RemoveUnknown];
+        let of_transport = [WrongGroup, ReadRefusal, WrongMember, WrongProtocol, Flood];
+        self.report_roster(at).await;
         for call in of_membership.into_iter().chain(of_transport) {
             self.report(call, at).await;
         }
@@ -32,6 +33,17 @@ impl Operator {
         self.shared.time.sleep(GOSSIP_TIME).await;
         self.report(AdminCall::AskIfRemoved, member).await;
         self.report(AdminCall::AddRemoved(member), leader).await;
+    }
+
+    /// Asks whichever member listens at the address of `at` for its roster.
+    async fn report_roster(&self, at: MemberId) {
+        let (sent, admin) = (self.shared.now(), self.admin_of(at, GROUP, MemberId(0)));
+        let Some(Ok(roster)) = self.within_timeout(admin.roster()).await else { return };
+        self.shared.tell(|world| {
+            let addresses = Vec::from_iter(world.members().map(|it| (it, world.address(it))));
+            let (roster, addresses) = (&roster, &*addresses);
+            world.observe_cluster(Some(at), &ClusterEvent::Roster { at, sent, roster, addresses });
+        });
     }
 
     async fn report(&self, call: AdminCall, at: MemberId) {
@@ -45,11 +57,17 @@ impl Operator {
         let admin = self.admin(at);
         let change = match call {
             AdminCall::AddItself => admin.add(at).await,
+            AdminCall::RegisterItself => admin.register(at, "192.0.2.1:1").await,
             AdminCall::AddZero => admin.add(MemberId(0)).await,
             AdminCall::AddRemoved(member) => admin.add(member).await,
             AdminCall::RemoveItself => admin.remove(at).await,
             AdminCall::RemoveUnknown => admin.remove(UNKNOWN).await,
             AdminCall::WrongGroup => return self.ask_status(at, "other", at).await,
+            AdminCall::ReadRefusal => {
+                let error = self.admin_of(at, "other", at).status().await.err().ok_or(None)?;
+                let names_group = |it: &Refusal| it.is_other_group() && !it.is_other_protocol();
+                return Refusal::of(&error).is_some_and(names_group).then_some(()).ok_or(None);
+            }
             AdminCall::WrongMember => return self.ask_status(at, GROUP, UNKNOWN).await,
             AdminCall::WrongProtocol => return self.speak_wrong_protocol(at).await,
             AdminCall::Flood => return self.flood(at).await,
@@ -63,10 +81,7 @@ impl Operator {
     }
 
     async fn ask_status(&self, at: MemberId, group: &str, member: MemberId) -> CallResult {
-        let address = self.shared.world().address(at);
-        let admin = Admin::new(&Security::None, group, member, &address)
-            .with_platform(SimPlatform::of_operator(&self.shared, at));
-        admin.status().await.map(drop).map_err(|_| None)
+        self.admin_of(at, group, member).status().await.map(drop).map_err(|_| None)
     }
 
     /// Succeeds if any of these handshakes gets the empty frame that accepts it.

@@ -41,6 +41,7 @@ mod raft;
 mod runtime;
 mod seat;
 mod socket;
+mod spin;
 mod tap;
 mod testbed;
 mod time;

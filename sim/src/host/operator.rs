@@ -11,6 +11,8 @@ use super::platform::SimPlatform;
 use super::seat::{Service, Services};
 use super::{HostError, Shared, data, lock};
 use crate::env::disk::FaultyDisk;
+use crate::fault::Rebuild;
+use crate::judge::{Broken, Property};
 use crate::model::HostData;
 use crate::world::Restored;
 
@@ -52,6 +54,12 @@ impl Operator {
             let admin = self.admin(at);
             let status = admin.status().await.ok().filter(|status| status.leader == Some(at));
             let Some(status) = status else { return Change::Failed };
+            if joins && self.shared.world().registers_members() {
+                let address = self.shared.world().address(member);
+                if admin.register(member, &address).await.is_err() {
+                    return Change::Failed;
+                }
+            }
             let result = if joins { admin.add(member).await } else { admin.remove(member).await };
             if let Err(AdminError::Group(GroupError::Leads)) = result {
                 let _ = admin.demote().await;
@@ -69,7 +77,8 @@ impl Operator {
     }
 
     /// Rebuilds the cluster from one member: from its backup, or by `leave_group` on its store.
-    pub(super) async fn rebuild(&self, member: MemberId, from_backup: bool) {
+    pub(super) async fn rebuild(&self, member: MemberId, how: Rebuild) {
+        let Rebuild { from_backup, dry_run, edit_log } = how;
         let (disk, persisted) =
             (FaultyDisk::new(), self.shared.world().persisted(member, from_backup));
         let copy = if from_backup {
@@ -78,13 +87,22 @@ impl Operator {
             Some(self.shared.world().disk(member).copy()).filter(|_| persisted > LogIndex(0))
         };
         let Some(copy) = copy else { return };
-        disk.put_back(&copy);
         let has_commands = self.shared.world().host_has_commands();
         let min_index = self.shared.world().unused_index();
         let open = || {
             let store = RedbBackend::with_storage(disk.mount());
             store.map(|store| if has_commands { data::in_store(store) } else { store })
         };
+        if let Some(edit) = edit_log {
+            disk.put_back(&copy);
+            if edit.apply(&disk) && open().is_ok_and(|store| detach(store, LogIndex(0)).is_ok()) {
+                let what = format!(
+                    "expected a log with the edit {edit:?} to be rejected, but it was read"
+                );
+                self.shared.tell(|world| world.report_violation(Broken::new(Property::S4d, what)));
+            }
+        }
+        disk.put_back(&copy);
         let restore = || -> Result<_, HostError> {
             let backup_index = if from_backup { Some(strip_log(open()?)?) } else { None };
             detach(open()?, if from_backup { min_index } else { LogIndex(0) })?;
@@ -94,7 +112,7 @@ impl Operator {
             Ok(Restored { file: disk.copy(), stored, data, backup_index, persisted })
         };
         let restored = restore().map_err(|error| error.to_string());
-        self.shared.tell(|world| world.rebuild(member, restored));
+        self.shared.tell(|world| world.rebuild(member, restored, dry_run));
     }
 
     /// Sends a request just over the default limit. A checker fails if it is proposed.
@@ -115,9 +133,14 @@ impl Operator {
     }
 
     pub(super) fn admin(&self, member: MemberId) -> Admin {
-        let address = self.shared.world().address(member);
-        Admin::new(&Security::None, GROUP, member, &address)
-            .with_platform(SimPlatform::of_operator(&self.shared, member))
+        self.admin_of(member, GROUP, member)
+    }
+
+    /// A client that dials `at`, and expects this group and member there.
+    pub(super) fn admin_of(&self, at: MemberId, group: &str, member: MemberId) -> Admin {
+        let address = self.shared.world().address(at);
+        Admin::new(&Security::None, group, member, &address)
+            .with_platform(SimPlatform::of_operator(&self.shared, at))
     }
 
     pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Option<T> {

@@ -3,6 +3,7 @@
 use std::future::{pending, ready};
 use std::path::Path;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -14,7 +15,7 @@ use madsim::runtime::NodeHandle;
 use tokio::sync::mpsc;
 
 use super::socket::Socket;
-use super::{Shared, lock};
+use super::{Shared, lock, spin};
 
 pub(super) struct SimPlatform {
     shared: Shared,
@@ -24,7 +25,7 @@ pub(super) struct SimPlatform {
 }
 
 /// Who listens at an address, and the queue of its incoming connections.
-pub(super) type Listening = (MemberId, mpsc::UnboundedSender<Stream>);
+pub(super) type Listening = (MemberId, mpsc::UnboundedSender<Socket>);
 
 impl SimPlatform {
     /// Call it from the member's process.
@@ -56,7 +57,7 @@ impl Platform for SimPlatform {
                 return Err(refused());
             }
             let [near, far] = Socket::pair(&self.shared, self.member, to);
-            backlog.send(Box::new(far)).map_err(|_| refused())?;
+            backlog.send(far).map_err(|_| refused())?;
             Ok(Box::new(near) as Stream)
         })
     }
@@ -64,7 +65,18 @@ impl Platform for SimPlatform {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         let (backlog, mut incoming) = mpsc::unbounded_channel();
         lock(&self.shared.listeners).insert(address.to_owned(), (self.member, backlog));
-        Box::pin(ready(Ok(stream::poll_fn(move |cx| incoming.poll_recv(cx)).map(Ok).boxed())))
+        let (shared, member, open) = (self.shared.clone(), self.member, Arc::new(()));
+        let accept = move |cx: &mut Context<'_>| {
+            let is_exhausted = |limit| Arc::strong_count(&open) > limit;
+            if !incoming.is_empty()
+                && shared.world().descriptor_limit(member).is_some_and(is_exhausted)
+            {
+                return Poll::Ready(Some(Err(io::Error::other("too many open files"))));
+            }
+            let accepted = |socket: Socket| Ok(Box::new(socket.counted_by(&open)) as Stream);
+            incoming.poll_recv(cx).map(|socket| socket.map(accepted))
+        };
+        Box::pin(ready(Ok(stream::poll_fn(accept).boxed())))
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
@@ -76,7 +88,7 @@ impl Platform for SimPlatform {
         // A client may still hold the handle of a process that was killed.
         let is_running = self.shared.world().is_running(self.member, *process);
         if is_running {
-            drop(node.spawn(task));
+            drop(node.spawn(spin::detect(self.shared.clone(), self.member, task)));
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lessor::driver::{Runtime, simulation};
 use lessor::{Instant, MemberId};
 
-use super::{GLANCE, Shared};
+use super::{GLANCE, Shared, spin};
 
 /// Time and threads of a member: virtual, with a clock of its own, and one thread.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ impl simulation::Platform for SimRuntime {
     }
 
     fn spawn(&self, task: simulation::Task<'static>) {
-        madsim::task::spawn(task);
+        madsim::task::spawn(spin::detect(self.shared.clone(), self.member, task));
     }
 
     fn random(&self) -> u64 {

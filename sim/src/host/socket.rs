@@ -17,6 +17,8 @@ pub(super) struct Socket {
     shared: Shared,
     incoming: Arc<Mutex<Direction>>,
     outgoing: Arc<Mutex<Direction>>,
+    /// Held by an accepted connection, so that its listener can count those that are open.
+    descriptor: Option<Arc<()>>,
 }
 
 struct Direction {
@@ -39,7 +41,13 @@ impl Socket {
             shared: shared.clone(),
             incoming,
             outgoing,
+            descriptor: None,
         })
+    }
+
+    pub(super) fn counted_by(mut self, open: &Arc<()>) -> Self {
+        self.descriptor = Some(open.clone());
+        self
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor::backend::Stored;
 use lessor::{LogIndex, MemberId, Term};
 use lessor_raft::simulation::Stats;
-use lessor_raft::{GroupError, Remedy, Status};
+use lessor_raft::{GroupError, Remedy, Roster, Status};
 
 use crate::model::State;
 pub use crate::model::recipe::RecipeEvent;
@@ -32,6 +32,13 @@ pub enum ClusterEvent<'a> {
         at: MemberId,
         sent: Duration,
         result: Result<(), Option<GroupError>>,
+    },
+    /// `at` has returned its roster. `addresses` are the true ones of all members that have not left.
+    Roster {
+        at: MemberId,
+        sent: Duration,
+        roster: &'a Roster,
+        addresses: &'a [(MemberId, String)],
     },
     /// A member has sent its vote. Not every vote is reported.
     Voted {
@@ -67,12 +74,16 @@ pub enum ClusterEvent<'a> {
 #[derive(Clone, Copy, Debug)]
 pub enum AdminCall {
     AddItself,
+    /// With a wrong address, which must not replace its own.
+    RegisterItself,
     AddZero,
     AddRemoved(MemberId),
     RemoveItself,
     RemoveUnknown,
     AskIfRemoved,
     WrongGroup,
+    /// Succeeds if a caller of another group is told that reason.
+    ReadRefusal,
     WrongMember,
     WrongProtocol,
     /// A call behind more silent connections than the member keeps.

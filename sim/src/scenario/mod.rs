@@ -325,6 +325,11 @@ impl Scenario {
             && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
     }
 
+    /// Whether hosts open redb on storage of their own instead of a file, as one seed in four does.
+    pub(crate) fn opens_custom_storage(&self) -> bool {
+        self.seed.is_multiple_of(4)
+    }
+
     /// Whether members consist of the parts that `lessor_raft::open` uses.
     pub(crate) fn runs_raft_host(&self) -> bool {
         self.log_is_in_store() && self.host == PartName::DRIVER

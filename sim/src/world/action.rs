@@ -5,6 +5,8 @@ use std::time::Duration;
 use lessor::driver::LogEvent;
 use lessor::{Item, LeaseId, MemberId, Request, RequestError, Response};
 
+use crate::fault::Rebuild;
+
 /// What the world wants done.
 #[derive(Debug)]
 pub(crate) enum HostAction {
@@ -46,7 +48,7 @@ pub(crate) enum HostAction {
     /// Prepare a store from which the cluster can be rebuilt.
     Rebuild {
         member: MemberId,
-        from_backup: bool,
+        how: Rebuild,
     },
     SendOversized(MemberId),
     MakeMistakes(MemberId),

@@ -10,6 +10,7 @@ use rand_chacha::rand_core::Rng;
 
 use super::machine::Medium;
 use super::{HostAction, Phase, World, stream};
+use crate::env::store_edit::{Edit, is_editable};
 use crate::fault::{Condition, Operation, Tuning};
 use crate::judge::{ClusterEvent, Exchange};
 use crate::model::HostData;
@@ -74,6 +75,11 @@ impl World {
         self.tuning().linger && self.vitals.is_unimpaired() && self.phase == Phase::Faulty
     }
 
+    /// Whether the operator registers a new member's address before adding it, as `etcdctl member add` does.
+    pub(crate) fn registers_members(&self) -> bool {
+        self.scenario.seed.is_multiple_of(2)
+    }
+
     pub(crate) fn is_running(&self, member: MemberId, process: u64) -> bool {
         !self.is_dead(member) && self.process_number(member) == process && !self.has_ended()
     }
@@ -125,6 +131,11 @@ impl World {
         self.conditions(member).any(|condition| condition == Condition::SpoolFull)
     }
 
+    pub(crate) fn descriptor_limit(&self, member: MemberId) -> Option<usize> {
+        let limit = |it| if let Condition::Descriptors(limit) = it { Some(limit) } else { None };
+        self.conditions(member).filter_map(limit).min()
+    }
+
     /// In bytes per second and connection.
     pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
         let limit = |it| if let Condition::Bandwidth(rate) = it { Some(rate.get()) } else { None };
@@ -171,19 +182,31 @@ impl World {
             Operation::SendSnapshot(to) => {
                 return self.log.modelled().map(|raft| raft.send_snapshot_next(to)).is_some();
             }
+            Operation::EditStore(edit) => return self.edit_store(member, edit),
             _ if !self.has_streams() => return false,
             Operation::ResetConnections => self.machines.of_mut(member).reset_at = self.now,
             Operation::Move => {
                 self.machines.of_mut(member).moves += 1;
                 self.deployment.has_new_address = true;
             }
-            Operation::Rebuild { from_backup } => {
-                self.actions.push_back(HostAction::Rebuild { member, from_backup });
-            }
+            Operation::Rebuild(how) => self.actions.push_back(HostAction::Rebuild { member, how }),
             Operation::MakeMistakes => self.actions.push_back(HostAction::MakeMistakes(member)),
             Operation::SendOversized => self.actions.push_back(HostAction::SendOversized(member)),
         }
         true
+    }
+
+    fn edit_store(&mut self, member: MemberId, edit: Edit) -> bool {
+        let machine = self.machines.of_mut(member);
+        let is_edited = is_editable(&self.scenario)
+            && machine.disk_is_free()
+            && !machine.disk.power_is_off()
+            && !machine.is_rotten()
+            && edit.apply(&machine.disk);
+        if is_edited {
+            machine.medium = Medium::Edited;
+        }
+        is_edited
     }
 
     pub(crate) fn persisted(&self, member: MemberId, is_backup: bool) -> LogIndex {
@@ -218,8 +241,14 @@ impl World {
         last
     }
 
-    /// Ends all members. `founder` bootstraps a new cluster from the store, and the others join with empty disks.
-    pub(crate) fn rebuild(&mut self, founder: MemberId, restored: Result<Restored, String>) {
+    /// Checks the store. Unless this is a dry run, all members then end: `founder` bootstraps a new cluster from it, and
+    /// the others join with empty disks.
+    pub(crate) fn rebuild(
+        &mut self,
+        founder: MemberId,
+        restored: Result<Restored, String>,
+        dry_run: bool,
+    ) {
         if self.phase != Phase::Faulty
             || self.scenario.store != PartName::REDB
             || !self.deployment.changing.is_empty()
@@ -243,6 +272,9 @@ impl World {
             let (applied, difference) = (stored.applied, difference.as_deref());
             let left = ClusterEvent::LeftGroup { applied, persisted, difference };
             self.observe_cluster(Some(founder), &left);
+        }
+        if dry_run {
+            return;
         }
         self.machines.of_mut(founder).copy = Some((file, Medium::Sound));
         for member in self.members() {

@@ -87,9 +87,7 @@ impl World {
                 wake_after: None,
             };
             let mut has_effect = call(&mut *active.injector, &mut context);
-            // The cluster must not notice them.
-            let is_harmless =
-                matches!(context.operation, Some(Operation::MakeMistakes | Operation::Recipe(_)));
+            let is_harmless = context.operation.as_ref().is_some_and(Operation::is_harmless);
             if let Some(Operation::Recipe(_)) = context.operation {
                 // A run has dozens, and each active injector is called with every event.
                 active.until = self.now;

@@ -92,7 +92,9 @@ pub(super) enum Medium {
     Sound,
     /// Some have flipped.
     Rotten,
-    /// The same, and the store was refused for that.
+    /// Its rows were edited, so that it must be rejected.
+    Edited,
+    /// One of the two, and the store was refused for that.
     Refused,
 }
 

@@ -4,7 +4,7 @@ use lessor::{Instant, Member, MemberId, MemberInput, Output, Request};
 
 use super::World;
 use super::report::Unseen;
-use crate::judge::Kind;
+use crate::judge::{Broken, Kind, Property};
 use crate::model::Metrics;
 use crate::record::report::Panic;
 use crate::scenario::FaultKind;
@@ -64,6 +64,19 @@ impl World {
     /// The store of a member tells of how many leases it could not delete the items.
     pub(crate) fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
         self.watch.oracle.tells_undeleted(member, leases);
+    }
+
+    /// A number that rises with every event but a member's input.
+    pub(crate) fn progress(&self) -> u64 {
+        self.watch.progress
+    }
+
+    /// A task of a member was polled so often without any [progress](Self::progress).
+    pub(crate) fn spins(&mut self, member: MemberId, polls: u32) {
+        let what = format!(
+            "expected the tasks of member {member} to wait or make progress, but one spins: {polls} polls without an event"
+        );
+        self.report_violation(Broken::new(Property::S12, what));
     }
 
     /// The run has ended in a panic.

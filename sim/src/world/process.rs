@@ -17,8 +17,8 @@ use super::{HostAction, World};
 use crate::env::disk::{Counters, DiskFailures};
 use crate::env::packet::Content;
 use crate::env::raft::Note;
-use crate::judge::Kind;
 use crate::judge::health::Part;
+use crate::judge::{Broken, Kind, Property};
 use crate::model::{HostData, Metrics, State};
 use crate::scenario::{CrashWhen, Fault, FaultKind, Unsynced};
 
@@ -71,7 +71,13 @@ impl World {
         }
         let machine = self.machines.of_mut(member);
         let (exchanged, rotten) = (machine.exchanged.take(), machine.is_rotten());
+        let is_edited = machine.medium == Medium::Edited;
         self.emit(Some(member), Kind::Opened { stored, exchanged, rotten });
+        if is_edited {
+            let what =
+                format!("expected member {member} to reject its edited store, but it opened");
+            self.report_violation(Broken::new(Property::S4d, what));
+        }
         if let Some(data) = data {
             self.host_has(member, data);
         }
@@ -95,10 +101,9 @@ impl World {
         }
     }
 
-    /// Whether the host of the members has storage of its own, in place of a file: in one seed of four.
     #[must_use]
     pub(crate) fn host_has_storage(&self) -> bool {
-        self.scenario.seed.is_multiple_of(4)
+        self.scenario.opens_custom_storage()
     }
 
     /// Whether the host of the members has commands of its own.

@@ -1,8 +1,8 @@
 //! Those who are told what happens: the oracle judges it, marks are counted from it, and trace and events
 //! are written.
 
-use crate::judge::Event;
 use crate::judge::oracle::Oracle;
+use crate::judge::{Event, Kind};
 use crate::model::clock::Clock;
 use crate::record::coverage::Coverage;
 use crate::record::events::{EventLog, Seen};
@@ -16,6 +16,8 @@ pub(super) struct Watch {
     pub(super) recorder: Recorder,
     /// Writes events as data, if that is wanted.
     pub(super) events: Option<Box<EventLog>>,
+    /// Counts the events, except those that a member in a busy loop causes too.
+    pub(super) progress: u64,
 }
 
 impl Watch {
@@ -35,11 +37,13 @@ impl Watch {
             coverage: Coverage::new(&scenario.config),
             recorder: Recorder::new(&scenario.herds),
             events: None,
+            progress: 0,
         }
     }
 
     /// Something happens.
     pub(super) fn judge(&mut self, event: &Event<'_>) {
+        self.progress += u64::from(!matches!(event.kind, Kind::Input(_) | Kind::Handled { .. }));
         self.coverage.observe(event, &self.oracle);
         self.oracle.observe(event);
     }

@@ -9,7 +9,7 @@ use lessor_sim::env::active_faults::Link;
 use lessor_sim::env::packet::Packet;
 use lessor_sim::fault::{Context, Injector, Rng};
 use lessor_sim::host::Testbed;
-use lessor_sim::judge::{Event, Kind};
+use lessor_sim::judge::{Event, Kind, Property};
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::{Fault, Scenario};
 use serde::{Deserialize, Serialize};
@@ -102,8 +102,24 @@ fn unknown_names_and_parameters_are_rejected_with_their_line() {
         ("fault = 'mut'", "mute"),
         ("fault = 'kill-on-expiry', lease = 1", "leases"),
         ("fault = 'tune', max_log_bytes = 4096, keep = 8, legacy = 4", "there is no member 4"),
+        ("fault = 'descriptors', limit = 5", "the members need 24"),
     ] {
         let error = testbed().validate(&scenario(inject)).unwrap_err().to_string();
         assert!(error.contains("line 6") && error.contains(hint), "{error}");
+    }
+}
+
+#[test]
+fn edited_stores_are_rejected() {
+    let edits = "newer-format zero-format missing-index missing-meta missing-table zero-id zero-ttl \
+                 long-checkpoint extra-lease orphan-item";
+    // Seed 4 opens custom storage, and seed 5 a file.
+    for (edit, seed) in edits.split(' ').flat_map(|edit| [(edit, 4), (edit, 5)]) {
+        let mut scenario = scenario(&format!("fault = 'edit-store', edit = '{edit}'"));
+        scenario.steps.truncate(2);
+        let report = testbed().replay(&Scenario { seed, ..scenario });
+        assert_eq!(report.verdict(), Verdict::Clean, "{edit}: {report:#?}");
+        let (_, rejections) = report.judged.iter().find(|(of, _)| *of == Property::S4d).unwrap();
+        assert_eq!(rejections, 1, "{edit} with seed {seed}");
     }
 }

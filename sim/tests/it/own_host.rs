@@ -337,3 +337,23 @@ fn of_a_host_without_a_log_only_its_answers_are_expected() {
     assert_eq!(report.verdict(), Verdict::Safety);
     assert_eq!(report.unmet.len(), 1, "{:?}", report.unmet);
 }
+
+/// Yields forever, so that virtual time only creeps.
+struct Spinner;
+
+impl Host for Spinner {
+    async fn run(&self, _: Seat) -> Result<(), HostError> {
+        std::future::poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            std::task::Poll::Pending
+        })
+        .await
+    }
+}
+
+#[test]
+fn canary_spinning_host() {
+    let report = replay(&Testbed::new().host("own", Spinner), STORY);
+    let violation = &report.violations[0];
+    assert!(violation.id() == "S12" && violation.message().contains("spins"), "{violation:?}");
+}

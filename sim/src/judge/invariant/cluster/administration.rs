@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::GroupError;
+use lessor_raft::{GroupError, Roster, is_replacement_id};
 
 use super::is_fast_cluster;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::obligation::MEMBERSHIP_PROGRESS;
 use crate::judge::{AdminCall, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
+use crate::model::text;
 use crate::scenario::Scenario;
 
 #[derive(Default)]
@@ -30,22 +31,58 @@ impl Administration {
         Self { applies, is_fast, settling, ..Self::default() }
     }
 
+    fn is_stable_since(&self, sent: Duration) -> bool {
+        self.is_fast
+            && self.health.unimpaired_since.is_some_and(|since| sent >= since + self.settling)
+    }
+
+    /// A voter of a settled cluster lists the true voters, each with its address.
+    fn check_roster(
+        &self,
+        at: MemberId,
+        roster: &Roster,
+        addresses: &[(MemberId, String)],
+    ) -> Check {
+        let Health { quorum, primary, is_settled, .. } = &self.health;
+        if !is_settled || !quorum.contains(&at) {
+            return Check::skip();
+        }
+        let is_listed = |(member, address): &(MemberId, String)| {
+            let replacement = roster.replacement_id(address);
+            roster.at(address).is_some_and(|it| it.member == *member && it.votes && it.has_store)
+                && !roster.retired.contains(member)
+                && is_replacement_id(replacement)
+                && roster.get(replacement).is_none()
+        };
+        if (roster.member, roster.leader, roster.members.len()) == (at, *primary, quorum.len())
+            && addresses.iter().filter(|(member, _)| quorum.contains(member)).all(is_listed)
+        {
+            return Check::pass();
+        }
+        Check::fail(
+            format_args!("a roster of the voters {}", text::list(quorum, "none")),
+            format_args!("{roster:?}"),
+        )
+    }
+
     fn expected(
         &self,
         call: AdminCall,
         at: MemberId,
         sent: Duration,
     ) -> Option<Result<(), Option<GroupError>>> {
-        let has_settled = |since| sent >= since + self.settling;
-        let is_stable = self.is_fast && self.health.unimpaired_since.is_some_and(has_settled);
-        let leader = self.health.primary;
+        let (is_stable, leader) = (self.is_stable_since(sent), self.health.primary);
         let refusal = match call {
             AdminCall::WrongGroup | AdminCall::WrongMember | AdminCall::WrongProtocol => None,
             _ if !is_stable || leader.is_none() => return None,
-            AdminCall::Flood | AdminCall::AskIfRemoved => return Some(Ok(())),
+            AdminCall::Flood | AdminCall::AskIfRemoved | AdminCall::ReadRefusal => {
+                return Some(Ok(()));
+            }
             _ if !self.health.quorum.contains(&at) => return None,
             _ if leader != Some(at) => Some(GroupError::NotLeader { leader }),
-            AdminCall::AddItself | AdminCall::RemoveUnknown => return Some(Ok(())),
+            AdminCall::AddItself | AdminCall::RegisterItself | AdminCall::RemoveUnknown => {
+                return Some(Ok(()));
+            }
             AdminCall::AddZero => Some(GroupError::Zero),
             AdminCall::RemoveItself => Some(GroupError::Leads),
             AdminCall::AddRemoved(member) => Some(GroupError::Removed(member)),
@@ -66,6 +103,9 @@ impl Checker for Administration {
             ClusterEvent::Health(health) => {
                 self.health.clone_from(health);
                 Check::skip()
+            }
+            ClusterEvent::Roster { at, sent, roster, addresses } if self.is_stable_since(sent) => {
+                self.check_roster(at, roster, addresses)
             }
             ClusterEvent::AdminReturned { call, at, sent, result } => {
                 match self.expected(call, at, sent) {

@@ -1,0 +1,43 @@
+//! Detects a task that keeps yielding and never waits. Each poll advances virtual time by some nanoseconds, so the
+//! [watchdog](super::watchdog) sees no hang, yet the run would take hours.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::Shared;
+
+/// A chunked apply or an index build yields once for each chunk, which is far less often.
+const POLLS: u32 = 500_000;
+/// A task that is merely idle takes longer than this for so many polls.
+const WINDOW: Duration = Duration::from_secs(1);
+
+/// Runs a task of a member, and ends the run if the task spins.
+pub(super) async fn detect<T>(
+    shared: Shared,
+    member: MemberId,
+    task: impl Future<Output = T>,
+) -> T {
+    let (mut task, mut polls, mut last) = (pin!(task), 0_u32, None);
+    let mut is_parked = false;
+    poll_fn(|cx| {
+        polls = (polls + 1) % POLLS;
+        if polls == 1 {
+            let (now, progress) = (shared.now(), shared.world().progress());
+            let is_stuck = |(then, before)| before == progress && now < then + WINDOW;
+            if last.replace((now, progress)).is_some_and(is_stuck) {
+                shared.tell(|world| world.spins(member, POLLS));
+                // madsim returns only once no task is runnable.
+                is_parked = true;
+            }
+        }
+        if is_parked {
+            return Poll::Pending;
+        }
+        task.as_mut().poll(cx)
+    })
+    .await
+}
