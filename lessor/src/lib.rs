@@ -113,7 +113,6 @@ extern crate alloc;
 
 #[cfg(any(feature = "redb", feature = "tokio"))]
 pub mod backend;
-mod compat;
 #[cfg(feature = "tokio")]
 pub mod concurrency;
 mod config;
@@ -130,6 +129,9 @@ pub mod recording;
 mod test_util;
 pub mod testing;
 mod types;
+
+// Last, because rustdoc lists methods in source order, and these are deprecated.
+mod compat;
 
 pub use self::config::{Config, ConfigError};
 #[cfg(all(feature = "redb", feature = "tokio"))]

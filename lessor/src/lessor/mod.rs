@@ -18,9 +18,12 @@ use self::timer::due::Due;
 use self::timer::wheel::Wheel;
 use self::timer_source::{Checkpoints, Expiries};
 use crate::{
-    Checkpoint, Config, Digest, Effect, Error, ExpiredBatch, Input, Instant, Item, Lease, LeaseId,
+    Checkpoint, Digest, Effect, Error, ExpiredBatch, Input, Instant, Item, Lease, LeaseId,
     LeaseRecord, RangeDelete, Snapshot, SnapshotError, Ticket, Ttl, Write,
 };
+
+// First, because rustdoc lists methods in the order of their modules.
+mod constructor;
 
 mod apply;
 mod capacity;
@@ -86,32 +89,6 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// Creates a lessor without leases that is not primary.
-    #[must_use]
-    pub fn new(config: &Config) -> Self {
-        let revoke_rate = config.revoke_rate.get() as usize;
-        let window = if revoke_rate == 1 { 2 * HALF_SECOND } else { HALF_SECOND };
-        Self {
-            retry_interval: config.retry_interval.max(SHORTEST_INTERVAL),
-            checkpoint_interval: config.checkpoint_interval.max(SHORTEST_INTERVAL),
-            revoke_rate,
-            chunk_size: config.piece.get() as usize,
-            now: Instant::ZERO,
-            primary: false,
-            hold_expired: false,
-            table: Table::new(config.hash_key.unwrap_or_default()),
-            expiries: Wheel::new(),
-            checkpoints: Wheel::new(),
-            expired_rate: RateLimit::new((revoke_rate / 2).max(1), window),
-            checkpoint_rate: RateLimit::new(CHECKPOINTS_PER_WINDOW, HALF_SECOND),
-            digest: Digest::default(),
-            moved_from: Vec::new(),
-            effects: VecDeque::new(),
-            partial: None,
-            listed_by_expiry: Instant::ZERO,
-        }
-    }
-
     /// Makes one of the calls below, given as data.
     ///
     /// # Errors
@@ -239,8 +216,8 @@ impl Lessor {
     }
 
     /// Makes this member the primary. Counted from `now`, every lease gets the time that it had left at its last
-    /// checkpoint, or else its full TTL, plus `extend`. If there are at least [`Config::revoke_rate`] leases, those
-    /// that would expire together are spread.
+    /// checkpoint, or else its full TTL, plus `extend`. If there are at least
+    /// [`Config::revoke_rate`](crate::Config::revoke_rate) leases, those that would expire together are spread.
     ///
     /// Promoting a primary again only moves deadlines later. It does not change leases that have expired
     /// and wait for their revoke.
@@ -369,8 +346,8 @@ impl Lessor {
     }
 
     /// Replaces all state by a stored one. Afterwards the member is not primary, and renews that waited are answered
-    /// with [`Error::NotPrimary`]. Each TTL stays as it was stored, whatever [`Config::min_ttl`] is. There are no
-    /// writes among the effects.
+    /// with [`Error::NotPrimary`]. Each TTL stays as it was stored, whatever
+    /// [`Config::min_ttl`](crate::Config::min_ttl) is. There are no writes among the effects.
     ///
     /// # Errors
     ///
@@ -612,9 +589,3 @@ impl Lessor {
         self.now = self.now.max(now.min(Instant::LAST));
     }
 }
-
-const HALF_SECOND: Duration = Duration::from_millis(500);
-/// etcd: at each tick of half a second 500 batches (`leaseCheckpointRate` / 2).
-const CHECKPOINTS_PER_WINDOW: usize = 500 * Checkpoint::MAX_BATCH;
-/// The minimum interval; zero would cause a busy loop.
-const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);

@@ -14,9 +14,12 @@ use self::proposals::{Proposals, Success};
 use self::read_index::{Caller, ReadIndex};
 use self::renewals::Renewals;
 use crate::{
-    Change, Command, Config, Confirmation, Instant, Lessor, LogIndex, Proposal, Request,
-    RequestError, Response, Role, SnapshotError, StateAt, Term, Ticket, Transaction, Ttl,
+    Change, Command, Confirmation, Instant, Lessor, LogIndex, Proposal, Request, RequestError,
+    Response, Role, SnapshotError, StateAt, Term, Ticket, Transaction, Ttl,
 };
+
+// First, because rustdoc lists methods in the order of their modules.
+mod constructor;
 
 mod apply;
 mod apply_queue;
@@ -109,40 +112,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// Creates a member with the state of its backend. It starts as a follower without a leader.
-    ///
-    /// # Errors
-    ///
-    /// The first inconsistency in the stored state.
-    pub fn new(config: &Config, stored: &StateAt) -> Result<Self, SnapshotError> {
-        let mut lessor = Lessor::new(config);
-        lessor.recover(Instant::ZERO, &stored.snapshot)?;
-        Ok(Self {
-            lessor,
-            leadership: Leadership::default(),
-            proposals: Proposals::default(),
-            queue: ApplyQueue::new(stored.applied),
-            read_index: ReadIndex::default(),
-            renewals: Renewals::default(),
-            outbox: Outbox::new(stored.applied, config.piece.get() as usize),
-            settings: Settings {
-                min_ttl: config.min_ttl,
-                extend: config.extend,
-                request_timeout: config.request_timeout,
-                subscriber_timeout: config.subscriber_patience,
-                chunk_size: config.piece.get(),
-                id_salt: config.id_salt.unwrap_or_default(),
-            },
-            now: Instant::ZERO,
-            last_timeout: Instant::ZERO,
-            subscriber_hold: SubscriberHold::None,
-            changes: Vec::new(),
-            #[cfg(feature = "metrics")]
-            stats: stats::Stats::default(),
-            stopped: false,
-        })
-    }
-
     /// Makes one of the calls below, given as data.
     ///
     /// # Errors
@@ -176,8 +145,8 @@ impl Member {
     /// A renew that arrives before its lease expires is in time, however late it is handled. `now` is the instant at
     /// which the request arrived. It may be earlier than the `now` of other calls, if the host was busy. If it is
     /// earlier than the last [`handle_timeout`](Self::handle_timeout), the time of that call counts instead. A renew
-    /// that arrives later waits for the revoke. Every other request is answered within [`Config::request_timeout`], if
-    /// need be with [`RequestError::Unknown`].
+    /// that arrives later waits for the revoke. Every other request is answered within
+    /// [`Config::request_timeout`](crate::Config::request_timeout), if need be with [`RequestError::Unknown`].
     pub fn request(&mut self, now: Instant, ticket: Ticket, request: Request) {
         let received = now.max(self.last_timeout);
         let now = self.set_clock(now);
@@ -251,8 +220,8 @@ impl Member {
     }
 
     /// Pauses expired batches while a subscriber's buffer is full (`true`), or resumes them (`false`). After
-    /// [`Config::subscriber_patience`] they resume regardless, and cannot be paused again until this is called with
-    /// `false`.
+    /// [`Config::subscriber_patience`](crate::Config::subscriber_patience) they resume regardless, and cannot be paused
+    /// again until this is called with `false`.
     pub fn hold_expired(&mut self, now: Instant, hold: bool) {
         let now = self.set_clock(now);
         self.subscriber_hold = match (hold, self.subscriber_hold) {
@@ -509,7 +478,7 @@ impl Member {
     }
 }
 
-/// The part of [`Config`] that the lessor does not hold.
+/// The part of [`Config`](crate::Config) that the lessor does not hold.
 #[derive(Clone, Debug)]
 struct Settings {
     min_ttl: Ttl,
@@ -542,7 +511,7 @@ impl SubscriberHold {
 mod tests {
     use super::*;
     use crate::test_util::panic_message;
-    use crate::{Entry, LeaseId};
+    use crate::{Config, Entry, LeaseId};
 
     #[test]
     fn check_finds_parts_that_disagree() {
