@@ -1,22 +1,22 @@
-# The commands of this workspace. Plain cargo does for most of them; these are the ones to remember.
+# Development tasks. `just` lists them, each with the last line of its comment.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
-# lists the commands
+# lists the recipes
 [default]
 help:
     @just --list --unsorted
 
-# everything that must hold before a commit, except the tests; writes nothing but the target folder
+# runs the pre-commit checks except the tests; writes only to the target directory
 check:
     .ci/check
 
-# makes what a machine can make right: formatting, and clippy's own suggestions
+# applies clippy's fixes and rustfmt
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# all tests, as the README says
+# runs all tests
 test:
     cargo test --workspace
 
@@ -24,18 +24,18 @@ test:
 sim *ARGS:
     cargo sim {{ ARGS }}
 
-# takes the traces of today as the snapshots; look at the difference before you commit it
+# updates the trace snapshots; review the diff before you commit it
 bless:
     INSTA_UPDATE=always cargo test --package lessor-sim --test it
     git status --short snapshots
 
-# takes the pictures in docs/pictures anew
+# regenerates the screenshots in docs/pictures
 screenshots:
     docs/pictures/make
 
-# Once a build was wrong in one seed of 300: rustc, when it compiled incrementally with optimisation, took
-# a `None` of the core for a value.
-# replays seeds in a build of another kind too, and compares the traces
+# This detects miscompilation. An optimised incremental build of rustc 1.95 can read a `None` in the core as a
+# value, which shows in about one seed of 300.
+# compares the traces of the release build with those of an optimised incremental build
 compare-builds seeds="1500":
     cargo build --locked --release --package lessor-sim --target-dir "${CARGO_TARGET_DIR:-target}/other" \
         --config profile.release.incremental=true \
@@ -45,7 +45,7 @@ compare-builds seeds="1500":
         --config profile.release.package.lessor-sim.opt-level=2
     cargo sim determinism --seeds {{ seeds }} --against "${CARGO_TARGET_DIR:-target}/other/release/lessor-sim"
 
-# plants the known bugs one at a time, and counts who finds them (docs/TESTING.md)
+# injects the known bugs one at a time, and counts the seeds and tests that detect each (docs/TESTING.md)
 bugs *ARGS:
     cargo sim bugs {{ ARGS }}
 
@@ -134,26 +134,26 @@ miri:
     MIRIFLAGS=-Zmiri-env-forward=PROPTEST_CASES PROPTEST_CASES=8 \
         cargo +nightly miri test --locked --package lessor --no-default-features --lib
 
-# random faults at three real processes under load (docs/RAFT.md)
+# injects random faults into three real processes under load (docs/RAFT.md)
 torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
-# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on the release a143d00.
-# the faults that operators meet, at full size, with times and memory (docs/RAFT.md)
+# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.0.
+# runs the operational fault trials at full size, and reports times and memory (docs/RAFT.md)
 trials name="":
     STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
-# a rolling upgrade from a build of the release a143d00
+# tests a rolling upgrade from release 0.1.0
 upgrade:
     member=$(hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
         cargo test --release --package lessor-raft --test it -- processes::upgrade --nocapture
 
-# the benchmarks of the core and the driver (docs/BENCHMARKS.md)
+# runs the benchmarks of the core and the driver (docs/BENCHMARKS.md)
 bench *ARGS:
     cargo bench --package lessor --all-features {{ ARGS }}
 
-# `--bless` takes the figures of today as the baseline.
-# counts the instructions of the core's hot paths, and fails if one has moved by 10 % (docs/BENCHMARKS.md)
+# `--bless` updates the baseline.
+# counts the instructions of the core's hot paths, and fails if a count changes by 10 % (docs/BENCHMARKS.md)
 instructions *ARGS:
     cargo instructions {{ ARGS }}
 
@@ -182,7 +182,7 @@ bench-cluster:
     released=$(hosts/raft/released bench)
     RELEASED_BENCH=$released ETCD_LOAD=$work/load cargo bench --package lessor-raft --bench cluster
 
-# etcd's clients and their test suites against lessor-server, or `just consumers bench` beside etcd (docs/ETCD.md)
+# runs etcd's clients and their test suites against lessor-server; `bench` compares it with etcd (docs/ETCD.md)
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
 
@@ -190,7 +190,7 @@ consumers *STEPS:
 etcd-bugs:
     hosts/etcd/bugs/run
 
-# It is not part of `check`: to build the tool takes as long as a third of all tests. CI does it beside the gate.
+# Not part of `check`, because building cargo-deny takes a third as long as all tests. CI runs it as a separate job.
 # checks the advisories, licences and sources of all dependencies (deny.toml)
 deny:
     @cargo deny --version >/dev/null 2>&1 || { \
@@ -199,7 +199,7 @@ deny:
     }
     cargo deny --all-features check --hide-inclusion-graph advisories licenses bans sources
 
-# builds the crates with the oldest compiler that Cargo.toml promises; their tests may need a newer one
+# checks the crates with the minimum supported Rust version; their tests may need a newer one
 check-msrv:
     #!/usr/bin/env bash
     set -euo pipefail
@@ -213,7 +213,7 @@ check-msrv:
 
 # Not in the gate: the tool and ten builds of rustdoc JSON take longer than the tests. The version is 0.x, so
 # `--release-type` keeps a version bump from excusing a break.
-# fails if the API of a library crate breaks a program written against the release `since`
+# fails if a library crate has a breaking API change since the revision `since`, by default release 0.1.1
 semver since="e71565a":
     @cargo semver-checks --version >/dev/null 2>&1 || { \
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
@@ -223,7 +223,7 @@ semver since="e71565a":
         --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim \
         --package lessor-etcd
 
-# what a release changes in the API since the tag `since`, and whether the crate can be packaged
+# shows the API changes since the revision `since`, and checks that the crates can be published
 release-check since: deny check-msrv (semver since)
     @cargo public-api --version >/dev/null 2>&1 || { \
         echo "cargo-public-api is missing; run: cargo install --locked cargo-public-api@0.52.0" >&2; \
@@ -233,7 +233,7 @@ release-check since: deny check-msrv (semver since)
     cargo publish --dry-run --locked --package lessor --package lessor-spec --package lessor-raft \
         --package lessor-raft-cli --package lessor-sim --package lessor-etcd --package lessor-server
 
-# builds the documentation with everything in it, and says where it is
+# builds the API documentation with all features, and prints its path
 doc:
     cargo doc --workspace --no-deps --all-features
     @echo "${CARGO_TARGET_DIR:-target}/doc/lessor/index.html"

@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 jobs:
-  # Fresh seeds: the id of the run is new each night, and the same in all shards.
+  # The run ID gives fresh seeds each night, and the same start to all shards.
   shard:
     runs-on: ubuntu-latest
     timeout-minutes: 120
@@ -63,7 +63,7 @@ jobs:
         with: { tools: "just@1.59.0 cargo-deny@0.20.2" }
       - run: just deny
 
-  # Has every event its cause, and every id its end, in many more runs than each change tries?
+  # Checks that each event has its cause and each ID its end event, over many more seeds than the gate.
   events:
     runs-on: ubuntu-latest
     timeout-minutes: 60
@@ -74,7 +74,7 @@ jobs:
         env:
           EVENTS_SEEDS: 500
 
-  # Does another kind of build give the same traces?
+  # Checks that an optimised incremental build gives the same traces.
   builds:
     runs-on: ubuntu-latest
     timeout-minutes: 90
@@ -84,7 +84,7 @@ jobs:
       - run: cargo install --locked just@1.59.0
       - run: just compare-builds
 
-  # Does the oldest compiler that is promised still build the crates?
+  # Checks the minimum supported Rust version.
   oldest-compiler:
     runs-on: ubuntu-latest
     timeout-minutes: 30
@@ -95,7 +95,7 @@ jobs:
       - run: cargo install --debug --locked just@1.59.0
       - run: just check-msrv
 
-  # Three real processes under hundreds of faults: does every promise hold?
+  # Checks the cluster's guarantees on three real processes, under hundreds of faults.
   torture:
     runs-on: ubuntu-latest
     timeout-minutes: 120
@@ -109,7 +109,7 @@ jobs:
       - run: just upgrade
       - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
 
-  # The known bugs, once a week: has a campaign become blind?
+  # Checks weekly that campaigns still detect the known bugs.
   bugs:
     if: github.event_name == 'workflow_dispatch' || github.event.schedule == '17 2 * * 0'
     runs-on: ubuntu-latest

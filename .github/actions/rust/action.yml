@@ -7,7 +7,7 @@ inputs:
 runs:
   using: composite
   steps:
-    # Pinned: new lints and other instruction counts must not fail an unrelated change.
+    # Pinned: new lints and changed instruction counts must not fail an unrelated change.
     - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       shell: bash
     - run: xargs cargo install --debug --locked <<<"$TOOLS"
