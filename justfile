@@ -29,6 +29,11 @@ bless:
     INSTA_UPDATE=always cargo test --package lessor-sim --test it
     git status --short snapshots
 
+# Separate from `bless`, because it needs a release build of the example own-backend.
+# updates the output in docs/TUTORIAL.md; check that its text still describes it
+bless-tutorial:
+    .ci/tutorial --bless
+
 # regenerates the screenshots in docs/pictures
 screenshots:
     docs/pictures/make
