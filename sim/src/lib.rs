@@ -1,27 +1,37 @@
-//! A deterministic simulator for [`lessor`]: it replays seeded scenarios of promotion, demotion, crash
-//! and recovery against the real core, the real driver and the real redb, and judges them by an
-//! oracle of its own.
+//! A deterministic simulator for [`lessor`] and the programs that use it. It runs the real engine, driver and store on
+//! simulated clocks, disks and networks, injects faults, and checks the engine's guarantees. A seed replays a run exactly.
 //!
-//! A seed becomes a scenario, a scenario unfolds as a world, a host runs its members under madsim, judges
-//! look at every event, and a report says what came of it. Each has a module, which imports
-//! only those above it:
-//!
-//! | module | contents |
+//! | To | Start with |
 //! |---|---|
-//! | `model/` | state, store, clock: nouns that know only `lessor` |
-//! | `scenario/` | the input as data: read, checked, written |
-//! | `generate/` | a scenario from a seed |
-//! | `env/` | what surrounds a member: disk, journal, Raft, lasting faults, lessees |
-//! | `judge/` | the properties, and the oracle that asks them |
-//! | `fault/` | faults registered by name |
-//! | `record/` | what is written down: trace, coverage, report |
-//! | `world/` | a scenario as it unfolds |
-//! | `host/` | how the process of a member is run |
-//! | `campaign/` | many seeds and files, shrinking, injected bugs |
-//! | `cli/` | a verb a file |
-//! | `simulation/` | an application as a `#[test]`: [`Simulation`] |
+//! | test an application's locks and elections | [`Simulation`], in an ordinary `#[test]` |
+//! | test your own store, log or host | [`host::Testbed`], and `main` for the command line |
+//! | add a checker or a fault | [`judge::Checker`], [`fault::Injector`] |
+//! | replay a scenario file from code | [`scenario::Scenario`], [`record::report::Report`] |
 //!
-//! The world decides everything and owns no clock, thread or socket. Only `host/` and `cli/` name madsim.
+//! The default feature `cli` has the command line and its campaigns. Application tests build faster without it.
+
+// Each module imports only those above it. `world` decides everything and owns no clock, thread or socket; only `host`
+// and `cli` name madsim.
+//
+// | module | contents |
+// |---|---|
+// | `model/` | state, store and clock, which know only `lessor` |
+// | `scenario/` | the input: parsed, validated, written |
+// | `generate/` | a scenario from a seed |
+// | `env/` | what surrounds a member: disk, journal, modelled Raft, active faults, clients |
+// | `judge/` | the checkers, and the oracle that feeds them |
+// | `fault/` | faults registered by name |
+// | `record/` | the output: trace, coverage, report |
+// | `world/` | the state of a run |
+// | `host/` | runs a member's process under madsim |
+// | `campaign/` | many seeds and files, shrinking, injected bugs |
+// | `simulation/` | an application as a `#[test]` |
+// | `cli/` | one file for each command |
+
+#![cfg_attr(
+    not(feature = "cli"),
+    allow(dead_code, unused_imports, reason = "the command line uses the rest")
+)]
 
 #[cfg(not(madsim))]
 compile_error!(concat!(
@@ -34,12 +44,14 @@ compile_error!(concat!(
 ));
 
 #[cfg(madsim)]
+#[doc(hidden)]
 pub mod campaign;
-#[cfg(madsim)]
+#[cfg(all(madsim, feature = "cli"))]
 mod cli;
 mod compat;
 pub mod env;
 pub mod fault;
+#[doc(hidden)]
 pub mod generate;
 #[cfg(madsim)]
 pub mod host;
@@ -53,7 +65,7 @@ mod simulation;
 mod stopwatch;
 mod world;
 
-#[cfg(madsim)]
+#[cfg(all(madsim, feature = "cli"))]
 pub use self::cli::main;
 #[cfg(madsim)]
 pub use self::host::app::{Client, ClientError};

@@ -8,13 +8,13 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::record::reach::Cell;
 use crate::record::report::Report;
-use crate::scenario::{Scenario, Step};
+use crate::scenario::{Scenario, Script, ScriptStep};
 
 /// What runs have reached so far, and the scenarios that did so first.
 #[derive(Debug, Default)]
 pub struct Corpus {
     seen: BTreeSet<Feature>,
-    kept: Vec<Scenario>,
+    kept: Vec<Script>,
     /// How many runs in a row brought nothing new.
     idle: u64,
 }
@@ -32,7 +32,7 @@ impl Corpus {
     /// Notes what a scenario has reached, and keeps the scenario if some of it is new.
     pub fn learn(&mut self, scenario: &Scenario, report: &Report) {
         if self.note(report) {
-            self.kept.push(scenario.clone());
+            self.kept.push(scenario.into());
         }
     }
 
@@ -77,12 +77,12 @@ impl Corpus {
         scenario.story = format!("Changed from {}, which reached something new.", scenario.seed);
         scenario.seed = seed;
         // A failure is kept as a file, so a mutation that no file can express is of no use.
-        scenario.round_trips().then_some(scenario)
+        scenario.round_trips().then(|| Scenario::from(&scenario))
     }
 }
 
 /// Changes one thing, or takes it from another scenario.
-fn change(scenario: &mut Scenario, other: &Scenario, draw: &mut impl FnMut(usize) -> usize) {
+fn change(scenario: &mut Script, other: &Script, draw: &mut impl FnMut(usize) -> usize) {
     let count = scenario.steps.len();
     match draw(6) {
         // Close to something else, where they meet.
@@ -94,7 +94,7 @@ fn change(scenario: &mut Scenario, other: &Scenario, draw: &mut impl FnMut(usize
         2 if count > 0 => {
             let step = scenario.steps[draw(count)].clone();
             let at = close_to(step.at, draw);
-            scenario.steps.push(Step { at, ..step });
+            scenario.steps.push(ScriptStep { at, ..step });
         }
         3 if !other.steps.is_empty() => {
             let first = draw(other.steps.len());
@@ -102,7 +102,7 @@ fn change(scenario: &mut Scenario, other: &Scenario, draw: &mut impl FnMut(usize
             let members = scenario.members.into();
             let spliced =
                 other.steps[first..].iter().take(1 + draw(12)).filter(|step| step.at < end);
-            let spliced: Vec<Step> = spliced.cloned().collect();
+            let spliced: Vec<ScriptStep> = spliced.cloned().collect();
             scenario.steps.extend(spliced.into_iter().map(|mut step| {
                 step.action.fold_members(members);
                 step

@@ -1,22 +1,24 @@
-//! Many scenarios and many seeds, all orders of a few steps, short scenarios of long ones, and injected bugs.
+//! Runs many scenarios: campaigns over seeds, shrinking, model checking and injected bugs.
 
+#[cfg(feature = "cli")]
 pub mod bank;
-#[cfg(madsim)]
+#[cfg(feature = "cli")]
 pub mod batch;
-#[cfg(madsim)]
 pub(crate) mod deadline;
-#[cfg(madsim)]
+#[cfg(feature = "cli")]
 pub mod exhaust;
-#[cfg(madsim)]
+mod fingerprint;
+#[cfg(feature = "cli")]
 pub mod guided;
-#[cfg(madsim)]
+#[cfg(feature = "cli")]
 pub mod machine;
+#[cfg(feature = "cli")]
 pub mod mutants;
-#[cfg(madsim)]
 pub mod pool;
-#[cfg(madsim)]
+#[cfg(feature = "cli")]
 pub mod seeds;
-#[cfg(madsim)]
 pub mod shrink;
-#[cfg(madsim)]
+#[cfg(feature = "cli")]
 pub mod why;
+
+pub(crate) use self::fingerprint::fingerprint;

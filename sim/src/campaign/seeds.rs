@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub use super::fingerprint::fingerprint;
 use super::guided::Corpus;
 use super::pool;
 use crate::compat::successor;
 use crate::host::{Options, Testbed};
 use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
-use crate::record::source_path::portable;
 use crate::scenario::Scenario;
 
 /// Which seeds, and how.
@@ -278,7 +278,7 @@ fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario,
     let begin = Instant::now();
     let guided = changed.is_some();
     let scenario = changed.unwrap_or_else(|| plan.testbed.scenario(seed));
-    let report = plan.testbed.replay_for_verdict(&scenario, &Options::default());
+    let report = plan.testbed.replay_for_verdict(&(&scenario).into(), &Options::default());
     let mut outcome = Outcome { guided, ..Outcome::new(&report) };
     outcome.wall_us = u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX);
     let verify = !outcome.fingerprint.is_empty() || (!guided && seed.is_multiple_of(VERIFIED));
@@ -352,24 +352,6 @@ impl Outcome {
         Verdict::Nondeterminism.word().clone_into(&mut self.verdict);
         "nondeterminism".clone_into(&mut self.fingerprint);
         self.findings.insert(0, finding);
-    }
-}
-
-/// What tells one failure from another: the property that was broken first, or where it panicked.
-/// Empty if nothing failed.
-#[must_use]
-pub fn fingerprint(report: &Report) -> String {
-    let fails = match report.verdict() {
-        Verdict::Clean | Verdict::Stopped | Verdict::Vacuous => false,
-        Verdict::Liveness | Verdict::Safety | Verdict::Nondeterminism | Verdict::Testbed => true,
-    };
-    match (&report.panic, report.violations.first()) {
-        _ if !fails => String::new(),
-        (Some(panic), _) => {
-            format!("panic-{}-{}", portable(&panic.file).replace('/', "-"), panic.line)
-        }
-        (None, Some(violation)) => violation.id().to_owned(),
-        (None, None) => "expectation".to_owned(),
     }
 }
 
@@ -658,7 +640,7 @@ mod tests {
             Scenario::parse("x.toml", "schema = 1\nduration = \"1s\"").expect("it is valid");
         let reports = ["/home/ann", "/Users/ben/madsim"].map(|home| {
             let file = format!("{home}/.cargo/registry/src/index-12ab/raft-0.7.0/src/raft.rs");
-            let mut world = crate::world::World::new(&scenario);
+            let mut world = crate::world::World::new(&(&scenario).into());
             world.panicked(crate::record::report::Panic {
                 message: "no".to_owned(),
                 file,

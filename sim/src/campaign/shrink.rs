@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 
-use super::seeds::fingerprint;
-use super::{deadline, pool};
+use super::{deadline, fingerprint, pool};
 use crate::generate::recipe_steps;
 use crate::host::{Options, Testbed};
 use crate::scenario::{
-    Action, Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault,
-    Herd, Injection, NetworkSettings, PartName, Scenario, Signed, Span, Unsynced, Upkeep,
+    Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault, Herd,
+    Injection, Instruction, NetworkSettings, PartName, Scenario, Script, Signed, Span, Unsynced,
+    Upkeep,
 };
 
 /// How long to try, and on how many cores.
@@ -51,17 +51,18 @@ pub fn shrink(
     budget: &Budget,
     progress: impl Fn(&Scenario),
 ) -> Shrunk {
-    let replay = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
+    let (scenario, progress) = (&Script::from(scenario), |best: &Script| progress(&best.into()));
+    let replay = |candidate: &Script, give_up: &Arc<AtomicBool>| {
         let options = Options { give_up: Some(give_up.clone()), ..Options::default() };
         testbed.replay_for_verdict(candidate, &options)
     };
-    let fails = |candidate: &Scenario, give_up: &Arc<AtomicBool>| {
-        testbed.validate(candidate).is_ok()
+    let fails = |candidate: &Script, give_up: &Arc<AtomicBool>| {
+        testbed.validate_script(candidate).is_ok()
             && fingerprint(&replay(candidate, give_up)) == goal
             && !give_up.load(Ordering::Relaxed)
     };
     deadline::within(budget.time, &budget.interrupted, |over| {
-        let mut search = Search::new(scenario, budget.jobs, over, fails, progress);
+        let mut search = Search::new(scenario, budget.jobs, over, &fails, &progress);
         search.cut_after(replay(scenario, over).failed_at());
         search.run()
     })
@@ -75,15 +76,27 @@ pub fn shrink_by(
     fails: impl Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync,
     progress: impl Fn(&Scenario),
 ) -> Shrunk {
+    let fails = |candidate: &Script, cancelled: &_| fails(&candidate.into(), cancelled);
+    shrink_script(&scenario.into(), budget, &fails, &|best| progress(&best.into()))
+}
+
+pub(crate) fn shrink_script(
+    scenario: &Script,
+    budget: &Budget,
+    fails: Fails<'_>,
+    progress: &dyn Fn(&Script),
+) -> Shrunk {
     deadline::within(budget.time, &budget.interrupted, |over| {
         Search::new(scenario, budget.jobs, over, fails, progress).run()
     })
 }
 
-struct Search<F, P> {
-    best: Scenario,
-    fails: F,
-    progress: P,
+type Fails<'a> = &'a (dyn Fn(&Script, &Arc<AtomicBool>) -> bool + Sync);
+
+struct Search<'a> {
+    best: Script,
+    fails: Fails<'a>,
+    progress: &'a dyn Fn(&Script),
     jobs: Option<u16>,
     /// Set when the time is over.
     over: Arc<AtomicBool>,
@@ -92,13 +105,13 @@ struct Search<F, P> {
     must_round_trip: bool,
 }
 
-impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search<F, P> {
+impl<'a> Search<'a> {
     fn new(
-        scenario: &Scenario,
+        scenario: &Script,
         jobs: Option<u16>,
         over: &Arc<AtomicBool>,
-        fails: F,
-        progress: P,
+        fails: Fails<'a>,
+        progress: &'a dyn Fn(&Script),
     ) -> Self {
         let (best, must_round_trip) = (scenario.clone(), scenario.round_trips());
         Self { best, fails, progress, jobs, over: over.clone(), tried: 0, must_round_trip }
@@ -121,7 +134,11 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
                 break;
             }
         }
-        Shrunk { complete: !self.is_over(), tried: self.tried, scenario: self.best }
+        Shrunk {
+            complete: !self.is_over(),
+            tried: self.tried,
+            scenario: Scenario::from(&self.best),
+        }
     }
 
     /// Drops what follows the failure, so that candidates that pass do not run to the original end.
@@ -146,7 +163,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     }
 
     /// Takes the candidate if it fails from any of its seeds, the earliest of them.
-    fn accepts(&mut self, candidate: &Scenario) -> bool {
+    fn accepts(&mut self, candidate: &Script) -> bool {
         if *candidate == self.best || self.is_over() {
             return false;
         }
@@ -156,7 +173,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
         self.tried += 1;
         let with_seed = |position: u64| {
             let seed = if position == 0 { candidate.seed } else { position };
-            Scenario { seed, ..candidate.clone() }
+            Script { seed, ..candidate.clone() }
         };
         let found = AtomicU64::new(u64::MAX);
         let (fails, over) = (&self.fails, &self.over);
@@ -196,7 +213,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     }
 
     /// Tries simpler scenarios of a kind until none of them fails.
-    fn each(&mut self, simpler: impl Fn(&Scenario) -> Vec<Scenario>) {
+    fn each(&mut self, simpler: impl Fn(&Script) -> Vec<Script>) {
         let mut position = 0;
         while !self.is_over() {
             // After a change the candidates are others, but those before this position were rejected.
@@ -209,7 +226,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
     }
 
     /// As [`each`](Self::each), one step at a time: the candidates of all steps would take quadratic memory.
-    fn each_step(&mut self, simpler: impl Fn(&Scenario, usize) -> Vec<Scenario>) {
+    fn each_step(&mut self, simpler: impl Fn(&Script, usize) -> Vec<Script>) {
         for position in 0..self.best.steps.len() {
             self.each(|scenario| simpler(scenario, position));
         }
@@ -217,7 +234,7 @@ impl<F: Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync, P: Fn(&Scenario)> Search
 }
 
 /// A `recipes` step replaced by the operations that it draws, which can then be removed one by one.
-fn explicit_recipes(scenario: &Scenario) -> Vec<Scenario> {
+fn explicit_recipes(scenario: &Script) -> Vec<Script> {
     let drawn =
         scenario.steps.iter().enumerate().filter(|(_, step)| step.action.injects("recipes"));
     let explicit = drawn.map(|(position, step)| {
@@ -231,26 +248,25 @@ fn explicit_recipes(scenario: &Scenario) -> Vec<Scenario> {
 
 /// Without the built-in clients, or without all other clients. Their steps alternate in time, so removing halves is
 /// slow to part them.
-fn one_workload(scenario: &Scenario) -> Vec<Scenario> {
+fn one_workload(scenario: &Script) -> Vec<Script> {
     if !scenario.has_recipes() {
         return Vec::new();
     }
-    let without = |is_dropped: fn(&Action) -> bool| {
+    let without = |is_dropped: fn(&Instruction) -> bool| {
         let mut candidate = scenario.clone();
         candidate.steps.retain(|step| !is_dropped(&step.action));
         candidate
     };
-    let requests =
-        |action: &Action| matches!(action, Action::Ask { .. }) && action.injection().is_none();
+    let requests = |action: &Instruction| matches!(action, Instruction::Request { .. });
     vec![
         without(|action| action.injects("recipe") || action.injects("client")),
-        Scenario { herds: Vec::new(), ..without(requests) },
+        Script { herds: Vec::new(), ..without(requests) },
         without(|action| action.injects("client")),
     ]
 }
 
 /// Fewer herds, with fewer lessees that do less.
-fn herds(scenario: &Scenario) -> Vec<Scenario> {
+fn herds(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     for position in 0..scenario.herds.len() {
         let mut without = scenario.clone();
@@ -308,23 +324,21 @@ fn part(herd: &Herd, from: u32, to: u32) -> Herd {
 }
 
 /// Fewer members: steps that name one who is gone go too, or name another.
-fn members(scenario: &Scenario) -> Vec<Scenario> {
+fn members(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     for members in (1..scenario.members).take(3) {
         let most = u64::from(members);
-        let mut without = Scenario { members, ..scenario.clone() };
-        let gone = |action: &mut Action| action.members_mut().iter().any(|member| member.0 > most);
+        let mut without = Script { members, ..scenario.clone() };
+        let gone =
+            |action: &mut Instruction| action.members_mut().iter().any(|member| member.0 > most);
         without.steps.retain_mut(|step| !gone(&mut step.action));
         without.clocks.members.retain(|clock| clock.member.0 <= most);
         without.config.own.retain(|member, _| member.0 <= most);
         without.ending = without.ending.map(|ending| Ending { core: Vec::new(), ..ending });
-        let mut renamed = Scenario { steps: scenario.steps.clone(), ..without.clone() };
+        let mut renamed = Script { steps: scenario.steps.clone(), ..without.clone() };
         renamed.steps.iter_mut().for_each(|step| step.action.fold_members(most));
         for mut candidate in [without, renamed] {
-            candidate.steps.retain(|step| match &step.action {
-                Action::Fault(fault) => fault.mistake(members).is_none(),
-                Action::Ask { .. } => true,
-            });
+            candidate.steps.retain(|step| step.action.fits(members));
             simpler.push(candidate);
         }
     }
@@ -332,7 +346,7 @@ fn members(scenario: &Scenario) -> Vec<Scenario> {
 }
 
 /// One step with a milder fault or a plainer request.
-fn weaker(scenario: &Scenario, position: usize) -> Vec<Scenario> {
+fn weaker(scenario: &Script, position: usize) -> Vec<Script> {
     let with = |action| {
         let mut candidate = scenario.clone();
         candidate.steps[position].action = action;
@@ -341,32 +355,38 @@ fn weaker(scenario: &Scenario, position: usize) -> Vec<Scenario> {
     weaker_than(&scenario.steps[position].action).into_iter().map(with).collect()
 }
 
-fn weaker_than(action: &Action) -> Vec<Action> {
-    if let Some(injection) = action.injection() {
-        let mut simpler = injection.simpler();
-        if action.injects("recipe") || action.injects("client") {
-            simpler.extend(with_a_shorter_span(&injection));
-        }
-        return simpler.iter().map(Injection::to_action).collect();
-    }
-    let fault = |fault| vec![Action::Fault(fault)];
+fn weaker_than(action: &Instruction) -> Vec<Instruction> {
+    let fault = |fault| vec![Instruction::Fault(fault)];
     match action {
-        Action::Ask { request, member, lessee, answer, patience } => {
-            let ask = |request: Request, member| Action::Ask {
+        Instruction::Inject(injection) => {
+            let mut simpler = injection.simpler();
+            if action.injects("recipe") || action.injects("client") {
+                simpler.extend(with_a_shorter_span(injection));
+            }
+            simpler.into_iter().map(Instruction::Inject).collect()
+        }
+        Instruction::Request {
+            request,
+            member,
+            client: lessee,
+            expected: answer,
+            timeout: patience,
+        } => {
+            let ask = |request: Request, member| Instruction::Request {
                 request,
                 member,
-                lessee: None,
-                answer: *answer,
-                patience: *patience,
+                client: None,
+                expected: *answer,
+                timeout: *patience,
             };
             let mut weaker = Vec::new();
             if patience.is_some() {
-                weaker.push(Action::Ask {
+                weaker.push(Instruction::Request {
                     request: request.clone(),
                     member: *member,
-                    lessee: lessee.clone(),
-                    answer: *answer,
-                    patience: None,
+                    client: lessee.clone(),
+                    expected: *answer,
+                    timeout: None,
                 });
             }
             if member.is_some() && !matches!(request, Request::Promote | Request::Demote) {
@@ -386,7 +406,7 @@ fn weaker_than(action: &Action) -> Vec<Action> {
             weaker.extend(with_one_item(request).into_iter().map(|request| ask(request, *member)));
             weaker
         }
-        Action::Fault(Fault::Crash(crash)) => {
+        Instruction::Fault(Fault::Crash(crash)) => {
             let mut weaker = fault(Fault::Kill { member: crash.member });
             let unsynced: &[Unsynced] = match crash.unsynced {
                 Unsynced::Tear => &[Unsynced::Keep, Unsynced::Drop],
@@ -403,7 +423,9 @@ fn weaker_than(action: &Action) -> Vec<Action> {
             }
             weaker
         }
-        Action::Fault(fault) => weaker_fault(fault).into_iter().map(Action::Fault).collect(),
+        Instruction::Fault(fault) => {
+            weaker_fault(fault).into_iter().map(Instruction::Fault).collect()
+        }
     }
 }
 
@@ -486,10 +508,10 @@ fn half(span: Span) -> Span {
 const SECOND: Span = Span(Duration::from_secs(1));
 
 /// Settings at their defaults, and ids that do not stand out.
-fn settings(scenario: &Scenario) -> Vec<Scenario> {
+fn settings(scenario: &Script) -> Vec<Script> {
     let default = Config::default().with_hash_key(scenario.config.all.hash_key);
     let mut simpler = Vec::new();
-    let mut change = |change: &dyn Fn(&mut Scenario)| {
+    let mut change = |change: &dyn Fn(&mut Script)| {
         let mut candidate = scenario.clone();
         change(&mut candidate);
         if candidate != *scenario {
@@ -530,7 +552,7 @@ fn settings(scenario: &Scenario) -> Vec<Scenario> {
         let (hostile, plain) = (LeaseId::new(hostile), LeaseId::new(plain));
         change(&|s| {
             for step in &mut s.steps {
-                if let Action::Ask { request, .. } = &mut step.action
+                if let Instruction::Request { request, .. } = &mut step.action
                     && let Some(id) = lease_of(request)
                     && Some(*id) == hostile
                 {
@@ -562,7 +584,7 @@ fn lease_of(request: &mut Request) -> Option<&mut LeaseId> {
 }
 
 /// An earlier end, or an earlier start.
-fn shorter(scenario: &Scenario) -> Vec<Scenario> {
+fn shorter(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     let last = scenario.steps.last().map_or(Duration::ZERO, |step| step.at);
     for duration in [scenario.duration / 2, scenario.duration * 9 / 10] {
@@ -575,12 +597,12 @@ fn shorter(scenario: &Scenario) -> Vec<Scenario> {
     let soon = Duration::from_secs(last.as_secs() + 1);
     if let Some(ending) = scenario.ending.as_ref().filter(|ending| soon < ending.at) {
         let ending = Some(Ending { at: soon, ..ending.clone() });
-        simpler.push(Scenario { ending, ..scenario.clone() });
+        simpler.push(Script { ending, ..scenario.clone() });
     }
     // The audit may follow the last step at once.
     if let Some(ending) = scenario.ending.as_ref().filter(|ending| ending.at > last + SECOND.0) {
         let ending = Some(Ending { at: Duration::from_secs(last.as_secs() + 1), ..ending.clone() });
-        let earlier = Scenario { ending, ..scenario.clone() };
+        let earlier = Script { ending, ..scenario.clone() };
         simpler.push(truncated(&earlier, Duration::from_secs(last.as_secs() + 2)));
     }
     simpler.extend(sooner(scenario));
@@ -588,8 +610,8 @@ fn shorter(scenario: &Scenario) -> Vec<Scenario> {
 }
 
 /// The scenario with an earlier end, which must not precede its last step.
-fn truncated(scenario: &Scenario, duration: Duration) -> Scenario {
-    let mut candidate = Scenario { duration, ..scenario.clone() };
+fn truncated(scenario: &Script, duration: Duration) -> Script {
+    let mut candidate = Script { duration, ..scenario.clone() };
     candidate.ending = candidate.ending.filter(|ending| ending.at < duration);
     candidate.herds.retain(|herd| herd.start + herd.over <= duration);
     for herd in &mut candidate.herds {
@@ -602,7 +624,7 @@ fn truncated(scenario: &Scenario, duration: Duration) -> Scenario {
 }
 
 /// One step with a shorter wait before it, at a whole second, or with a shorter pause.
-fn earlier(scenario: &Scenario, position: usize) -> Vec<Scenario> {
+fn earlier(scenario: &Script, position: usize) -> Vec<Script> {
     let mut simpler = Vec::new();
     let round = |at: Duration| Duration::from_secs(at.as_secs());
     let shift = |from: usize, by: Duration| {
@@ -624,12 +646,12 @@ fn earlier(scenario: &Scenario, position: usize) -> Vec<Scenario> {
     if round(step.at) > before && round(step.at) < step.at {
         simpler.push(shift(position, step.at - round(step.at)));
     }
-    if let Action::Fault(Fault::Pause { member, span: Span(span) }) = step.action {
+    if let Instruction::Fault(Fault::Pause { member, span: Span(span) }) = step.action {
         for shorter in [round(span / 2), round(span)] {
             if !shorter.is_zero() && shorter < span {
                 let mut candidate = scenario.clone();
                 let pause = Fault::Pause { member, span: Span(shorter) };
-                candidate.steps[position].action = Action::Fault(pause);
+                candidate.steps[position].action = Instruction::Fault(pause);
                 simpler.push(candidate);
             }
         }
@@ -638,7 +660,7 @@ fn earlier(scenario: &Scenario, position: usize) -> Vec<Scenario> {
 }
 
 /// All of it, without the wait before anything happens.
-fn sooner(scenario: &Scenario) -> Option<Scenario> {
+fn sooner(scenario: &Script) -> Option<Script> {
     if !scenario.expects.is_empty() {
         // What is expected of a moment would be expected of another one.
         return None;
@@ -646,8 +668,7 @@ fn sooner(scenario: &Scenario) -> Option<Scenario> {
     let steps = scenario.steps.iter().map(|step| step.at);
     let first = steps.chain(scenario.herds.iter().map(|herd| herd.start)).min()?;
     let by = Duration::from_secs(first.as_secs().checked_sub(1).filter(|secs| *secs > 0)?);
-    let mut sooner =
-        Scenario { duration: scenario.duration.saturating_sub(by), ..scenario.clone() };
+    let mut sooner = Script { duration: scenario.duration.saturating_sub(by), ..scenario.clone() };
     for step in &mut sooner.steps {
         step.at -= by;
     }
@@ -667,6 +688,7 @@ const SEEDS: u64 = 16;
 mod tests {
     use super::*;
     use crate::generate::generate;
+    use crate::scenario::Action;
 
     fn budget(time: Duration) -> Budget {
         Budget { time, jobs: Some(1), interrupted: Arc::default() }
@@ -753,8 +775,9 @@ mod tests {
     #[test]
     fn candidates_are_built_once_per_pass_and_not_after_the_deadline() {
         let (over, built) = (Arc::default(), std::cell::Cell::new(0));
-        let mut search = Search::new(&generate(3), Some(1), &over, |_, _| false, |_| {});
-        let simpler = |scenario: &Scenario| {
+        let mut search =
+            Search::new(&Script::from(&generate(3)), Some(1), &over, &|_, _| false, &|_| {});
+        let simpler = |scenario: &Script| {
             built.set(built.get() + 1);
             settings(scenario)
         };

@@ -12,7 +12,7 @@ use super::seeds::fingerprint;
 use crate::generate::generate_sparse;
 use crate::host::{Fork, Options, Testbed};
 use crate::record::report::Report;
-use crate::scenario::{Action, Scenario, Step};
+use crate::scenario::{Instruction, Scenario, Script, ScriptStep};
 
 /// A moment of a run, and how many of the futures from there fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ pub fn why(
     let failed_at = first.failed_at();
     let at_the_end = failed_at >= scenario.duration;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
-    let mut scenario = scenario.clone();
+    let mut scenario = Script::from(scenario);
     match unmet {
         Some(unmet) if violation.is_none() => scenario.expect_only(unmet.line),
         Some(_) | None => scenario.expects.clear(),
@@ -76,7 +76,7 @@ pub fn why(
                 let fork = Some(Fork { at, seed: *seed });
                 let give_up = Some(interrupted.clone());
                 let options = Options { fork, until, give_up, ..Options::default() };
-                fingerprint(&testbed.replay_with(&future, &options)) == goal
+                fingerprint(&testbed.replay_for_verdict(&future, &options)) == goal
             };
             let count = |seeds: RangeInclusive<u32>| {
                 let failed = seeds.map(u64::from).take_while(|_| running()).filter(fails).count();
@@ -131,7 +131,7 @@ fn coarse_to_fine(moments: &[Duration]) -> Vec<Duration> {
 }
 
 /// The moments to look at: when something is ordered, and others between.
-fn moments(scenario: &Scenario, until: Duration) -> Vec<Duration> {
+fn moments(scenario: &Script, until: Duration) -> Vec<Duration> {
     let steps = scenario.steps.iter().map(|step| step.at).filter(|at| *at < until);
     let mut moments: BTreeSet<Duration> = steps.chain([Duration::ZERO, until]).collect();
     let few = u32::try_from(MOMENTS.saturating_sub(moments.len())).unwrap_or(0);
@@ -145,10 +145,11 @@ fn moments(scenario: &Scenario, until: Duration) -> Vec<Duration> {
 
 /// The same scenario up to a moment, and then what another seed draws. Dense futures would fail for reasons of
 /// their own.
-fn future(scenario: &Scenario, at: Duration, seed: u64) -> Scenario {
+fn future(scenario: &Script, at: Duration, seed: u64) -> Script {
     let mut future = scenario.clone();
     future.may_miss = true;
-    let expects = |step: &Step| matches!(step.action, Action::Ask { answer: Some(_), .. });
+    let expects =
+        |step: &ScriptStep| matches!(step.action, Instruction::Request { expected: Some(_), .. });
     // Dropping a join would change the founders, and with them the past.
     future.steps.retain(|step| step.at <= at || expects(step) || step.is_join());
     future.herds.retain(|herd| herd.start <= at);
@@ -159,13 +160,9 @@ fn future(scenario: &Scenario, at: Duration, seed: u64) -> Scenario {
 }
 
 /// A step for a group with fewer members, if it makes sense there.
-fn of_group(mut step: Step, scenario: &Scenario) -> Option<Step> {
+fn of_group(mut step: ScriptStep, scenario: &Script) -> Option<ScriptStep> {
     step.action.fold_members(scenario.members.into());
-    let makes_sense = match &step.action {
-        Action::Ask { .. } => true,
-        Action::Fault(fault) => fault.mistake(scenario.members).is_none(),
-    };
-    (makes_sense && step.at < scenario.duration).then_some(step)
+    (step.action.fits(scenario.members) && step.at < scenario.duration).then_some(step)
 }
 
 #[cfg(test)]
@@ -185,7 +182,7 @@ mod tests {
 
     #[test]
     fn moments_are_those_of_the_steps_and_others_up_to_the_failure() {
-        let scenario = crate::generate::generate(17);
+        let scenario = crate::generate::for_cluster(17);
         let until = Duration::from_secs(40);
         let moments = moments(&scenario, until);
         assert!(moments.len() <= MOMENTS && moments.is_sorted() && moments.last() == Some(&until));
@@ -212,7 +209,7 @@ mod tests {
     fn a_future_has_the_founders_of_its_run() {
         let text = "schema = 1\nmembers = 3\nduration = \"5m\"\n[log]\nname = \"raft\"\n\
             [[step]]\nat = \"9s\"\njoin = { member = 3 }\n";
-        let scenario = Scenario::parse("join.toml", text).expect("it is valid");
+        let scenario = Script::from_toml("join.toml", text).expect("it is valid");
         for seed in 1..=FUTURES.into() {
             assert!(future(&scenario, Duration::ZERO, seed).founders().eq(scenario.founders()));
         }

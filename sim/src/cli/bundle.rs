@@ -16,7 +16,7 @@ use crate::record::report::Report;
 use super::Tool;
 use super::input::{as_seed, draw_or_load};
 use super::output::{BAD_INPUT, complain};
-use super::shell::quote_path;
+use crate::model::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct BundleArgs {

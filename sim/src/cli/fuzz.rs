@@ -30,8 +30,8 @@ use super::output::{
     print, to_paste,
 };
 use super::progress::Progress;
-use super::shell::quote_path;
 use super::{Called, Tool};
+use crate::model::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct FuzzArgs {

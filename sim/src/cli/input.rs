@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub(crate) use crate::model::shell::seed;
 use crate::scenario::{Scenario, ScenarioError};
 
 use super::output::{BAD_INPUT, CANNOT_JUDGE, NOTHING_RAN, complain};
@@ -137,18 +138,6 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
 fn refuse(error: &ScenarioError) -> u8 {
     complain(&error.to_string());
     if matches!(error, ScenarioError::OtherSchema { .. }) { CANNOT_JUDGE } else { BAD_INPUT }
-}
-
-/// A seed: a number, also in hexadecimal.
-pub(crate) fn seed(text: &str) -> Result<u64, String> {
-    let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
-    // The number parsers of std take a sign as well.
-    let number = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
-    number.ok_or_else(|| {
-        "a seed is a number from 0 to 2^64 - 1 = 18446744073709551615, or 0x followed by up to 16 \
-         hexadecimal digits"
-            .into()
-    })
 }
 
 /// The seed that an argument names, if it is no path.

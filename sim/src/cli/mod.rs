@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::host::Testbed;
+use crate::model::shell;
 
 use self::bugs::{BUGS_HELP, BugsArgs};
 use self::bundle::{BUNDLE_HELP, BundleArgs};
@@ -39,7 +40,6 @@ mod properties;
 mod recording;
 mod replay;
 mod run;
-pub(crate) mod shell;
 mod shrink;
 mod why;
 

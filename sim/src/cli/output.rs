@@ -11,7 +11,7 @@ use anstyle::{AnsiColor, Style};
 use crate::record::report::{Report, Verdict};
 
 use super::Tool;
-use super::shell::quote;
+use crate::model::shell::quote;
 
 /// Whether something could not be written to the standard output.
 static CUT_SHORT: AtomicBool = AtomicBool::new(false);

@@ -29,8 +29,8 @@ use super::pager::print_paged;
 use super::progress::Progress;
 use super::recording;
 use super::run::record;
-use super::shell::quote_path;
 use super::{Tool, bundle};
+use crate::model::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct ReplayArgs {

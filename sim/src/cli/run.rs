@@ -21,7 +21,7 @@ use super::output::{
     INTERRUPTED, LAST_LINES, Target, complain, count, next_steps, painted, print, to_paste,
 };
 use super::progress::Progress;
-use super::shell::quote_path;
+use crate::model::shell::quote_path;
 use crate::record::trace::folded;
 
 #[derive(Args, Default)]

@@ -9,7 +9,7 @@ use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shrunk, shrink};
 use crate::record::picture::picture;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Script};
 
 use super::Tool;
 use super::input::{draw_or_load, time};
@@ -18,7 +18,7 @@ use super::output::{
     BAD_INPUT, INTERRUPTED, Target, complain, count, painted, print, steps_after_shrink, to_paste,
 };
 use super::progress::Progress;
-use super::shell::quote_path;
+use crate::model::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct ShrinkArgs {
@@ -72,7 +72,9 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     };
     // Else one that is not met for want of steps would do as well.
     if let (None, Some(unmet)) = (first.report.violations.first(), first.report.unmet.first()) {
-        scenario.expect_only(unmet.line);
+        let mut script = Script::from(&scenario);
+        script.expect_only(unmet.line);
+        scenario = Scenario::from(&script);
     }
     progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);

@@ -1,12 +1,16 @@
 //! What surrounds a member: its disk, the log, the faults that last, and those who ask.
 
 pub mod active_faults;
+#[doc(hidden)]
 pub mod consensus;
+#[doc(hidden)]
 pub mod creation;
 pub mod disk;
 pub mod journal;
+#[doc(hidden)]
 pub mod lessee;
 pub mod packet;
 pub(crate) mod probe;
+#[doc(hidden)]
 pub mod raft;
 pub(crate) mod store_edit;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
 use super::disk::FaultyDisk;
-use crate::scenario::{Fault, PartName, Scenario};
+use crate::scenario::{Fault, PartName, Script};
 
 /// The tables of lease store format 1.
 const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
@@ -48,7 +48,7 @@ pub(crate) enum LogEdit {
 }
 
 /// Whether the members have redb stores that can be replaced once they are rejected.
-pub(crate) fn is_editable(scenario: &Scenario) -> bool {
+pub(crate) fn is_editable(scenario: &Script) -> bool {
     [PartName::REDB, PartName::REDB_KEYS].contains(&scenario.store)
         && Fault::ReplaceDisk { member: MemberId(1) }.is_possible_on(&scenario.log_name)
 }
@@ -90,7 +90,7 @@ impl LogEdit {
                 Self::MissingVote => drop(meta.remove("hard-state")?),
                 Self::MalformedIndex => drop(meta.insert("voters-at", &[1][..])?),
                 Self::MalformedEntry => {
-                    drop(write.open_table(ENTRIES)?.insert(u64::MAX, &[0xff][..])?)
+                    drop(write.open_table(ENTRIES)?.insert(u64::MAX, &[0xff][..])?);
                 }
                 Self::MissingTable => drop(write.delete_table(ENTRIES)?),
             }

@@ -7,7 +7,7 @@ use strum::VariantArray;
 
 use super::{Context, Injector, Operation, Rng};
 use crate::env::store_edit::{Edit, is_editable};
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Scenario, Script};
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -26,6 +26,7 @@ enum Stage {
 
 impl Injector for EditStore {
     fn generate(rng: &mut Rng, scenario: &Scenario) -> Option<Self> {
+        let scenario = &Script::from(scenario);
         // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores so.
         let percent = if scenario.opens_custom_storage() { 40 } else { 10 };
         let is_drawn = is_editable(scenario) && rng.chance(percent);

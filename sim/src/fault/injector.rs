@@ -9,7 +9,7 @@ use crate::env::active_faults::Link;
 use crate::env::packet::Packet;
 use crate::generate::draw::Draw;
 use crate::judge::Event;
-use crate::scenario::{Action, Fault, Scenario};
+use crate::scenario::{Fault, Instruction, Scenario};
 
 /// A fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault); docs/TESTBED.md
 /// has an example.
@@ -51,7 +51,7 @@ pub struct Context {
     pub(crate) now: Duration,
     pub(crate) member: MemberId,
     pub(crate) members: u8,
-    pub(crate) actions: Vec<Action>,
+    pub(crate) actions: Vec<Instruction>,
     pub(crate) operation: Option<Operation>,
     pub(crate) wake_after: Option<Duration>,
 }
@@ -72,7 +72,7 @@ impl Context {
     /// Injects a primitive fault, which the checkers know how to allow for. Ignores `join`, and any fault that a
     /// step of this scenario could not have.
     pub fn inject(&mut self, fault: Fault) {
-        self.actions.push(Action::Fault(fault));
+        self.actions.push(Instruction::Fault(fault));
     }
 
     /// Sends a client request to the member. Ignores host commands unless the scenario has some, and grants and
@@ -83,13 +83,7 @@ impl Context {
 
     /// `None` stands for the leader.
     pub(super) fn request_at(&mut self, member: Option<MemberId>, request: Request) {
-        self.actions.push(Action::Ask {
-            request,
-            member,
-            lessee: None,
-            answer: None,
-            patience: None,
-        });
+        self.actions.push(Instruction::request(member, request));
     }
 
     /// Calls [`Injector::on_wake`] after `delay`, which is raised to 1 ms.

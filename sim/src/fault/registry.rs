@@ -1,5 +1,6 @@
 //! Parses and generates registered faults.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -9,7 +10,9 @@ use toml::Table;
 
 use super::injector::{Injector, Rng};
 use crate::generate::draw::Draw;
-use crate::scenario::{Fault, Injection, PartName, Scenario, Span, Step};
+use crate::scenario::{
+    Fault, Injection, Instruction, PartName, Scenario, Script, ScriptStep, Span,
+};
 
 /// The faults that `inject` steps may name.
 #[derive(Clone, Default)]
@@ -66,9 +69,10 @@ impl Registry {
     }
 
     /// Checks the names and parameters of all `inject` steps.
-    pub(crate) fn validate(&self, scenario: &Scenario) -> Result<(), String> {
+    pub(crate) fn validate(&self, scenario: &Script) -> Result<(), String> {
+        let released = LazyCell::new(|| Scenario::from(scenario));
         for step in &scenario.steps {
-            let validate = |injection| self.build(&injection)?.1.validate(scenario);
+            let validate = |injection| self.build(injection)?.1.validate(&released);
             if let Some(Err(error)) = step.action.injection().map(validate) {
                 return Err(format!("{}: {}: {error}", scenario.name, step.location()));
             }
@@ -77,18 +81,22 @@ impl Registry {
     }
 
     /// Adds `inject` steps to a generated scenario, unless it was meant to have no faults but elections.
-    pub(crate) fn generate(&self, scenario: &mut Scenario) {
+    pub(crate) fn generate(&self, scenario: &mut Script) {
         if scenario.is_calm() {
             return;
         }
         let until = scenario.ending.as_ref().map_or(scenario.duration, |ending| ending.at);
+        let mut released = Scenario::from(&*scenario);
         for (fault, entry) in &self.0 {
             let mut rng = Rng(Draw::stream(scenario.seed, &format!("inject/{fault}")));
-            let Some(parameters) = (entry.generate)(&mut rng, scenario) else { continue };
+            let Some(parameters) = (entry.generate)(&mut rng, &released) else { continue };
             let (at, member) = (rng.0.moment(until), rng.0.member(scenario.members));
             let span = Some(Span(rng.millis(2_000, 30_000)));
-            let action = Injection { fault: fault.clone(), member, span, parameters }.to_action();
-            scenario.steps.push(Step { at, line: 0, action });
+            let action =
+                Instruction::Inject(Injection { fault: fault.clone(), member, span, parameters });
+            let step = ScriptStep { at, line: 0, action };
+            released.steps.push((&step).into());
+            scenario.steps.push(step);
         }
         scenario.steps.sort_by_key(|step| step.at);
     }

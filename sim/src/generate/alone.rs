@@ -6,16 +6,17 @@ use std::time::Duration;
 use lessor::{MemberId, Request};
 
 use super::draw::Draw;
-use super::{ask_of, step};
-use crate::scenario::{Action, PartName, Scenario, Step};
+use super::step;
+use crate::scenario::{Instruction, PartName, Script, ScriptStep};
 
 /// Puts a scenario of one member on its own log.
-pub(super) fn on_local_log(draw: &mut Draw, scenario: Scenario) -> Scenario {
+pub(super) fn on_local_log(draw: &mut Draw, scenario: Script) -> Script {
     let mut scenario = scenario.on_log(PartName::LOCAL);
-    let ask = |request| ask_of(Some(MemberId(1)), request);
+    let ask = |request| Instruction::request(Some(MemberId(1)), request);
     let steps = &mut scenario.steps;
-    let is_demotion =
-        |step: &&Step| matches!(&step.action, Action::Ask { request: Request::Demote, .. });
+    let is_demotion = |step: &&ScriptStep| {
+        matches!(&step.action, Instruction::Request { request: Request::Demote, .. })
+    };
     let demotions = steps.iter().filter(is_demotion).map(|step| step.at);
     let mut promotions: Vec<_> = demotions.map(|at| at + draw.span_ms(1, 5_000)).collect();
     // While the log is short, terms are no higher than its indices only if it sees to that.

@@ -8,10 +8,10 @@ use super::draw::Draw;
 use super::faults::Limits;
 use super::{inject, recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
-use crate::scenario::{Ending, FaultKind, PartName, Scenario, Span, Step};
+use crate::scenario::{Ending, FaultKind, PartName, Script, ScriptStep, Span};
 
 /// Gives some generated scenarios the built-in clients, which need the product's handle.
-pub(crate) fn add_recipes(scenario: &mut Scenario, clients: &[String]) {
+pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
     let draw = &mut Draw::stream(scenario.seed, "recipes");
     if let Some(Ending { at, .. }) = scenario.ending
         && scenario.host == PartName::DRIVER
@@ -28,11 +28,11 @@ pub(crate) fn add_recipes(scenario: &mut Scenario, clients: &[String]) {
 
 /// Adds faults to the first two thirds of an empty scenario. All are within what the engine tolerates: no lost disk,
 /// no restore, no clock step. Most seeds use the modelled log, which is several times cheaper.
-pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -> Scenario {
+pub(crate) fn for_application(empty: &Script, seed: u64, clients: &[String]) -> Script {
     use FaultKind::{Block, Crash, Delay, Isolate, Kill, Noise, Partition, Pause, SlowDisk, Stop};
     let draw = &mut Draw::stream(seed, "application");
     let until = Duration::from_secs(empty.duration.as_secs() * 2 / 3);
-    let mut scenario = Scenario {
+    let mut scenario = Script {
         name: format!("seed-{seed}"),
         seed,
         may_miss: true,
@@ -64,7 +64,7 @@ pub(crate) fn for_application(empty: &Scenario, seed: u64, clients: &[String]) -
     }
 }
 
-fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<Step> {
+fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<ScriptStep> {
     use ClientAction::{CutOff, Delay, Kill, Overtake, Pause};
     use ClientWindow::{Acquire, Call, Check, Renew, Request};
     let longest = u32::try_from(until.as_millis() / 2).unwrap_or(u32::MAX / 2).max(100);
@@ -90,7 +90,7 @@ fn client_faults(draw: &mut Draw, clients: &[String], until: Duration) -> Vec<St
 }
 
 /// Faults at any `await` of any task, or at any request, soon after an operation begins.
-fn delayed_awaits(draw: &mut Draw, recipes: &[Step]) -> Vec<Step> {
+fn delayed_awaits(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
     use ClientAction::{Delay, Kill, Pause, Stall};
     let count = draw.pick(&[0, 4, 8, 16]).min(recipes.len());
     let fault = |_| {

@@ -9,10 +9,10 @@ use lessor::{LeaseId, MemberId, Request, Ttl};
 use strum::VariantArray;
 
 use super::draw::Draw;
-use super::{ask, ask_of, step};
+use super::{ask, step};
 use crate::scenario::{
-    Action, Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Loss, Scenario, Signed, Span, Step,
-    Then, Unsynced,
+    Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Instruction, Loss, Script, ScriptStep,
+    Signed, Span, Then, Unsynced,
 };
 
 impl FaultKind {
@@ -64,7 +64,7 @@ impl FaultKind {
     }
 
     /// Adds one fault, and what follows from it.
-    pub(super) fn strike(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) {
+    pub(super) fn strike(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
         let at = draw.moment(limits.until);
         let member = draw.member(limits.members);
         let lasts = draw.span_ms(200, if limits.until.as_secs() < 25 { 8_000 } else { 20_000 });
@@ -72,7 +72,7 @@ impl FaultKind {
         let mut then = |fault| {
             let at = at + lasts;
             if at < limits.until {
-                steps.push(step(at, Action::Fault(fault)));
+                steps.push(step(at, Instruction::Fault(fault)));
             }
         };
         let fault = match self {
@@ -100,7 +100,9 @@ impl FaultKind {
                 // Often all run on machines of the same kind.
                 let fault = Fault::Starve { member, by: Span(draw.span_ms(1, 300)), span };
                 if draw.chance(50) {
-                    steps.extend(of_others(&fault, limits).map(|of| step(at, Action::Fault(of))));
+                    steps.extend(
+                        of_others(&fault, limits).map(|of| step(at, Instruction::Fault(of))),
+                    );
                 }
                 fault
             }
@@ -139,7 +141,7 @@ impl FaultKind {
             }
             Self::Rot | Self::ReplaceDisk => {
                 then(Fault::Restart { member });
-                steps.push(step(at, Action::Fault(Fault::Kill { member })));
+                steps.push(step(at, Instruction::Fault(Fault::Kill { member })));
                 if matches!(self, Self::Rot) {
                     Fault::Rot { member, pages: 1 + draw.below(3) }
                 } else {
@@ -157,7 +159,7 @@ impl FaultKind {
                 let span = Some(Span(draw.span(8, 40)));
                 let then = if draw.chance(50) { Then::Leave } else { Then::Read };
                 let fault = Fault::Subscribe { member, span, then };
-                steps.extend(of_others(&fault, limits).map(|of| step(at, Action::Fault(of))));
+                steps.extend(of_others(&fault, limits).map(|of| step(at, Instruction::Fault(of))));
                 fault
             }
             Self::HoldStore => {
@@ -169,20 +171,20 @@ impl FaultKind {
                 let slow = at.saturating_sub(draw.span_ms(10, 1_000));
                 let fault = Fault::SlowDisk { member, by: Span(draw.span_ms(500, 3_000)), span };
                 if draw.chance(60) {
-                    steps.push(step(slow, Action::Fault(fault)));
+                    steps.push(step(slow, Instruction::Fault(fault)));
                 }
                 Fault::Abort { member, by_handle: false }
             }
             Self::PutBack => {
                 then(Fault::Restart { member });
                 let copied = at.saturating_sub(draw.span_ms(100, 20_000));
-                steps.push(step(copied, Action::Fault(Fault::CopyDisk { member })));
-                steps.push(step(at, Action::Fault(Fault::Kill { member })));
+                steps.push(step(copied, Instruction::Fault(Fault::CopyDisk { member })));
+                steps.push(step(at, Instruction::Fault(Fault::Kill { member })));
                 Fault::PutBack { member }
             }
             Self::Restore => {
                 let copied = at.saturating_sub(draw.span_ms(100, 20_000));
-                steps.push(step(copied, Action::Fault(Fault::CopyDisk { member })));
+                steps.push(step(copied, Instruction::Fault(Fault::CopyDisk { member })));
                 Fault::Restore { member }
             }
             Self::OpenAgain => Fault::OpenAgain { member },
@@ -204,7 +206,7 @@ impl FaultKind {
         };
         let nobody = matches!(&fault, Fault::Partition { side, .. } if side.is_empty());
         if !nobody {
-            steps.push(step(at, Action::Fault(fault)));
+            steps.push(step(at, Instruction::Fault(fault)));
         }
     }
 
@@ -242,7 +244,12 @@ fn of_others(fault: &Fault, limits: &Limits) -> impl Iterator<Item = Fault> {
 }
 
 /// Members join a group that others have founded, and some leave it. The first one does neither.
-pub(super) fn change_group(draw: &mut Draw, members: u8, until: Duration, steps: &mut Vec<Step>) {
+pub(super) fn change_group(
+    draw: &mut Draw,
+    members: u8,
+    until: Duration,
+    steps: &mut Vec<ScriptStep>,
+) {
     let (mut one_is_lost, mut always_there) = (members < 3, members);
     let first = steps.len();
     for member in (2..=u64::from(members)).map(MemberId) {
@@ -250,7 +257,7 @@ pub(super) fn change_group(draw: &mut Draw, members: u8, until: Duration, steps:
         let joins = draw.chance(40);
         if joins {
             at = draw.moment(until);
-            steps.push(step(at, Action::Fault(Fault::Join { member })));
+            steps.push(step(at, Instruction::Fault(Fault::Join { member })));
         }
         let leaves = draw.chance(30);
         always_there -= u8::from(joins || leaves);
@@ -268,15 +275,19 @@ pub(super) fn change_group(draw: &mut Draw, members: u8, until: Duration, steps:
                     (200, Fault::Kill { member }),
                     (400, Fault::Restart { member }),
                 ] {
-                    steps.push(step(copied + Duration::from_millis(after), Action::Fault(fault)));
+                    steps.push(step(
+                        copied + Duration::from_millis(after),
+                        Instruction::Fault(fault),
+                    ));
                 }
             }
-            steps.push(step(at, Action::Fault(Fault::Leave { member, loses_disk, gets_copy })));
+            steps
+                .push(step(at, Instruction::Fault(Fault::Leave { member, loses_disk, gets_copy })));
         }
     }
     // Until it is removed, the others must be a majority without it.
     for step in steps[first..].iter_mut().filter(|_| always_there < 2) {
-        if let Action::Fault(Fault::Leave { loses_disk, gets_copy, .. }) = &mut step.action {
+        if let Instruction::Fault(Fault::Leave { loses_disk, gets_copy, .. }) = &mut step.action {
             (*loses_disk, *gets_copy) = (false, false);
         }
     }
@@ -315,10 +326,15 @@ fn slow_disk(
 
 /// Changes the leader now and then; without automatic elections, also soon after
 /// any fault on the leader.
-pub(super) fn elections(draw: &mut Draw, limits: &Limits, by_itself: bool, steps: &mut Vec<Step>) {
+pub(super) fn elections(
+    draw: &mut Draw,
+    limits: &Limits,
+    by_itself: bool,
+    steps: &mut Vec<ScriptStep>,
+) {
     let faults: Vec<_> = steps
         .iter()
-        .filter(|step| matches!(&step.action, Action::Fault(fault) if !matches!(fault, Fault::Lose { .. })))
+        .filter(|step| matches!(&step.action, Instruction::Fault(fault) if !matches!(fault, Fault::Lose { .. })))
         .map(|step| step.at)
         .collect();
     for at in faults.into_iter().filter(|_| !by_itself) {
@@ -326,7 +342,7 @@ pub(super) fn elections(draw: &mut Draw, limits: &Limits, by_itself: bool, steps
         if at < limits.until {
             steps.push(step(
                 at,
-                Action::Fault(Fault::Elect { member: draw.member(limits.members) }),
+                Instruction::Fault(Fault::Elect { member: draw.member(limits.members) }),
             ));
         }
     }
@@ -334,8 +350,11 @@ pub(super) fn elections(draw: &mut Draw, limits: &Limits, by_itself: bool, steps
         for _ in 0..draw.below(5) {
             let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
             let fault = match draw.below(3) {
-                0 => ask_of(Some(member), draw.pick(&[Request::Promote, Request::Demote])),
-                _ => Action::Fault(Fault::Elect { member }),
+                0 => Instruction::request(
+                    Some(member),
+                    draw.pick(&[Request::Promote, Request::Demote]),
+                ),
+                _ => Instruction::Fault(Fault::Elect { member }),
             };
             steps.push(step(at, fault));
         }
@@ -343,22 +362,24 @@ pub(super) fn elections(draw: &mut Draw, limits: &Limits, by_itself: bool, steps
 }
 
 /// Faults on a member while it leads and is not promoted yet, or stops: random timing rarely hits these.
-pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) {
-    let passes = |step: &Step| match &step.action {
-        Action::Fault(Fault::Elect { member } | Fault::Stop { member }) => Some((step.at, *member)),
-        Action::Fault(_) | Action::Ask { .. } => None,
+pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+    let passes = |step: &ScriptStep| match &step.action {
+        Instruction::Fault(Fault::Elect { member } | Fault::Stop { member }) => {
+            Some((step.at, *member))
+        }
+        Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => None,
     };
     for (at, member) in steps.iter().filter_map(passes).collect::<Vec<_>>() {
         let mut drawn = Vec::new();
         draw.pick(&IN_PASSING).strike(draw, limits, &mut drawn);
         let (at, first) = (at + draw.span_ms(1, 200), drawn.iter().map(|step| step.at).min());
-        for Step { at: then, mut action, line } in drawn {
-            if let Action::Fault(fault) = &mut action {
+        for ScriptStep { at: then, mut action, line } in drawn {
+            if let Instruction::Fault(fault) = &mut action {
                 fault.members_mut().into_iter().for_each(|of| *of = member);
             }
             let at = at + then.saturating_sub(first.unwrap_or_default());
             if at < limits.until {
-                steps.push(Step { at, action, line });
+                steps.push(ScriptStep { at, action, line });
             }
         }
     }
@@ -380,14 +401,14 @@ const IN_PASSING: [FaultKind; 11] = [
 ];
 
 /// A primary is promoted again and again.
-pub(super) fn promotions(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) {
+pub(super) fn promotions(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     for _ in 0..60 {
         steps.push(step(draw.moment(limits.until), ask(Request::Promote)));
     }
 }
 
 /// All lose their power at once, shortly before the end of the faults.
-pub(super) fn blackout(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) {
+pub(super) fn blackout(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     let at = limits.until - draw.span_ms(1, 3_000);
     for member in (1..=u64::from(limits.members)).map(MemberId) {
         let crash = Crash {
@@ -395,13 +416,13 @@ pub(super) fn blackout(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Step>) 
             disk_operation: 1,
             ..crash(draw, member, limits.operations)
         };
-        steps.push(step(at, Action::Fault(Fault::Crash(crash))));
+        steps.push(step(at, Instruction::Fault(Fault::Crash(crash))));
     }
 }
 
 /// A slow member works on a large command when it is cut off. Then the others forget their log, and it gets their whole
 /// state in the middle of that command.
-pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Scenario) {
+pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Script) {
     let Configs { all, own } = &mut scenario.config;
     for config in iter::once(all).chain(own.values_mut()) {
         config.piece = NonZeroU32::MIN;
@@ -412,7 +433,7 @@ pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Scenario
     add(Duration::ZERO, ask(Request::Grant { id: owner, ttl: Ttl::from_secs(60) }));
     let by = Span(draw.span_ms(50, 300));
     let attached = Duration::from_secs(1);
-    add(attached, Action::Fault(Fault::Starve { member, by, span: lasts }));
+    add(attached, Instruction::Fault(Fault::Starve { member, by, span: lasts }));
     let items = (10..70).map(|item| format!("overtaken/{item}").as_str().into()).collect();
     add(attached, ask(Request::Attach { id: owner.expect("it is not 0"), items }));
     let cut_off = at + attached + draw.span_ms(100, 2_000);
@@ -422,7 +443,7 @@ pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Scenario
 const UNSYNCED: [Unsynced; 4] = [Unsynced::Drop, Unsynced::Keep, Unsynced::Tear, Unsynced::Tear];
 
 /// Hosts that do not delete the keys of ended leases for a while, at up to three moments, and such leases.
-pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut Scenario) {
+pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut Script) {
     let members = u64::from(scenario.members);
     let mut first = until;
     for _ in 0..1 + draw.below(3) {
@@ -431,7 +452,9 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
         let span = span.filter(|_| draw.chance(40));
         first = first.min(at);
         for member in (1..=members).map(MemberId).filter(|_| draw.chance(70)) {
-            scenario.steps.push(step(at, Action::Fault(Fault::RefuseDeletion { member, span })));
+            scenario
+                .steps
+                .push(step(at, Instruction::Fault(Fault::RefuseDeletion { member, span })));
         }
     }
     // Leases that end while the first lasts.
@@ -468,9 +491,9 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
 }
 
 /// Leaves only the leases of [`refuse_deletions`]. Any commit retries a deletion, so other clients hide a lost timer.
-pub(super) fn keep_only_owners(scenario: &mut Scenario) {
+pub(super) fn keep_only_owners(scenario: &mut Script) {
     scenario.herds.retain(|herd| herd.name == OWNERS);
-    scenario.steps.retain(|step| matches!(step.action, Action::Fault(_)));
+    scenario.steps.retain(|step| matches!(step.action, Instruction::Fault(_)));
 }
 
 const OWNERS: &str = "owners";
@@ -478,7 +501,7 @@ const OWNERS: &str = "owners";
 /// A member is cut off for some seconds, in which so much is granted that the others forget what it misses.
 pub(super) fn miss_the_log(
     draw: &mut Draw,
-    scenario: &mut Scenario,
+    scenario: &mut Script,
     member: MemberId,
     at: Duration,
     first_lease: i64,
@@ -486,7 +509,7 @@ pub(super) fn miss_the_log(
     scenario.upkeep.compact_every = Some(5);
     let span = draw.span_ms(1_000, 3_000);
     let cut_off = Fault::Isolate { member, span: Some(Span(span)) };
-    scenario.steps.push(step(at, Action::Fault(cut_off)));
+    scenario.steps.push(step(at, Instruction::Fault(cut_off)));
     for id in first_lease..first_lease + 30 {
         let grant = Request::Grant { id: LeaseId::new(id), ttl: Ttl::from_secs(60) };
         scenario.steps.push(step(at + draw.span_ms(0, 3_000), ask(grant)));
@@ -494,9 +517,9 @@ pub(super) fn miss_the_log(
 }
 
 /// Half of the engines that are aborted end by themselves.
-pub(super) fn abort_by_handle(draw: &mut Draw, steps: &mut [Step]) {
+pub(super) fn abort_by_handle(draw: &mut Draw, steps: &mut [ScriptStep]) {
     for step in steps {
-        if let Action::Fault(Fault::Abort { by_handle, .. }) = &mut step.action {
+        if let Instruction::Fault(Fault::Abort { by_handle, .. }) = &mut step.action {
             *by_handle = draw.chance(50);
         }
     }

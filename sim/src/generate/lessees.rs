@@ -10,10 +10,10 @@ use lessor::{
 use super::draw::Draw;
 use super::faults::miss_the_log;
 use super::{ask, step};
-use crate::scenario::{Action, Configs, Fault, Herd, Scenario, Span, Step, Then};
+use crate::scenario::{Configs, Fault, Herd, Instruction, Script, ScriptStep, Span, Then};
 
 /// What lessees ask, one by one: few leases and few items, so that they meet.
-pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<Step> {
+pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(2, 0_u32), (4, 30), (3, 80), (1, 200)]);
     // Each member applies each write.
     let count = count * 3 / u32::from(members).max(3);
@@ -23,7 +23,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
     let few = 1 + draw.below(6) as usize;
     let elsewhere = draw.chance(30);
     let lessee = |draw: &mut Draw| Some(draw.pick(&["ann", "ben", "cyd"]).to_owned());
-    let mut steps: Vec<Step> = Vec::new();
+    let mut steps: Vec<ScriptStep> = Vec::new();
     for _ in 0..count {
         let at = draw.moment(until);
         let id = LeaseId::new(draw.pick(&ids[..few])).expect("none of them is 0");
@@ -70,12 +70,12 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
             let end = at.saturating_add(ttl.as_duration());
             let end = end.saturating_sub(Duration::from_millis(u64::from(draw.below(20))));
             if end < until {
-                let ask = Action::Ask {
+                let ask = Instruction::Request {
                     request: Request::Renew { id },
                     member,
-                    lessee: lessee(draw),
-                    answer: None,
-                    patience: None,
+                    client: lessee(draw),
+                    expected: None,
+                    timeout: None,
                 };
                 steps.push(step(end, ask));
             }
@@ -83,12 +83,12 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
         // A lessee retries early.
         let again = draw.weighted(&[(360, 1), (24, 2), (12, 3), (1, 60)]);
         for time in 0..again {
-            let ask = Action::Ask {
+            let ask = Instruction::Request {
                 request: request.clone(),
                 member,
-                lessee: lessee(draw),
-                answer: None,
-                patience: None,
+                client: lessee(draw),
+                expected: None,
+                timeout: None,
             };
             steps.push(step(at + Duration::from_millis(time * 3), ask));
         }
@@ -97,19 +97,25 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
 }
 
 /// Grants of leases whose ids the members pick.
-pub(super) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<Step> {
+pub(super) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(6, 0_u32), (3, 5), (1, 40)]);
     let ask = |draw: &mut Draw| {
         let request = Request::Grant { id: None, ttl: ttl(draw) };
         let lessee = Some("dot".to_owned());
-        let ask = Action::Ask { request, member: None, lessee, answer: None, patience: None };
+        let ask = Instruction::Request {
+            request,
+            member: None,
+            client: lessee,
+            expected: None,
+            timeout: None,
+        };
         step(draw.moment(until), ask)
     };
     (0..count).map(|_| ask(draw)).collect()
 }
 
 /// Commands of the host, on the leases and items that lessees ask for one by one. Each has a text of its own.
-pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Scenario) {
+pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Script) {
     let count = draw.weighted(&[(7, 0_u32), (2, 10), (1, 60)]);
     let is_emptied = count > 0 && draw.chance(40);
     let until = if is_emptied { until / 2 } else { until };
@@ -134,7 +140,7 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Sce
 }
 
 /// A lease with many items, which a client reads page by page while some come and go.
-pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<Step> {
+pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(15) {
         return Vec::new();
     }
@@ -158,7 +164,7 @@ pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<Step> {
 }
 
 /// Leases that are granted, renewed and due at the same moments.
-pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<Step> {
+pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(15) {
         return Vec::new();
     }
@@ -177,12 +183,12 @@ pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<Step> {
 }
 
 /// The last renews before a process is paused: their answers are what its lessees count on.
-pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Scenario) {
-    let pauses = |step: &Step| matches!(step.action, Action::Fault(Fault::Pause { .. }));
+pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
+    let pauses = |step: &ScriptStep| matches!(step.action, Instruction::Fault(Fault::Pause { .. }));
     let pauses: Vec<_> = scenario.steps.iter().filter(|step| pauses(step)).collect();
-    let granted = |step: &Step| match &step.action {
-        Action::Ask { request: Request::Grant { id, .. }, .. } => *id,
-        Action::Ask { .. } | Action::Fault(_) => None,
+    let granted = |step: &ScriptStep| match &step.action {
+        Instruction::Request { request: Request::Grant { id, .. }, .. } => *id,
+        Instruction::Request { .. } | Instruction::Fault(_) | Instruction::Inject(_) => None,
     };
     let mut renews = Vec::new();
     for pause in pauses {
@@ -198,10 +204,10 @@ pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Scenario) {
 
 /// What an engine decides late if it waits for a processor: renews just before their leases are due, and
 /// renews behind a revoke that itself is behind a command of many chunks.
-pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Scenario) {
-    let starves = |step: &Step| match &step.action {
-        Action::Fault(Fault::Starve { span: Some(Span(span)), .. }) => Some((step.at, *span)),
-        Action::Fault(_) | Action::Ask { .. } => None,
+pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
+    let starves = |step: &ScriptStep| match &step.action {
+        Instruction::Fault(Fault::Starve { span: Some(Span(span)), .. }) => Some((step.at, *span)),
+        Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => None,
     };
     let mut starved: Vec<_> = scenario.steps.iter().filter_map(starves).collect();
     starved.dedup();
@@ -233,8 +239,8 @@ pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// Items have long keys that begin alike.
-pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Scenario) {
-    let is_large = |step: &Step| matches!(&step.action, Action::Ask { request: Request::Attach { items, .. }, .. } if items.len() > 4);
+pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Script) {
+    let is_large = |step: &ScriptStep| matches!(&step.action, Instruction::Request { request: Request::Attach { items, .. }, .. } if items.len() > 4);
     let few = scenario.steps.len() < 100 && !scenario.steps.iter().any(is_large);
     let length = draw.weighted(&[(87, 0_u32), (12, 300), (1, if few { 60_000 } else { 3_000 })]);
     if length == 0 {
@@ -246,7 +252,7 @@ pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Scenario) {
         *item = format!("{prefix}{key}").as_str().into();
     };
     for step in &mut scenario.steps {
-        let Action::Ask { request, .. } = &mut step.action else { continue };
+        let Instruction::Request { request, .. } = &mut step.action else { continue };
         match request {
             Request::Attach { items, .. }
             | Request::Detach { items, .. }
@@ -268,12 +274,12 @@ pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// A client forgets the key of an item.
-pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Scenario) {
+pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(20) {
         return;
     }
     for step in &mut scenario.steps {
-        if let Action::Ask { request, .. } = &mut step.action
+        if let Instruction::Request { request, .. } = &mut step.action
             && let Request::Attach { items, .. } | Request::Claim { items, .. } = request
             && draw.chance(10)
         {
@@ -283,12 +289,12 @@ pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// Lessees name items in any order, and some of them twice.
-pub(super) fn disorder(draw: &mut Draw, scenario: &mut Scenario) {
+pub(super) fn disorder(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(25) {
         return;
     }
     for step in &mut scenario.steps {
-        if let Action::Ask { request, .. } = &mut step.action
+        if let Instruction::Request { request, .. } = &mut step.action
             && let Request::Attach { items, .. }
             | Request::Claim { items, .. }
             | Request::Detach { items, .. }
@@ -303,7 +309,7 @@ pub(super) fn disorder(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// One command takes items from two leases, and a client asks at once what is left to each.
-pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<Step> {
+pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(10) {
         return Vec::new();
     }
@@ -329,7 +335,7 @@ pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<Step> {
 }
 
 /// A lease grows past the 32 items from which the core keeps them in a tree, loses some, and ends.
-pub(super) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<Step> {
+pub(super) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(6) {
         return Vec::new();
     }
@@ -362,8 +368,9 @@ fn items(draw: &mut Draw) -> Vec<Item> {
 
 /// So many leases end while a subscriber reads nothing that its buffer soon fills. Another subscriber
 /// may read all the time.
-pub(super) fn watched(draw: &mut Draw, scenario: &mut Scenario, until: Duration) {
-    let watched = |step: &Step| matches!(step.action, Action::Fault(Fault::Subscribe { .. }));
+pub(super) fn watched(draw: &mut Draw, scenario: &mut Script, until: Duration) {
+    let watched =
+        |step: &ScriptStep| matches!(step.action, Instruction::Fault(Fault::Subscribe { .. }));
     let Some(start) = scenario.steps.iter().find(|step| watched(step)).map(|step| step.at) else {
         return;
     };
@@ -383,10 +390,10 @@ pub(super) fn watched(draw: &mut Draw, scenario: &mut Scenario, until: Duration)
     });
     if draw.chance(50) {
         let steps = scenario.steps.iter().filter(|step| watched(step)).cloned();
-        let mut readers: Vec<Step> = steps.collect();
+        let mut readers: Vec<ScriptStep> = steps.collect();
         for reader in &mut readers {
             reader.at += draw.span_ms(0, 3_000);
-            if let Action::Fault(Fault::Subscribe { span, then, .. }) = &mut reader.action {
+            if let Instruction::Fault(Fault::Subscribe { span, then, .. }) = &mut reader.action {
                 (*span, *then) = (Some(Span(Duration::from_millis(1))), Then::Read);
             }
         }
@@ -396,7 +403,7 @@ pub(super) fn watched(draw: &mut Draw, scenario: &mut Scenario, until: Duration)
 }
 
 /// Some lessees give up what takes them too long, each herd and each of those that come one by one.
-pub(super) fn patience(draw: &mut Draw, scenario: &mut Scenario) {
+pub(super) fn patience(draw: &mut Draw, scenario: &mut Script) {
     for herd in &mut scenario.herds {
         // Shorter than a round trip of the log, or for ever.
         let own = [
@@ -409,7 +416,9 @@ pub(super) fn patience(draw: &mut Draw, scenario: &mut Scenario) {
     }
     let share = draw.weighted(&[(5, 0_u32), (3, 30), (2, 100)]);
     for step in &mut scenario.steps {
-        let Action::Ask { request, patience, .. } = &mut step.action else { continue };
+        let Instruction::Request { request, timeout: patience, .. } = &mut step.action else {
+            continue;
+        };
         let of_handle = matches!(request, Request::Promote | Request::Demote);
         if !of_handle && draw.chance(share) {
             *patience = Some(draw.span_ms(500, 8_000));
@@ -418,7 +427,7 @@ pub(super) fn patience(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// Some herds that renew leave that to guards, each herd on clocks of a rate of its own.
-pub(super) fn guards(draw: &mut Draw, scenario: &mut Scenario) {
+pub(super) fn guards(draw: &mut Draw, scenario: &mut Script) {
     let bound_ppm = scenario.clocks.bound_ppm;
     let mut revokes = Vec::new();
     for herd in &mut scenario.herds {
@@ -441,14 +450,14 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// The first leader takes seconds for a commit while guards renew, which other faults rarely bring about.
-pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Scenario, until: Duration) {
+pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Script, until: Duration) {
     let guarded = scenario.herds.iter().find(|herd| herd.keep_alive);
     let Some(at) = guarded.map(|herd| herd.start + herd.over).filter(|at| *at < until) else {
         return;
     };
     if !scenario.is_calm() && draw.chance(20) {
         let (by, span) = (Span(draw.span_ms(1_000, 3_000)), Some(Span(Duration::from_secs(1))));
-        let stall = Action::Fault(Fault::SlowDisk { member: MemberId(1), by, span });
+        let stall = Instruction::Fault(Fault::SlowDisk { member: MemberId(1), by, span });
         let write = ask(Request::Grant { id: None, ttl: Ttl::from_secs(5) });
         scenario.steps.extend([step(at, stall), step(at, write)]);
         scenario.steps.sort_by_key(|step| step.at);
@@ -457,7 +466,7 @@ pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Scenario, until
 
 /// Raises the revoke rate so that all leases of the herds can end within seconds. A longer backlog shows nothing new, and
 /// the audit would wait for it.
-pub(super) fn bound_backlog(scenario: &mut Scenario) {
+pub(super) fn bound_backlog(scenario: &mut Script) {
     let leases: u32 = scenario.herds.iter().map(|herd| herd.leases).sum();
     let Some(least) = NonZeroU32::new(leases / 20) else { return };
     let Configs { all, own } = &mut scenario.config;
@@ -508,7 +517,7 @@ pub(super) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
 }
 
 /// Lets each herd leave after so many renews: a few seconds of a thousand leases show what minutes of them do.
-pub(super) fn enough(scenario: &mut Scenario, renews: u32) {
+pub(super) fn enough(scenario: &mut Script, renews: u32) {
     let Configs { all, own } = &scenario.config;
     let checkpoints = own.values().chain([all]).map(|config| config.checkpoint_interval).min();
     for herd in &mut scenario.herds {

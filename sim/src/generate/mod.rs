@@ -13,8 +13,8 @@ use lessor::{Config, MemberId, Request};
 use self::draw::Draw;
 use self::faults::Limits;
 use crate::scenario::{
-    Action, Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Injection, MemberClock,
-    NetworkSettings, PartName, Scenario, Span, Step, Upkeep,
+    Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Injection, Instruction, MemberClock,
+    NetworkSettings, PartName, Scenario, Script, ScriptStep, Span, Upkeep,
 };
 
 mod alone;
@@ -35,26 +35,34 @@ pub(crate) use self::triggers::add_triggers;
 /// The scenario of a seed. Its name is `seed-` and the number.
 #[must_use]
 pub fn generate(seed: u64) -> Scenario {
+    Scenario::from(&for_cluster(seed))
+}
+
+/// The same for a standalone member, on the log that it has in production.
+#[must_use]
+pub fn generate_alone(seed: u64) -> Scenario {
+    Scenario::from(&for_standalone(seed))
+}
+
+pub(crate) fn for_cluster(seed: u64) -> Script {
     let scenario = draw_scenario(seed, false, DENSE_PERCENT);
     let mut draw = Draw::stream(seed, "local");
     let is_local = scenario.members == 1 && draw.chance(50);
     if is_local { alone::on_local_log(&mut draw, scenario) } else { scenario }
 }
 
-/// The same for a member that is alone, on the log that such a member has in production.
-#[must_use]
-pub fn generate_alone(seed: u64) -> Scenario {
+pub(crate) fn for_standalone(seed: u64) -> Script {
     alone::on_local_log(&mut Draw::stream(seed, "local"), draw_scenario(seed, true, DENSE_PERCENT))
 }
 
 /// A long scenario, in which little happens in any one second.
-pub(crate) fn generate_sparse(seed: u64) -> Scenario {
+pub(crate) fn generate_sparse(seed: u64) -> Script {
     draw_scenario(seed, false, 0)
 }
 
 const DENSE_PERCENT: u32 = 95;
 
-fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
+fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
     let stream = |name| Draw::stream(seed, name);
     let mut sizes = stream("sizes");
     let members = sizes.weighted(&[(24, 1), (14, 2), (50, 3), (4, 4), (7, 5), (1, 7)]);
@@ -67,7 +75,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     let rest = sizes.span(shortest, longest);
     let ending = ending(&mut stream("ending"), members, unrest);
     let upkeep = upkeep(&mut stream("upkeep"));
-    let mut scenario = Scenario {
+    let mut scenario = Script {
         name: format!("seed-{seed}"),
         story: format!(
             "Drawn from seed {seed}. Faults strike until {} s, then {} heal.",
@@ -184,7 +192,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
     if scenario.store == PartName::REDB && !scenario.steps.iter().any(is_disk_fault) {
         scenario.store = PartName::JOURNAL;
     }
-    let rots = |step: &Step| matches!(step.action, Action::Fault(Fault::Rot { .. }));
+    let rots = |step: &ScriptStep| matches!(step.action, Instruction::Fault(Fault::Rot { .. }));
     if scenario.store == PartName::JOURNAL
         && scenario.members <= 3
         && scenario.steps.iter().any(rots)
@@ -197,14 +205,14 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Scenario {
 }
 
 /// Whether a step tests what redb does with its file. Without any, the journal shows as much for less.
-fn is_disk_fault(step: &Step) -> bool {
+fn is_disk_fault(step: &ScriptStep) -> bool {
     use FaultKind::{Abort, Crash, FailSync, FullDisk, OpenAgain, PutBack, Restore, Rot};
     let kinds = [Abort, Crash, FailSync, FullDisk, OpenAgain, PutBack, Restore, Rot];
-    matches!(&step.action, Action::Fault(fault) if kinds.contains(&fault.kind()))
+    matches!(&step.action, Instruction::Fault(fault) if kinds.contains(&fault.kind()))
 }
 
 /// Lets a scenario last until its last step.
-fn fit_duration(scenario: &mut Scenario) {
+fn fit_duration(scenario: &mut Script) {
     scenario.duration = scenario.steps.iter().map(|step| step.at).fold(scenario.duration, Ord::max);
 }
 
@@ -248,7 +256,7 @@ fn disks(draw: &mut Draw) -> Disks {
 }
 
 /// Some members have settings of their own, as while a group gets new ones member by member.
-fn own_configs(draw: &mut Draw, scenario: &mut Scenario) {
+fn own_configs(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(20) {
         return;
     }
@@ -323,8 +331,8 @@ fn delays(draw: &mut Draw) -> Delays {
     }
 }
 
-fn step(at: Duration, action: Action) -> Step {
-    Step { at, line: 0, action }
+fn step(at: Duration, action: Instruction) -> ScriptStep {
+    ScriptStep { at, line: 0, action }
 }
 
 fn inject(
@@ -332,19 +340,14 @@ fn inject(
     member: MemberId,
     span: Option<Duration>,
     parameters: toml::Table,
-) -> Action {
+) -> Instruction {
     let fault = PartName::new(fault).expect("it is a valid name");
-    Injection { fault, member, span: span.map(Span), parameters }.to_action()
+    Instruction::Inject(Injection { fault, member, span: span.map(Span), parameters })
 }
 
 /// A request to the leader, without a timeout.
-fn ask(request: Request) -> Action {
-    ask_of(None, request)
-}
-
-/// The same of this member.
-fn ask_of(member: Option<MemberId>, request: Request) -> Action {
-    Action::Ask { request, member, lessee: None, answer: None, patience: None }
+fn ask(request: Request) -> Instruction {
+    Instruction::request(None, request)
 }
 
 #[cfg(test)]
@@ -358,9 +361,9 @@ mod tests {
     #[test]
     fn what_is_generated_survives_the_way_through_a_file() {
         for seed in 0..200 {
-            let scenario = generate(seed);
+            let scenario = for_cluster(seed);
             let text = scenario.to_toml();
-            let again = Scenario::parse(format!("{}.toml", scenario.name), &text);
+            let again = Script::from_toml(format!("{}.toml", scenario.name), &text);
             let again = again.unwrap_or_else(|error| panic!("{error}\n{text}"));
             assert_eq!(again.to_toml(), text);
             assert_eq!(again, scenario, "{text}");
@@ -371,7 +374,7 @@ mod tests {
     #[test]
     fn steps_name_only_members_that_exist() {
         for seed in [100_180, 101_850] {
-            assert!(generate(seed).round_trips(), "{seed}");
+            assert!(for_cluster(seed).round_trips(), "{seed}");
         }
     }
 
@@ -380,11 +383,11 @@ mod tests {
         let mut seen = BTreeSet::new();
         let mut members = BTreeSet::new();
         for seed in 0..200 {
-            let scenario = generate(seed);
+            let scenario = for_cluster(seed);
             members.insert(scenario.members);
             let in_group = on_raft(scenario.clone());
             for step in scenario.steps.iter().chain(&in_group.steps) {
-                if let Action::Fault(fault) = &step.action {
+                if let Instruction::Fault(fault) = &step.action {
                     seen.insert(fault.kind());
                 }
             }

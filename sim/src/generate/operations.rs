@@ -9,21 +9,21 @@ use toml::{Table, toml};
 use super::draw::Draw;
 use super::faults::Limits;
 use super::triggers::{abort_at_reconfiguration, aim_at};
-use super::{ask, ask_of, faults, inject, lessees, step};
+use super::{ask, faults, inject, lessees, step};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
-    Action, Crash, CrashWhen, Ending, Fault, Injection, NetworkSettings, PartName, Scenario, Span,
-    Step, Unsynced,
+    Crash, CrashWhen, Ending, Fault, Injection, Instruction, NetworkSettings, PartName, Script,
+    ScriptStep, Span, Unsynced,
 };
 
 /// Whether a campaign without `--log` runs this scenario on Raft.
-pub(crate) fn is_raft_seed(scenario: &Scenario) -> bool {
+pub(crate) fn is_raft_seed(scenario: &Script) -> bool {
     // A long scenario costs Raft a heartbeat for each tick, and shows nothing new.
     let is_short = scenario.ending.as_ref().is_some_and(|ending| ending.at.as_secs() <= 60);
     scenario.members > 1 && is_short && Draw::stream(scenario.seed, "raft").chance(20)
 }
 
-pub(crate) fn on_raft(scenario: Scenario) -> Scenario {
+pub(crate) fn on_raft(scenario: Script) -> Script {
     let mut scenario = scenario.on_log(PartName::RAFT);
     let draw = &mut Draw::stream(scenario.seed, "operations");
     if scenario.runs_raft_host() && draw.chance(60) {
@@ -36,7 +36,7 @@ pub(crate) fn on_raft(scenario: Scenario) -> Scenario {
     scenario
 }
 
-fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
+fn swarm(draw: &mut Draw, scenario: &mut Script) {
     let Some(Ending { at: until, core }) = scenario.ending.clone() else { return };
     if core.is_empty() && draw.chance(50) {
         faults::change_group(draw, scenario.members, until, &mut scenario.steps);
@@ -65,7 +65,7 @@ fn swarm(draw: &mut Draw, scenario: &mut Scenario) {
 }
 
 /// Members fail at their first vote or their first commit.
-fn disturb_bootstrap(draw: &mut Draw, scenario: &mut Scenario) {
+fn disturb_bootstrap(draw: &mut Draw, scenario: &mut Script) {
     let steps = &mut scenario.steps;
     if scenario.store != PartName::JOURNAL && draw.chance(60) {
         let vote = aim_at(draw, Window::Vote, &limits(scenario.members));
@@ -75,12 +75,12 @@ fn disturb_bootstrap(draw: &mut Draw, scenario: &mut Scenario) {
         let when =
             draw.pick(&[CrashWhen::DuringCommit, CrashWhen::AfterCommit, CrashWhen::AfterCommit]);
         let crash = Crash { member, when, disk_operation: 1, unsynced: Unsynced::Tear };
-        steps.push(step(Duration::ZERO, Action::Fault(Fault::Crash(crash))));
-        steps.push(step(draw.span_ms(100, 1_000), Action::Fault(Fault::Restart { member })));
+        steps.push(step(Duration::ZERO, Instruction::Fault(Fault::Crash(crash))));
+        steps.push(step(draw.span_ms(100, 1_000), Instruction::Fault(Fault::Restart { member })));
     }
 }
 
-fn operate(draw: &mut Draw, scenario: &mut Scenario) {
+fn operate(draw: &mut Draw, scenario: &mut Script) {
     let members = draw.weighted(&[(10, 3), (2, 4), (1, 5)]);
     let max_log_bytes = (32 << 10) << draw.below(3);
     let datagrams = draw.chance(12);
@@ -102,7 +102,7 @@ fn operate(draw: &mut Draw, scenario: &mut Scenario) {
         _ => plan.procedure(),
     }
     let Plan { start: until, mut steps, is_idle, members, .. } = plan;
-    let needs_streams = |it: Injection| NEED_STREAMS.contains(&it.fault.as_str());
+    let needs_streams = |it: &Injection| NEED_STREAMS.contains(&it.fault.as_str());
     steps.retain(|step| !datagrams || !step.action.injection().is_some_and(needs_streams));
 
     scenario.story = format!(
@@ -143,7 +143,7 @@ struct Plan<'a> {
     max_log_bytes: u32,
     /// Of the current episode.
     start: Duration,
-    steps: Vec<Step>,
+    steps: Vec<ScriptStep>,
     /// Whether the cluster has no clients.
     is_idle: bool,
 }
@@ -152,7 +152,7 @@ impl Plan<'_> {
     /// Waits until a known leader has settled. Returns it and a follower.
     fn settle(&mut self) -> (MemberId, MemberId) {
         let leader = self.draw.member(self.members);
-        self.add(0, ask_of(Some(leader), Request::Promote));
+        self.add(0, Instruction::request(Some(leader), Request::Promote));
         self.start += self.draw.span_ms(5_300, 5_800);
         (leader, self.draw.other(leader, self.members))
     }
@@ -307,7 +307,7 @@ impl Plan<'_> {
             6 => {
                 // A follower fails at each step of a replacement. Its slow disk keeps the save behind the apply.
                 let (by, span) = (Span(self.draw.span_ms(100, 200)), Some(Span(EPISODE)));
-                self.add(0, ask_of(Some(MemberId(1)), Request::Promote));
+                self.add(0, Instruction::request(Some(MemberId(1)), Request::Promote));
                 self.load(0);
                 self.fault(1_000, Fault::SlowDisk { member: last, by, span });
                 let trigger = abort_at_reconfiguration(self.draw, last);
@@ -324,9 +324,9 @@ impl Plan<'_> {
                 self.is_idle |= self.draw.chance(60);
                 self.start = self.start.max(Duration::from_secs(3));
                 if self.draw.chance(60) {
-                    self.add(1_500, ask_of(Some(second), Request::Promote));
+                    self.add(1_500, Instruction::request(Some(second), Request::Promote));
                 } else {
-                    self.add(0, ask_of(Some(MemberId(1)), Request::Promote));
+                    self.add(0, Instruction::request(Some(MemberId(1)), Request::Promote));
                     self.start += Duration::from_secs(1);
                 }
                 if gets_copy {
@@ -340,7 +340,7 @@ impl Plan<'_> {
             4 => {
                 // A healthy member is replaced or retired.
                 if self.draw.chance(50) {
-                    self.add(0, ask_of(Some(second), Request::Promote));
+                    self.add(0, Instruction::request(Some(second), Request::Promote));
                 }
                 if self.draw.chance(50) {
                     self.fault(1_000, Fault::Join { member: last });
@@ -375,7 +375,7 @@ impl Plan<'_> {
             2 => {
                 self.add(0, inject("move", second, None, Table::new()));
                 self.add(5_000, inject("move", last, None, Table::new()));
-                self.add(10_000, ask_of(Some(last), Request::Promote));
+                self.add(10_000, Instruction::request(Some(last), Request::Promote));
                 if self.draw.chance(60) {
                     // Restarted together, the two know each other's addresses only from the log.
                     self.start += Duration::from_secs(15);
@@ -458,10 +458,10 @@ impl Plan<'_> {
     }
 
     fn fault(&mut self, at_ms: u64, fault: Fault) {
-        self.add(at_ms, Action::Fault(fault));
+        self.add(at_ms, Instruction::Fault(fault));
     }
 
-    fn add(&mut self, at_ms: u64, action: Action) {
+    fn add(&mut self, at_ms: u64, action: Instruction) {
         self.steps.push(step(self.start + Duration::from_millis(at_ms), action));
     }
 }
@@ -470,7 +470,7 @@ fn limits(members: u8) -> Limits {
     Limits { members, until: EPISODE, operations: 24 }
 }
 
-fn tune(max_log_bytes: u32, keep: u32, transport: Table) -> Step {
+fn tune(max_log_bytes: u32, keep: u32, transport: Table) -> ScriptStep {
     let mut parameters = toml! {
         max_log_bytes = max_log_bytes
         keep = keep

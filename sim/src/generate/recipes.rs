@@ -7,10 +7,10 @@ use lessor::MemberId;
 use super::draw::Draw;
 use super::{inject, step};
 use crate::scenario::recipe::{CLIENTS, Op, Recipe, Release};
-use crate::scenario::{Scenario, Span, Step};
+use crate::scenario::{Script, ScriptStep, Span};
 
 /// [`draw_recipes`] as `recipe` steps.
-pub(crate) fn recipe_steps(scenario: &Scenario, from: Duration) -> Vec<Step> {
+pub(crate) fn recipe_steps(scenario: &Script, from: Duration) -> Vec<ScriptStep> {
     let to_step = |(at, recipe)| {
         let parameters = toml::Table::try_from(recipe).expect("it is a struct");
         step(at, inject("recipe", MemberId(1), None, parameters))
@@ -19,7 +19,7 @@ pub(crate) fn recipe_steps(scenario: &Scenario, from: Duration) -> Vec<Step> {
 }
 
 /// A seed's operations from a time until the faults end, in order.
-pub(crate) fn draw_recipes(scenario: &Scenario, from: Duration) -> Vec<(Duration, Recipe)> {
+pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, Recipe)> {
     let draw = &mut Draw::stream(scenario.seed, "recipe-operations");
     let (until, mut all) = (scenario.recipes_end(), Vec::new());
     let lasting = Some(Span(until.saturating_sub(from)));

@@ -8,10 +8,10 @@ use lessor::{Config, LeaseId, MemberId, Request, Ttl};
 
 use super::draw::Draw;
 use super::{ask, step};
-use crate::scenario::{Action, Ending, Fault, Herd, PartName, Scenario, Step};
+use crate::scenario::{Ending, Fault, Herd, Instruction, PartName, Script, ScriptStep};
 
 /// Makes a scenario one of many short terms.
-pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Scenario) {
+pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
     let rest = scenario.duration - scenario.ending.as_ref().map_or(UNREST, |ending| ending.at);
     scenario.story = format!("Drawn from seed {}. Members lead in turn.", scenario.seed);
     scenario.members = 3;
@@ -27,7 +27,7 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Scenario) {
     let lease = |number| LeaseId::new(number).expect("it is not 0");
     // The first leader checkpoints the unrenewed lease; the herd keeps the log going, by a grant
     // every half a second.
-    let steps: &mut Vec<Step> = &mut scenario.steps;
+    let steps: &mut Vec<ScriptStep> = &mut scenario.steps;
     let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(40) };
     let grant = ask(request);
     steps.push(step(Duration::from_millis(500), grant));
@@ -48,7 +48,7 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Scenario) {
     let (mut at, mut leader) = (Duration::from_secs(6), MemberId(1));
     while at < UNREST {
         leader = draw.other(leader, scenario.members);
-        steps.push(step(at, Action::Fault(Fault::Elect { member: leader })));
+        steps.push(step(at, Instruction::Fault(Fault::Elect { member: leader })));
         at += draw.span(20, 28);
     }
 }

@@ -11,11 +11,11 @@ use super::faults::Limits;
 use super::{inject, step};
 use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
 use crate::scenario::{
-    Action, Crash, CrashWhen, Fault, FaultKind, PartName, Scenario, Span, Step, Unsynced,
+    Crash, CrashWhen, Fault, FaultKind, Instruction, PartName, Script, ScriptStep, Span, Unsynced,
 };
 
 /// Adds triggers to a generated scenario, unless it was meant to have no faults but elections.
-pub(crate) fn add_triggers(scenario: &mut Scenario) {
+pub(crate) fn add_triggers(scenario: &mut Script) {
     let Some(until) =
         scenario.ending.as_ref().map(|ending| ending.at).filter(|_| !scenario.is_calm())
     else {
@@ -44,7 +44,7 @@ pub(crate) fn add_triggers(scenario: &mut Scenario) {
 }
 
 /// A trigger that hits a member in this window of a Raft cluster with a fault.
-pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Action {
+pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Instruction {
     let member = MemberId(1);
     let crash = Crash {
         member,
@@ -68,7 +68,7 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Action {
 }
 
 /// A trigger that aborts this member whenever it has applied a membership change, before it can save that.
-pub(super) fn abort_at_reconfiguration(draw: &mut Draw, member: MemberId) -> Action {
+pub(super) fn abort_at_reconfiguration(draw: &mut Draw, member: MemberId) -> Instruction {
     let spec = TriggerSpec {
         on: Window::Reconfiguration,
         role: None,
@@ -127,7 +127,7 @@ fn trigger(draw: &mut Draw, on: Window, limits: &Limits) -> TriggerSpec {
 }
 
 /// A member loses power inside a commit, and restarts once more later: a bad repair shows only at the next recovery.
-fn torn_commits(draw: &mut Draw, limits: &Limits) -> [Step; 2] {
+fn torn_commits(draw: &mut Draw, limits: &Limits) -> [ScriptStep; 2] {
     // A custom store may need as few as three operations per commit.
     let (member, operations) = (draw.member(limits.members), draw.pick(&[3, 3, limits.operations]));
     let crash = Crash {
@@ -150,7 +150,7 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [Step; 2] {
     let parameters = toml::Table::try_from(spec).expect("it is a struct");
     [
         step(draw.moment(limits.until / 4), inject("trigger", member, None, parameters)),
-        step(limits.until - draw.span_ms(1, 500), Action::Fault(Fault::Kill { member })),
+        step(limits.until - draw.span_ms(1, 500), Instruction::Fault(Fault::Kill { member })),
     ]
 }
 
@@ -179,7 +179,7 @@ fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
     }
     let mut steps = Vec::new();
     kind.strike(draw, limits, &mut steps);
-    let Action::Fault(mut fault) = steps.pop()?.action else { return None };
+    let Instruction::Fault(mut fault) = steps.pop()?.action else { return None };
     if let [member] = &mut fault.members_mut()[..] {
         **member = MemberId(1);
     }

@@ -15,7 +15,7 @@ use crate::model::clock::Clock;
 use crate::record::events::Detail;
 use crate::record::report::{Panic, Report};
 use crate::record::trace::Focus;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Script};
 pub use crate::world::{Fork, Recording};
 use crate::world::{Recorded, World};
 
@@ -126,19 +126,24 @@ impl Testbed {
     /// As [`replay`](Self::replay).
     #[must_use]
     pub fn replay_with(&self, scenario: &Scenario, options: &Options) -> Report {
+        let scenario = &Script::from(scenario);
         self.run(World::new(scenario), scenario, options)
     }
 
+    pub(crate) fn replay_script(&self, scenario: &Script) -> Report {
+        self.run(World::new(scenario), scenario, &Options::default())
+    }
+
     /// The same verdict and hash, without rendering the frequent lines of the trace.
-    pub(crate) fn replay_for_verdict(&self, scenario: &Scenario, options: &Options) -> Report {
+    pub(crate) fn replay_for_verdict(&self, scenario: &Script, options: &Options) -> Report {
         let mut world = World::new(scenario);
         world.hash_only();
         self.run(world, scenario, options)
     }
 
     #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
-    fn run(&self, mut world: World, scenario: &Scenario, options: &Options) -> Report {
-        if let Err(unknown) = self.validate(scenario) {
+    fn run(&self, mut world: World, scenario: &Script, options: &Options) -> Report {
+        if let Err(unknown) = self.validate_script(scenario) {
             panic!("{unknown}");
         }
         catch_panics();
@@ -211,7 +216,7 @@ impl Testbed {
         if let Some(on_hang) = &self.on_hang
             && let Some(at) = watched.watch(&running, HANG_TIMEOUT)
         {
-            on_hang(scenario, at);
+            on_hang(&scenario.into(), at);
         }
         thread.join().expect("every panic inside was caught")
     }

@@ -21,9 +21,11 @@ use super::raft;
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
-use crate::generate::{add_recipes, add_triggers, generate, generate_alone, is_raft_seed, on_raft};
+use crate::generate::{
+    add_recipes, add_triggers, for_cluster, for_standalone, is_raft_seed, on_raft,
+};
 use crate::judge::{Checker, Registry, registry};
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Scenario, Script};
 
 /// Runs a member on a machine of the simulation.
 ///
@@ -205,8 +207,12 @@ impl Testbed {
         &self,
         scenario: &Scenario,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        self.validate_script(&scenario.into())
+    }
+
+    pub(crate) fn validate_script(&self, scenario: &Script) -> Result<(), HostError> {
         self.faults.validate(scenario)?;
-        Ok(self.check(scenario)?)
+        Ok(self.check_parts(scenario)?)
     }
 
     fn add_store<B: Backend + 'static>(
@@ -263,7 +269,7 @@ impl Testbed {
         self,
         new: impl Fn(&Scenario) -> C + Send + Sync + 'static,
     ) -> Self {
-        let mut checkers = self.checkers.with(new);
+        let mut checkers = self.checkers.with(move |script| new(&script.into()));
         checkers.has_custom = true;
         Self { checkers, ..self }
     }
@@ -318,7 +324,7 @@ impl Testbed {
     #[must_use]
     pub fn scenario(&self, seed: u64) -> Scenario {
         let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
-        let mut scenario = if is_local { generate_alone(seed) } else { generate(seed) };
+        let mut scenario = if is_local { for_standalone(seed) } else { for_cluster(seed) };
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
@@ -336,7 +342,7 @@ impl Testbed {
         add_triggers(&mut scenario);
         add_recipes(&mut scenario, &self.application.names());
         self.faults.generate(&mut scenario);
-        scenario
+        Scenario::from(&scenario)
     }
 
     /// Verifies that there are the parts that a scenario names.
@@ -345,6 +351,10 @@ impl Testbed {
     ///
     /// Which it names in vain.
     pub fn check(&self, scenario: &Scenario) -> Result<(), UnknownPart> {
+        self.check_parts(&scenario.into())
+    }
+
+    fn check_parts(&self, scenario: &Script) -> Result<(), UnknownPart> {
         let wanted = [
             ("store", &scenario.store, names(&self.stores)),
             ("host", &scenario.host, names(&self.hosts)),
@@ -357,16 +367,21 @@ impl Testbed {
             }
         }
         for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
-            if self.faults.build(&injection).is_err() {
+            if self.faults.build(injection).is_err() {
                 let (scenario, known) = (scenario.name.clone(), self.faults.names());
-                return Err(UnknownPart { scenario, kind: "fault", name: injection.fault, known });
+                return Err(UnknownPart {
+                    scenario,
+                    kind: "fault",
+                    name: injection.fault.clone(),
+                    known,
+                });
             }
         }
         Ok(())
     }
 
     /// The parts that a scenario names, which there are.
-    pub(super) fn parts_of(&self, scenario: &Scenario) -> Parts {
+    pub(super) fn parts_of(&self, scenario: &Script) -> Parts {
         Parts {
             open: self.stores[&scenario.store].clone(),
             host: self.hosts[&scenario.host].clone(),

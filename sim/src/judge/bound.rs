@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 /// What the cluster owes.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,7 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let (config, log) = (scenario.config.slowest(), scenario.log);
         let configs = scenario.config.own.values().chain([&scenario.config.all]);
         Self {
@@ -141,7 +141,7 @@ mod tests {
 
     fn bounds(settings: &str) -> Bounds {
         let text = format!("schema = 2\nmembers = 3\nduration = '9s'\n{settings}");
-        Bounds::new(&Scenario::parse("x", &text).unwrap())
+        Bounds::new(&Script::from_toml("x", &text).unwrap())
     }
 
     #[test]

@@ -1,15 +1,11 @@
 //! Checkers that define their own property.
 
 use std::fmt::Display;
-use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
-use super::obligation::WAKE_UP;
-use super::{Broken, ClusterEvent, Event, Fact, Judgements, Scene};
-use crate::compat;
-use crate::scenario::Scenario;
+use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene};
 
 /// Checks one property during one run. Register it with
 /// [`Testbed::with_checker`](crate::host::Testbed::with_checker); docs/TESTBED.md has an example.
@@ -118,107 +114,13 @@ impl Check {
     pub fn is_failure(&self) -> bool {
         matches!(self.0, Outcome::Failed { .. })
     }
-}
 
-/// The checkers to build for each run, in order.
-#[derive(Clone, Default)]
-pub(crate) struct Registry {
-    checkers: Vec<(PropertyDef, Arc<Factory>)>,
-    /// Whether a user has added one.
-    pub(crate) has_custom: bool,
-}
-
-type Factory = dyn Fn(&Scenario) -> Option<Box<CheckFn>> + Send + Sync;
-type CheckFn = dyn FnMut(Input<'_>) -> Check + Send;
-
-#[derive(Clone, Copy)]
-pub(super) enum Input<'a> {
-    Event(&'a Event<'a>),
-    Cluster(Duration, &'a ClusterEvent<'a>),
-    Fact(&'a Scene<'a>, &'a Fact<'a>),
-}
-
-impl Registry {
-    pub(crate) fn with<C: Checker>(
-        mut self,
-        new: impl Fn(&Scenario) -> C + Send + Sync + 'static,
-    ) -> Self {
-        let PropertyDef { id, title, .. } = C::PROPERTY;
-        // The capital keeps it apart from faults, marks and fingerprints such as `expectation`.
-        assert!(
-            id.starts_with(|c: char| c.is_ascii_uppercase())
-                && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'),
-            "invalid property ID {id:?}: use a capital, then letters, digits or `-`"
-        );
-        assert!(!title.contains(']'), "invalid property title {title:?}: remove the `]`");
-        assert!(self.title_of(id).is_none(), "property ID {id} is already in use");
-        let factory = move |scenario: &Scenario| -> Option<Box<CheckFn>> {
-            let mut checker = Some(new(scenario)).filter(C::applies)?;
-            Some(Box::new(move |input| match input {
-                Input::Event(event) => checker.on_event(event),
-                Input::Cluster(now, event) => checker.on_cluster_event(now, event),
-                Input::Fact(scene, fact) => checker.on_fact(scene, fact),
-            }))
-        };
-        self.checkers.push((C::PROPERTY, Arc::new(factory)));
-        self
-    }
-
-    /// All of `Property`, then the registered ones.
-    pub(crate) fn properties(&self) -> impl Iterator<Item = PropertyDef> {
-        let released = super::Property::ALL.into_iter().map(PropertyDef::from);
-        let registered = self.checkers.iter().map(|(property, _)| *property);
-        released.chain([WAKE_UP]).chain(compat::RETIRED_DEFINITIONS).chain(registered)
-    }
-
-    pub(crate) fn title_of(&self, id: &str) -> Option<&'static str> {
-        self.properties().find(|property| property.id == id).map(|property| property.title)
-    }
-
-    pub(super) fn build(&self, scenario: &Scenario, checks: &mut Judgements) -> Checkers {
-        // A count of zero is how a campaign notices a checker that never checks.
-        for property in self.properties().skip(super::Property::ALL.len()) {
-            checks.add_open(property.id, 0);
-        }
-        let mut checkers = Checkers::default();
-        for (property, new) in &self.checkers {
-            match new(scenario) {
-                Some(check) => checkers.active.push((*property, check)),
-                None => checkers.inapplicable.push(property.id),
-            }
-        }
-        checkers
-    }
-}
-
-/// The checkers of one run.
-#[derive(Default)]
-pub(super) struct Checkers {
-    active: Vec<(PropertyDef, Box<CheckFn>)>,
-    inapplicable: Vec<&'static str>,
-}
-
-impl Checkers {
-    pub(super) fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Vec<Broken> {
-        let mut failures = Vec::new();
-        for (property, check) in &mut self.active {
-            match check(input).0 {
-                Outcome::Skipped => continue,
-                Outcome::Passed => {}
-                Outcome::Failed { message, member, lease } => {
-                    failures.push(Broken {
-                        member,
-                        lease,
-                        ..compat::to_broken(*property, &message)
-                    });
-                }
-            }
+    /// Counts it unless it was skipped, and returns its failure.
+    pub(super) fn count(self, property: PropertyDef, checks: &mut Judgements) -> Option<Finding> {
+        if self.0 != Outcome::Skipped {
             checks.add_open(property.id, 1);
         }
-        failures
-    }
-
-    pub(super) fn inapplicable(&self) -> impl Iterator<Item = &'static str> {
-        self.inapplicable.iter().copied()
+        let Outcome::Failed { message, member, lease } = self.0 else { return None };
+        Some(Finding { member, lease, ..Finding::new(property, message) })
     }
 }

@@ -2,24 +2,28 @@
 
 pub(crate) mod bound;
 mod checker;
+mod checkers;
 mod cluster_event;
 mod event;
 mod fact;
 pub(crate) mod health;
 mod invariant;
+#[doc(hidden)]
 pub mod oracle;
 mod property;
 mod situation;
 mod violation;
 
-pub(crate) use self::checker::Registry;
 pub use self::checker::{Check, Checker, PropertyDef};
+pub(crate) use self::checkers::Registry;
 #[doc(hidden)]
 pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
+#[doc(hidden)]
 pub use self::invariant::{Invariant, all};
 pub(crate) use self::invariant::{entry_bytes, message_bytes, obligation, registry};
 pub use self::property::Property;
 pub use self::situation::{Doing, Role, Situation};
+pub(crate) use self::violation::Finding;
 pub use self::violation::{Broken, Judgements, Violation};

@@ -7,20 +7,18 @@ use std::time::Duration;
 use lessor::{
     Config, Entry, Instant, LeaseId, LogIndex, MemberId, Output, Request, RequestError, Response,
 };
-use strum::EnumCount as _;
 
 use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
-use crate::judge::checker::{Checkers, Input, Registry};
-use crate::judge::fact::FactKind;
+use crate::judge::checkers::{Checkers, Input, Registry};
 use crate::judge::invariant::check_barrier;
 use crate::judge::{
-    Broken, ClusterEvent, End, Event, Fact, GuardNews, Invariant, Judgements, Kind, Property,
+    Broken, ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property,
     PropertyDef, Scene, Unanswered, Violation,
 };
 use crate::model::text;
 use crate::model::{Difference, State};
-use crate::scenario::{Clocks, Configs, Fault, Scenario};
+use crate::scenario::{Clocks, Configs, Fault, Script};
 
 use self::listing::misread;
 use self::lockstep::Deviated;
@@ -48,9 +46,6 @@ pub struct Oracle {
     clocks_steady: bool,
     /// When the faults ended, on the clients' clock.
     healed: Option<Duration>,
-    invariants: Vec<Box<dyn Invariant>>,
-    /// The positions of the invariants that want each variant of `Fact`, once it has occurred.
-    subscribers: [Option<Vec<usize>>; FactKind::COUNT],
     checkers: Checkers,
     judged: Judgements,
     violations: Vec<Violation>,
@@ -92,9 +87,7 @@ impl Oracle {
             clocks_hold: true,
             clocks_steady: true,
             healed: None,
-            invariants: super::all(),
-            subscribers: [const { None }; FactKind::COUNT],
-            checkers: Checkers::default(),
+            checkers: Checkers::new(super::all()),
             judged: Judgements::default(),
             violations: Vec::new(),
             log: Vec::new(),
@@ -310,8 +303,8 @@ impl Oracle {
             | Kind::LostOnTheWay { answer: None, .. }
             | Kind::Expected { .. } => {}
         }
-        for broken in self.checkers.check(Input::Event(event), &mut self.judged) {
-            self.report_violation(now, member, broken);
+        for finding in self.checkers.check(Input::Event(event), &mut self.judged) {
+            self.report_violation(now, member, finding);
         }
         if let Kind::Ended(_) = event.kind {
             self.tell_deviation();
@@ -324,14 +317,14 @@ impl Oracle {
         member: Option<MemberId>,
         event: &ClusterEvent<'_>,
     ) {
-        for broken in self.checkers.check(Input::Cluster(now, event), &mut self.judged) {
-            self.report_violation(now, member.unwrap_or(NO_MEMBER), broken);
+        for finding in self.checkers.check(Input::Cluster(now, event), &mut self.judged) {
+            self.report_violation(now, member.unwrap_or(NO_MEMBER), finding);
         }
     }
 
     /// Reports a violation that no event has caused.
-    pub(crate) fn report(&mut self, now: Duration, broken: Broken) {
-        self.report_violation(now, NO_MEMBER, broken);
+    pub(crate) fn report(&mut self, now: Duration, finding: Finding) {
+        self.report_violation(now, NO_MEMBER, finding);
     }
 
     /// Counts a check that was made outside of the oracle.
@@ -342,9 +335,8 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Scenario) {
+    pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Script) {
         self.inspects_always = registry.has_custom;
-        self.invariants.iter_mut().for_each(|invariant| invariant.configure(scenario));
         self.checkers = registry.build(scenario, &mut self.judged);
     }
 
@@ -371,11 +363,7 @@ impl Oracle {
     /// A restore voids the guarantees given since the backup.
     fn restore(&mut self, now: Duration, config: &Configs, entries: &[Entry]) {
         self.config = config.clone();
-        for (invariant, fresh) in self.invariants.iter_mut().zip(super::all()) {
-            if !invariant.outlives_the_log() {
-                *invariant = fresh;
-            }
-        }
+        self.checkers.handle_restore();
         self.restored_at = now;
         self.log.clear();
         self.agreed = State::default();
@@ -519,27 +507,15 @@ impl Oracle {
             state,
             config,
         };
-        let mut broken = Vec::new();
-        let subscribers =
-            self.subscribers[FactKind::from(fact) as usize].get_or_insert_with(|| {
-                (0..self.invariants.len()).filter(|at| self.invariants[*at].wants(fact)).collect()
-            });
-        for at in subscribers {
-            if let Err(wrong) = self.invariants[*at].observe(&scene, fact, &mut self.judged) {
-                self.judged.add_one(wrong.property);
-                broken.push(wrong);
-            }
-        }
-        broken.extend(self.checkers.check(Input::Fact(&scene, fact), &mut self.judged));
-        for broken in broken {
-            self.report_violation(now, member, broken);
+        for finding in self.checkers.check(Input::Fact(&scene, fact), &mut self.judged) {
+            self.report_violation(now, member, finding);
         }
     }
 
-    fn report_violation(&mut self, now: Duration, member: MemberId, broken: Broken) {
-        let Broken { property, what, member: of, lease } = broken;
-        let member = of.or((member != NO_MEMBER).then_some(member));
-        self.violations.push(Violation { property, what, at: now, member, lease, lessee: None });
+    fn report_violation(&mut self, now: Duration, member: MemberId, finding: impl Into<Finding>) {
+        let mut finding = finding.into();
+        finding.member = finding.member.or((member != NO_MEMBER).then_some(member));
+        self.violations.push(finding.into_violation(now));
     }
 
     fn watched(&mut self, member: MemberId) -> &mut Watched {

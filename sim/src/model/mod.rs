@@ -5,6 +5,7 @@ mod host_data;
 mod metrics;
 pub(crate) mod queue;
 pub(crate) mod recipe;
+pub(crate) mod shell;
 mod state;
 mod store;
 pub(crate) mod text;

@@ -16,14 +16,15 @@ use super::file::{self, Ask, File};
 use super::settings::Delays;
 use super::span::Span;
 use super::{
-    Action, AnswerKind, Expect, Fault, PartName, SCHEMA, Scenario, ScenarioError, Step, step,
+    AnswerKind, Expect, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptStep,
+    step,
 };
 
 use self::surroundings::{delays, disks, network};
 
 mod surroundings;
 
-pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> {
+pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let line = |at: usize| ends.partition_point(|end| *end < at) + 1;
     let invalid =
@@ -42,7 +43,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> 
     let file: File = toml::from_str(text).map_err(syntax)?;
     let checker = Checker::new(&file).map_err(mistake)?;
     let log = checker.log(file.log).map_err(mistake)?;
-    let mut scenario = Scenario {
+    let mut scenario = Script {
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
         seed: file.seed,
@@ -70,7 +71,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> 
         let location = step.span();
         let line = line(location.start);
         let (at, action, named) = checker.step(step.into_inner(), location).map_err(mistake)?;
-        if let Action::Fault(fault) = &action
+        if let Instruction::Fault(fault) = &action
             && !fault.is_possible_on(&scenario.log_name)
         {
             let (fault, log) = (fault.kind().name(), &scenario.log_name);
@@ -84,7 +85,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> 
                            out its commands";
             return Err(mistake(self::mistake(named, message)));
         }
-        scenario.steps.push(Step { at, line, action });
+        scenario.steps.push(ScriptStep { at, line, action });
     }
     scenario.steps.sort_by_key(|step| step.at);
     changes_of_the_group(&scenario).map_err(|(line, message)| invalid(line, message))?;
@@ -101,11 +102,11 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Scenario, ScenarioError> 
 }
 
 /// The group has an initial member, some member stays, and none rejoins. Returns the line that violates this.
-fn changes_of_the_group(scenario: &Scenario) -> Result<(), (usize, String)> {
+fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
     let mut left = BTreeSet::new();
     for step in &scenario.steps {
         match &step.action {
-            Action::Fault(Fault::Leave { member, .. }) => {
+            Instruction::Fault(Fault::Leave { member, .. }) => {
                 left.insert(*member);
                 if left.len() == usize::from(scenario.members) {
                     return Err((
@@ -114,19 +115,19 @@ fn changes_of_the_group(scenario: &Scenario) -> Result<(), (usize, String)> {
                     ));
                 }
             }
-            Action::Fault(Fault::Join { member }) if left.contains(member) => {
+            Instruction::Fault(Fault::Join { member }) if left.contains(member) => {
                 let message = format!(
                     "member {member} has left the group, and the number of a member that has left must not come \
                      back; use another one"
                 );
                 return Err((step.line, message));
             }
-            Action::Fault(Fault::Join { .. }) if scenario.founders().next().is_none() => {
+            Instruction::Fault(Fault::Join { .. }) if scenario.founders().next().is_none() => {
                 let message =
                     "all members join the group, so that nobody founds it; let one not join";
                 return Err((step.line, message.to_owned()));
             }
-            Action::Fault(_) | Action::Ask { .. } => {}
+            Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => {}
         }
     }
     Ok(())
@@ -175,7 +176,7 @@ impl Checker {
         &self,
         step: step::Step,
         location: Range<usize>,
-    ) -> Result<(Duration, Action, Range<usize>), Mistake> {
+    ) -> Result<(Duration, Instruction, Range<usize>), Mistake> {
         let at = self.moment("at", &step.at)?;
         let count = step.actions.len();
         let Ok([(action, named)]) = <[_; 1]>::try_from(step.actions) else {
@@ -192,17 +193,17 @@ impl Checker {
                 if !(1..=self.members.into()).contains(&injection.member.0) {
                     return Err(mistake(named, unknown_member(injection.member, self.members)));
                 }
-                injection.to_action()
+                Instruction::Inject(injection)
             }
             step::Action::Fault(fault) => match fault.mistake(self.members) {
                 Some(message) => return Err(mistake(named, message)),
-                None => Action::Fault(fault),
+                None => Instruction::Fault(fault),
             },
         };
         Ok((at, action, named))
     }
 
-    fn ask(&self, ask: Ask) -> Result<Action, Mistake> {
+    fn ask(&self, ask: Ask) -> Result<Instruction, Mistake> {
         let (request, member, lessee, answer, patience): AskParts = match ask {
             Ask::Grant(grant) => {
                 let ttl = asked_ttl(&grant.ttl, grant.answer)?;
@@ -249,7 +250,13 @@ impl Checker {
         };
         let member = member.map(|member| self.member(&member)).transpose()?;
         let patience = patience.map(|span| positive("timeout", &span)).transpose()?;
-        Ok(Action::Ask { request, member, lessee, answer, patience })
+        Ok(Instruction::Request {
+            request,
+            member,
+            client: lessee,
+            expected: answer,
+            timeout: patience,
+        })
     }
 
     pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Mistake> {

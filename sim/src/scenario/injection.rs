@@ -9,7 +9,7 @@ use super::part::PartName;
 use super::span::Span;
 
 /// `inject = { fault = "NAME", member = 1, for = "5s", … }`. Only a testbed can check the name and the parameters.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Injection {
     pub(crate) fault: PartName,
     pub(crate) member: MemberId,

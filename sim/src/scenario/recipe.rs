@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Scenario, Span};
+use super::{Script, Span};
 
 /// The names of the built-in clients.
 pub(crate) const CLIENTS: [&str; 3] = ["app-1", "app-2", "app-3"];
@@ -93,7 +93,7 @@ pub(crate) fn resized(text: &str, len: Option<u16>) -> Vec<u8> {
     bytes
 }
 
-impl Scenario {
+impl Script {
     /// When the built-in clients stop holding, observing and watching.
     pub(crate) fn recipes_end(&self) -> Duration {
         self.ending.as_ref().map_or(self.duration, |ending| ending.at)

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use lessor::LeaseOrder;
+use lessor::{LeaseOrder, Request};
 
 use super::*;
 
@@ -426,7 +426,7 @@ fn a_group_changes_so_that_somebody_founds_it_and_stays() {
     let again = Scenario::parse("x.toml", &scenario.to_toml()).expect("it was written");
     assert_eq!(again.steps.len(), 2);
     assert_eq!(again.to_toml(), scenario.to_toml());
-    assert_eq!(scenario.founders().collect::<Vec<_>>(), [MemberId(1)]);
+    assert_eq!(Script::from(&scenario).founders().collect::<Vec<_>>(), [MemberId(1)]);
     let cases = [
         (
             text("modelled", &[join]),

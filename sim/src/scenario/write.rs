@@ -12,11 +12,11 @@ use crate::model::text;
 use super::check::{DELAYS, default_offset};
 use super::span::Span;
 use super::{
-    Action, AnswerKind, AtMoment, Clocks, Disks, Ending, Expectation, Herd, MemberClock,
-    NetworkSettings, PartName, SCHEMA, Scenario, Step,
+    AnswerKind, AtMoment, Clocks, Disks, Ending, Expectation, Herd, Instruction, MemberClock,
+    NetworkSettings, PartName, SCHEMA, Script, ScriptStep,
 };
 
-pub(super) fn to_toml(scenario: &Scenario) -> String {
+pub(super) fn to_toml(scenario: &Script) -> String {
     let mut text = String::new();
     // Not by `lines`, which would drop a last line that is empty.
     for line in scenario.story.split('\n').filter(|_| !scenario.story.is_empty()) {
@@ -128,8 +128,8 @@ fn ending(ending: &Ending) -> Fields {
     Fields::default().span("at", ending.at).maybe("core", core)
 }
 
-fn log(scenario: &Scenario) -> Fields {
-    let Scenario { log, upkeep, .. } = scenario;
+fn log(scenario: &Script) -> Fields {
+    let Script { log, upkeep, .. } = scenario;
     Fields::default()
         .maybe("name", part(&scenario.log_name, &PartName::MODELLED))
         .span_unless("commit_delay", log.commit, DELAYS.commit)
@@ -139,19 +139,22 @@ fn log(scenario: &Scenario) -> Fields {
         .maybe("compact_every", upkeep.compact_every)
 }
 
-fn step(step: &Step) -> Fields {
+fn step(step: &ScriptStep) -> Fields {
     let mut fields = Fields::default().span("at", step.at);
     fields.0.push(action(&step.action));
     fields
 }
 
 /// An action, without its moment.
-pub(super) fn action(action: &Action) -> String {
-    if let Some(injection) = action.injection() {
-        return fault(&BTreeMap::from([("inject", injection)]));
-    }
+pub(super) fn action(action: &Instruction) -> String {
     match action {
-        Action::Ask { request, member, lessee, answer, patience } => {
+        Instruction::Request {
+            request,
+            member,
+            client: lessee,
+            expected: answer,
+            timeout: patience,
+        } => {
             let (name, fields) = (text::name_of_request(request), self::request(request));
             let lessee = lessee.as_deref().map(quoted);
             let answer = answer.map(AnswerKind::word).map(quoted);
@@ -160,7 +163,8 @@ pub(super) fn action(action: &Action) -> String {
             let fields = fields.maybe("answer", answer).maybe("timeout", patience);
             format!("{name} = {}", fields.inline())
         }
-        Action::Fault(fault) => self::fault(fault),
+        Instruction::Fault(fault) => self::fault(fault),
+        Instruction::Inject(injection) => fault(&BTreeMap::from([("inject", injection)])),
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::cli::shell::{quote, quote_path};
+use crate::model::shell::{quote, quote_path};
 
 pub(super) struct Invocation {
     /// Replayed before the seeds.

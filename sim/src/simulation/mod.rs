@@ -14,7 +14,7 @@ use self::invocation::Invocation;
 use self::runner::Runner;
 use crate::host::Testbed;
 use crate::host::app::{AnyApplication, Application, Client, ClientError, Invariant, Store};
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 mod failure;
 mod invocation;
@@ -182,7 +182,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self
     }
 
-    fn empty_scenario(&self) -> Result<Scenario, String> {
+    fn empty_scenario(&self) -> Result<Script, String> {
         let Self { members, duration, .. } = self;
         let clients = self.application.names();
         if !(1..=7).contains(members) {
@@ -201,7 +201,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         )?;
         self.config.check().map_err(|error| error.to_string())?;
         let parse =
-            |text: &str| Scenario::parse("simulation", text).map_err(|error| error.to_string());
+            |text: &str| Script::from_toml("simulation", text).map_err(|error| error.to_string());
         let mut empty = parse(&format!(
             "schema = 2\nmembers = {members}\nduration = '{}s'",
             duration.as_secs()

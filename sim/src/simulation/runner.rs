@@ -9,21 +9,20 @@ use std::time::Duration;
 
 use super::failure::{Failure, last_events};
 use super::invocation::Invocation;
-use crate::campaign::pool;
-use crate::campaign::seeds::fingerprint;
-use crate::campaign::shrink::{Budget, shrink_by};
+use crate::campaign::shrink::{Budget, shrink_script};
+use crate::campaign::{fingerprint, pool};
 use crate::generate::for_application;
 use crate::host::{Options, Testbed};
 use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 use crate::stopwatch;
 
 pub(super) struct Runner {
     pub(super) testbed: Testbed,
     pub(super) clients: Vec<String>,
     /// The cluster's shape, without faults.
-    pub(super) empty: Scenario,
+    pub(super) empty: Script,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
@@ -43,7 +42,7 @@ impl Runner {
             let Some(shrunk) = self.replay(&scenario, true)? else {
                 return Err(Failure::nondeterministic(
                     &report,
-                    &self.testbed.replay(&self.scenario(report.seed)),
+                    &self.testbed.replay_script(&self.scenario(report.seed)),
                 ));
             };
             let name = format!("{}-{}.toml", scenario.name, &shrunk.trace.hash()[..6]);
@@ -56,8 +55,9 @@ impl Runner {
         let is_vacuous =
             self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed));
         if is_vacuous && !self.invocation.seeds.is_empty() {
-            let events =
-                last_events(&self.testbed.replay(&self.scenario(self.invocation.seeds.start)));
+            let events = last_events(
+                &self.testbed.replay_script(&self.scenario(self.invocation.seeds.start)),
+            );
             return Err(Failure::other(format!(
                 "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
             )));
@@ -71,13 +71,15 @@ impl Runner {
         Ok(())
     }
 
-    fn scenario(&self, seed: u64) -> Scenario {
+    fn scenario(&self, seed: u64) -> Script {
         for_application(&self.empty, seed, &self.clients)
     }
 
-    fn load(&self, file: &Path) -> Result<Scenario, String> {
-        let scenario = Scenario::load(file).map_err(|error| error.to_string())?;
-        self.testbed.validate(&scenario).map_err(|error| format!("{}: {error}", file.display()))?;
+    fn load(&self, file: &Path) -> Result<Script, String> {
+        let scenario = Script::from_file(file).map_err(|error| error.to_string())?;
+        self.testbed
+            .validate_script(&scenario)
+            .map_err(|error| format!("{}: {error}", file.display()))?;
         for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
             let name = injection.parameters.get("client").and_then(toml::Value::as_str);
             if let Some(name) = name.filter(|name| self.clients.iter().all(|client| client != name))
@@ -111,8 +113,8 @@ impl Runner {
     }
 
     /// The report, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
-    fn replay(&self, scenario: &Scenario, verifies: bool) -> Result<Option<Report>, Failure> {
-        let report = self.testbed.replay(scenario);
+    fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Report>, Failure> {
+        let report = self.testbed.replay_script(scenario);
         for (_, error) in
             report.trace.lines().iter().filter_map(|line| line.words.split_once(": fails: "))
         {
@@ -125,7 +127,7 @@ impl Runner {
         }
         let fails = !fingerprint(&report).is_empty();
         if fails || verifies {
-            let again = self.testbed.replay(scenario);
+            let again = self.testbed.replay_script(scenario);
             if again.trace.hash() != report.trace.hash() {
                 return Err(Failure::nondeterministic(&report, &again));
             }
@@ -135,37 +137,37 @@ impl Runner {
 
     /// Shrinks only the steps. The cluster stays as the test defines it, and so does the calm end, without which a
     /// `finally` condition would fail even after the fix.
-    fn shrink(&self, report: &Report) -> Scenario {
+    fn shrink(&self, report: &Report) -> Script {
         let (original, goal) = (self.scenario(report.seed), fingerprint(report));
         let until = (report.verdict() == Verdict::Safety)
             .then(|| report.failed_at() + self.empty.duration / 6);
-        let fails = |candidate: &Scenario, cancelled: &Arc<AtomicBool>| {
+        let fails = |candidate: &Script, cancelled: &Arc<AtomicBool>| {
             let options = Options { give_up: Some(cancelled.clone()), until, ..Options::default() };
-            Scenario { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() }
+            Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() }
                 == original
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
-                && self.testbed.validate(candidate).is_ok()
+                && self.testbed.validate_script(candidate).is_ok()
                 && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
                 && !cancelled.load(Ordering::Relaxed)
         };
         let shrunk = stopwatch::within(SHRINK_TIME, |interrupted| {
             let budget = Budget { time: Duration::MAX, jobs: None, interrupted };
-            shrink_by(&original, &budget, fails, |_| {}).scenario
+            Script::from(&shrink_script(&original, &budget, &fails, &|_| {}).scenario)
         });
         let story = format!(
             "Shrunk from seed {}. Commit this file: its test replays it first.",
             report.seed
         );
-        Scenario { story, ..shrunk }
+        Script { story, ..shrunk }
     }
 
     fn explain(
         &self,
-        scenario: &Scenario,
+        scenario: &Script,
         report: &Report,
         file: Result<PathBuf, String>,
     ) -> Failure {
-        let page = picture(&self.testbed.events(scenario, report));
+        let page = picture(&self.testbed.events(&scenario.into(), report));
         let timeline = save(&self.invocation.timelines, &format!("{}.html", scenario.name), &page);
         let show = |path: &Result<PathBuf, String>| {
             path.as_ref().map_or_else(Clone::clone, |it| it.display().to_string())

@@ -264,7 +264,7 @@ impl World {
 
     /// The request of a step is made for the first time, or again of another member.
     pub(super) fn ask_of_step(&mut self, step: usize, again: bool) {
-        let scenario::Action::Ask { request, member, patience, .. } =
+        let scenario::Instruction::Request { request, member, timeout: patience, .. } =
             self.scenario.steps[step].action.clone()
         else {
             unreachable!("a fault asks nothing")
@@ -398,11 +398,11 @@ impl World {
     fn patience_of(&self, asker: Caller) -> Option<Duration> {
         match asker {
             Caller::Step(step) => match &self.scenario.steps[step].action {
-                scenario::Action::Ask { patience, .. } => {
+                scenario::Instruction::Request { timeout: patience, .. } => {
                     let in_vain = self.calls.errands.get(&step).map_or(0, |errand| errand.in_vain);
                     patience.map(|patience| lessee::growing(patience, in_vain))
                 }
-                scenario::Action::Fault(_) => None,
+                scenario::Instruction::Fault(_) | scenario::Instruction::Inject(_) => None,
             },
             Caller::Lessee(number) => Some(self.herds.lessees[number].patience()),
             Caller::Client(..) | Caller::Probe(_) => Some(self.client_timeout()),
@@ -431,7 +431,7 @@ const LONGEST_TTL: Duration = Duration::from_secs(60);
 
 /// Who asks, for an event.
 fn by<'a>(
-    steps: &'a [scenario::Step],
+    steps: &'a [scenario::ScriptStep],
     clients: &'a [String],
     asker: Caller,
     outcome: &'static str,
@@ -446,11 +446,13 @@ fn by<'a>(
         }
         Caller::Expect(_) => judge::Asker::Expectation,
         Caller::Step(step) => match &steps[step].action {
-            scenario::Action::Ask { lessee, member, .. } => {
+            scenario::Instruction::Request { client: lessee, member, .. } => {
                 let line = steps[step].line;
                 judge::Asker::Step { lessee: lessee.as_deref(), member: *member, line }
             }
-            scenario::Action::Fault(_) => unreachable!("a fault asks nothing"),
+            scenario::Instruction::Fault(_) | scenario::Instruction::Inject(_) => {
+                unreachable!("a fault asks nothing")
+            }
         },
     }
 }

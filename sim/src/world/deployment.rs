@@ -14,7 +14,7 @@ use crate::env::store_edit::{Edit, is_editable};
 use crate::fault::{Condition, Operation, Tuning};
 use crate::judge::{ClusterEvent, Exchange};
 use crate::model::HostData;
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 pub(super) struct Deployment {
     tuning: Tuning,
@@ -43,7 +43,7 @@ pub(crate) struct Restored {
 }
 
 impl Deployment {
-    pub(super) fn new(scenario: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Script) -> Self {
         let mut random = stream(scenario.seed, super::TUNING);
         // So low that small runs split messages, fill windows and need snapshots.
         let (keep, max_log_bytes) =

@@ -7,7 +7,7 @@ use lessor::MemberId;
 use super::machine::Medium;
 use super::{Phase, World};
 use crate::judge::{End, Exchange, Kind, OverBy};
-use crate::scenario::{Action, DELAYS, Fault, FaultKind};
+use crate::scenario::{DELAYS, Fault, FaultKind, Instruction};
 
 impl World {
     /// The members that are healthy from the ending on; all of them if there is none.
@@ -31,7 +31,7 @@ impl World {
     pub(super) fn heal_for_audit(&mut self) {
         let healed = self.scenario.ending.as_ref().map_or(Duration::ZERO, |ending| ending.at);
         let mut later = self.scenario.steps.iter().filter(|step| step.at > healed);
-        if later.any(|step| matches!(step.action, Action::Fault(_))) {
+        if later.any(|step| matches!(step.action, Instruction::Fault(_))) {
             self.heal_core();
         }
         // A log that is slower than the request timeout lets no request succeed.

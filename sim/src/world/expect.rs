@@ -87,7 +87,9 @@ impl World {
     fn judge_answers(&mut self) {
         let scenario = self.scenario.clone();
         for (number, step) in scenario.steps.iter().enumerate() {
-            if let scenario::Action::Ask { request, answer: Some(expected), .. } = &step.action {
+            if let scenario::Instruction::Request { request, expected: Some(expected), .. } =
+                &step.action
+            {
                 let answer = self.calls.answer_of(number);
                 if answer != *expected {
                     let found = format!("{request} was answered {}", answer.word());

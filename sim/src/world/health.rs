@@ -12,7 +12,7 @@ use crate::fault::Condition;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::health::{HealthRecord, Part, parts_of};
 use crate::judge::{ClusterEvent, Health, entry_bytes, message_bytes};
-use crate::scenario::{FaultKind, Scenario};
+use crate::scenario::{FaultKind, Script};
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// A disk operation that takes this long is a failure that the cluster must route around.
@@ -31,7 +31,7 @@ pub(super) struct Vitals {
 }
 
 impl Vitals {
-    pub(super) fn new(scenario: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Script) -> Self {
         Self {
             record: HealthRecord::new(scenario.members),
             bounds: Bounds::new(scenario),

@@ -8,7 +8,7 @@ use lessor::{MemberId, Request};
 use super::agenda::Due;
 use super::{Phase, World};
 use crate::fault::{Context, Injector, Operation, Registry};
-use crate::scenario::{Action, Injection, Step};
+use crate::scenario::{Injection, Instruction, ScriptStep};
 
 /// The registered faults of a run.
 #[derive(Default)]
@@ -100,7 +100,7 @@ impl World {
             }
             for action in context.actions {
                 active.actions += 1;
-                has_effect |= self.add_step(Step {
+                has_effect |= self.add_step(ScriptStep {
                     at: self.now,
                     line: self.scenario.steps[active.step].line,
                     action,
@@ -129,20 +129,20 @@ impl World {
     }
 
     /// Returns false if the scenario cannot have this step.
-    fn add_step(&mut self, step: Step) -> bool {
+    fn add_step(&mut self, step: ScriptStep) -> bool {
         let scenario = Arc::make_mut(&mut self.scenario);
         let is_valid = match &step.action {
-            Action::Fault(fault) => {
+            Instruction::Fault(fault) => {
                 !step.is_join()
                     && fault.is_possible_on(&scenario.log_name)
                     && fault.mistake(scenario.members).is_none()
             }
             // The keep-alive checker relies on a guard being the only one to renew its lease.
-            Action::Ask {
+            Instruction::Request {
                 request: Request::Renew { id } | Request::Grant { id: Some(id), .. },
                 ..
             } => !scenario.herds.iter().any(|herd| herd.keep_alive && herd.has(*id)),
-            request @ Action::Ask { .. } => {
+            request @ (Instruction::Request { .. } | Instruction::Inject(_)) => {
                 !request.is_host_command() || scenario.has_host_commands()
             }
         };

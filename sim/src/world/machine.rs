@@ -9,7 +9,7 @@ use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::packet::Packet;
 use crate::judge::Exchange;
 use crate::model::clock::Clock;
-use crate::scenario::{Crash, CrashWhen, Scenario, Unsynced};
+use crate::scenario::{Crash, CrashWhen, Script, Unsynced};
 
 /// The machines of all members.
 pub(super) struct Machines(Vec<Machine>);
@@ -107,7 +107,7 @@ pub(super) struct Crashing {
 }
 
 impl Machines {
-    pub(super) fn new(scenario: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Script) -> Self {
         let members = (1..=scenario.members.into()).map(MemberId);
         Self(members.map(|member| Machine::new(scenario, member)).collect())
     }
@@ -161,7 +161,7 @@ impl Machines {
 }
 
 impl Machine {
-    fn new(scenario: &Scenario, member: MemberId) -> Self {
+    fn new(scenario: &Script, member: MemberId) -> Self {
         let (clocks, disk) = (&scenario.clocks, FaultyDisk::default());
         let synced_by_log = scenario.log_is_in_store();
         Self {

@@ -16,12 +16,12 @@ use crate::env::disk::FaultyDisk;
 use crate::env::lessee::Lessee;
 use crate::env::packet::Content;
 use crate::env::raft::{Note, Raft};
-use crate::judge::{Broken, Event, Kind, OverBy, Registry, Role};
+use crate::judge::{Event, Finding, Kind, OverBy, Registry, Role};
 use crate::model::clock::Clock;
 use crate::record::events::{Detail, EventLog};
 use crate::record::recorder::WithRole;
 use crate::record::trace::Focus;
-use crate::scenario::{self, Expectation, FaultKind, PartName, Scenario};
+use crate::scenario::{self, Expectation, FaultKind, PartName, Script};
 
 use self::agenda::{Agenda, Due};
 use self::audit::Audit;
@@ -73,7 +73,7 @@ pub(crate) use self::streams::{Pipe, Readable, Written};
 
 /// A scenario that is being replayed.
 pub(crate) struct World {
-    scenario: Arc<Scenario>,
+    scenario: Arc<Script>,
     /// Virtual time since the start, as it was told last.
     now: Duration,
     phase: Phase,
@@ -134,7 +134,7 @@ enum Phase {
 impl World {
     /// The world before the first moment of a scenario.
     #[must_use]
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let log = if scenario.log_name == PartName::MODELLED {
             let compact_every = scenario.upkeep.compact_every;
             let random = stream(scenario.seed, RAFT);
@@ -227,7 +227,8 @@ impl World {
 
     /// Has it write its events as data.
     pub(crate) fn record_events(&mut self, detail: &Detail) {
-        self.watch.events = Some(Box::new(EventLog::new(&self.scenario, detail.clone())));
+        self.watch.events =
+            Some(Box::new(EventLog::new(&(&*self.scenario).into(), detail.clone())));
     }
 
     /// Has it stop at a moment, before its end if that is later. Nothing of the end is judged then.
@@ -396,9 +397,9 @@ impl World {
     }
 
     /// Ends the run with a violation that no event has caused.
-    pub(crate) fn report_violation(&mut self, broken: Broken) {
+    pub(crate) fn report_violation(&mut self, finding: impl Into<Finding>) {
         if !self.has_ended() {
-            self.watch.oracle.report(self.now, broken);
+            self.watch.oracle.report(self.now, finding.into());
             self.watch.write_violations(self.now);
         }
     }
@@ -426,7 +427,7 @@ impl World {
     }
 
     fn step(&mut self, step: usize) {
-        if let Some(injection) = self.scenario.steps[step].action.injection() {
+        if let Some(injection) = self.scenario.steps[step].action.injection().cloned() {
             return self.start_injector(step, &injection);
         }
         if step >= self.original_steps() {
@@ -436,8 +437,9 @@ impl World {
             }
         }
         match self.scenario.steps[step].action.clone() {
-            scenario::Action::Ask { .. } => self.ask_of_step(step, false),
-            scenario::Action::Fault(fault) => {
+            scenario::Instruction::Request { .. } => self.ask_of_step(step, false),
+            scenario::Instruction::Inject(_) => unreachable!(),
+            scenario::Instruction::Fault(fault) => {
                 self.fault(step, &fault);
                 self.update_health();
             }

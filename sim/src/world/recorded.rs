@@ -21,7 +21,7 @@ use crate::model::{HostData, State};
 use crate::record::events::{Detail, EventLog};
 use crate::record::report::{Panic, Report};
 use crate::record::trace::Focus;
-use crate::scenario::{Fault, MemberClock, Scenario};
+use crate::scenario::{Fault, MemberClock, Script};
 
 /// The files of a recording.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct Recording {
 /// A recording that is being replayed.
 pub(crate) struct Recorded {
     recording: Recording,
-    scenario: Scenario,
+    scenario: Script,
     watch: Watch,
     /// Virtual time since the recording began.
     now: Duration,
@@ -111,7 +111,7 @@ impl Recorded {
         // The log has no other record, so it is what comes to be in the store.
         let text = "schema = 1\nmembers = 1\nduration = \"1s\"\nlog = { name = \"local\" }\n";
         let mut scenario =
-            Scenario::parse(&recording.name, text).map_err(|error| error.to_string())?;
+            Script::from_toml(&recording.name, text).map_err(|error| error.to_string())?;
         scenario.name.clone_from(&recording.name);
         scenario.config.all = start.config;
         let offset = Duration::from_nanos(start.now.as_nanos());
@@ -147,7 +147,7 @@ impl Recorded {
     /// Has it write its events as data.
     pub(crate) fn record_events(&mut self, detail: &Detail) {
         self.look_at(&detail.focus());
-        self.watch.events = Some(Box::new(EventLog::new(&self.scenario, detail.clone())));
+        self.watch.events = Some(Box::new(EventLog::new(&(&self.scenario).into(), detail.clone())));
     }
 
     /// Replays all of it, up to the first thing that is wrong.
@@ -206,7 +206,8 @@ impl Recorded {
             trace: self.watch.recorder.trace().clone(),
             events: None,
         };
-        report.events = self.watch.events.take().map(|log| log.finish(&self.scenario, &report));
+        report.events =
+            self.watch.events.take().map(|log| log.finish(&(&self.scenario).into(), &report));
         report
     }
 

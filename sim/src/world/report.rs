@@ -86,7 +86,7 @@ impl World {
         let events = self.watch.events.take()?;
         let mut scenario = (*self.scenario).clone();
         scenario.steps.truncate(self.original_steps());
-        Some(events.finish(&scenario, report))
+        Some(events.finish(&(&scenario).into(), report))
     }
 
     /// What cannot be judged, because the host of the members or their log does not show it.
@@ -133,11 +133,13 @@ impl World {
     fn with_lessee(&self, violation: &Violation) -> Violation {
         let of_herd =
             |herd: &scenario::Herd, id| herd.has(id).then(|| format!("{}/{id}", herd.name));
-        let of_step = |step: &scenario::Step, id| match &step.action {
-            scenario::Action::Ask { request, lessee: Some(lessee), .. } => {
+        let of_step = |step: &scenario::ScriptStep, id| match &step.action {
+            scenario::Instruction::Request { request, client: Some(lessee), .. } => {
                 (request.lease() == Some(id)).then(|| lessee.clone())
             }
-            scenario::Action::Ask { lessee: None, .. } | scenario::Action::Fault(_) => None,
+            scenario::Instruction::Request { client: None, .. }
+            | scenario::Instruction::Fault(_)
+            | scenario::Instruction::Inject(_) => None,
         };
         let lessee = violation.lease.and_then(|id| {
             let herds = self.scenario.herds.iter().find_map(|herd| of_herd(herd, id));

@@ -11,7 +11,7 @@ use crate::env::packet::Content;
 use crate::judge::{Property, Violation};
 use crate::record::coverage::MARKS;
 use crate::record::trace::Line;
-use crate::scenario::{Fault, FaultKind, PartName, Scenario, Span};
+use crate::scenario::{Fault, FaultKind, PartName, Script, Span};
 
 #[test]
 fn what_is_shown_of_a_failure_ends_where_the_lease_was_last_heard_of() {
@@ -41,7 +41,7 @@ fn what_is_shown_of_a_failure_ends_where_the_lease_was_last_heard_of() {
 
 #[test]
 fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
-    let scenario = Scenario { members: 3, store: PartName::REDB_KEYS, ..scenario() };
+    let scenario = Script { members: 3, store: PartName::REDB_KEYS, ..scenario() };
     let mut world = World::new(&scenario);
     let of_other_parts = [
         "L19",
@@ -75,7 +75,7 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
 #[test]
 fn a_message_that_is_slowed_down_comes_later_and_whole() {
     let (from, to) = (MemberId(1), MemberId(2));
-    let mut world = World::new(&Scenario { members: 2, ..scenario() });
+    let mut world = World::new(&Script { members: 2, ..scenario() });
     let by = Duration::from_secs(1);
     world.injected.lasting.begin(0, Fault::Delay { from, to, by: Span(by), span: None });
     world.post(Content::Bytes { from, to, bytes: vec![1] });
@@ -94,7 +94,7 @@ fn a_message_that_is_slowed_down_comes_later_and_whole() {
     assert_eq!(received, [(1_001, vec![1]), (1_501, vec![2])]);
 }
 
-fn scenario() -> Scenario {
+fn scenario() -> Script {
     let text = "schema = 1\nduration = \"99s\"\n";
-    Scenario::parse("x.toml", text).expect("it is one")
+    Script::from_toml("x.toml", text).expect("it is one")
 }

@@ -7,7 +7,7 @@ use crate::model::clock::Clock;
 use crate::record::coverage::Coverage;
 use crate::record::events::{EventLog, Seen};
 use crate::record::recorder::{Recorder, WithRole};
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 /// Those who are told what happens.
 pub(super) struct Watch {
@@ -21,7 +21,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn new(scenario: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Script) -> Self {
         let mut oracle = Oracle::new(&scenario.config, &scenario.clocks, scenario.twins);
         if scenario.log_name == PartName::LOCAL {
             oracle.log_is_local();

@@ -107,7 +107,7 @@ fn room_of(path: &str) -> Option<&str> {
 /// The rooms, from the top, as the table of `lib.rs` has them.
 fn rooms() -> Vec<String> {
     let text = fs::read_to_string(source().join("lib.rs")).unwrap();
-    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | `"));
+    let rows = text.lines().filter_map(|line| line.strip_prefix("// | `"));
     let rooms: Vec<String> = rows.map(|row| row[..row.find('/').unwrap()].to_owned()).collect();
     assert!(rooms.len() >= 10, "the table of lib.rs was not found: {rooms:?}");
     rooms

@@ -8,8 +8,8 @@ use std::time::Duration;
 use lessor::driver::Handle;
 
 use super::process::Process;
-use crate::compat::to_named_broken;
 use crate::host::{Shared, lock};
+use crate::judge::Finding;
 use crate::record::trace::shortened;
 
 /// Why a client has ended. It is restarted a second later.
@@ -148,13 +148,15 @@ impl<S: Debug> RunState<S> {
                 "the invariant does not hold for {}",
                 shortened(&format!("{value:?}"), 2_000)
             );
-            let broken = to_named_broken(
-                &format!("A{number}"),
-                &invariant.name,
-                invariant.is_final,
-                &message,
-            );
-            shared.tell(|world| world.report_violation(broken));
+            let finding = Finding {
+                id: format!("A{number}"),
+                title: invariant.name.clone(),
+                is_liveness: invariant.is_final,
+                message,
+                member: None,
+                lease: None,
+            };
+            shared.tell(|world| world.report_violation(finding));
         }
     }
 }

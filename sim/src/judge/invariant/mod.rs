@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use lessor::{LeaseId, Request, Response, Ttl};
 
-use super::checker::Registry;
+use super::checkers::Registry;
 use super::event::GuardNews;
 use super::fact::{End, Fact, Scene};
 use super::property::Property;
 use super::violation::{Broken, Judgements};
 use crate::model::State;
+use crate::scenario::{Scenario, Script};
 
 /// Implements [`Invariant::wants`] for these variants of [`Fact`].
 macro_rules! wants {
@@ -66,7 +67,7 @@ pub trait Invariant: Send {
     fn observe_fault(&mut self, _event: &super::Event<'_>) {}
 
     /// Sees the scenario before it runs.
-    fn configure(&mut self, _scenario: &crate::scenario::Scenario) {}
+    fn configure(&mut self, _scenario: &Scenario) {}
 
     /// Whether it keeps its state when the cluster is restored from a backup.
     fn outlives_the_log(&self) -> bool {
@@ -132,6 +133,15 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<storage::commit_order::CommitOrder>::default(),
         Box::<client::display_text::DisplayText>::default(),
     ]
+}
+
+/// [`all`], configured for a run.
+pub(super) fn for_run(script: &Script) -> Vec<Box<dyn Invariant>> {
+    // Those that need settings need no steps.
+    let settings = Scenario::from(&Script { steps: Vec::new(), ..script.clone() });
+    let mut all = all();
+    all.iter_mut().for_each(|invariant| invariant.configure(&settings));
+    all
 }
 
 /// The lease and TTL that a successful response guarantees.

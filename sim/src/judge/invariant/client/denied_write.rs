@@ -9,7 +9,7 @@ use lessor::{Command, Item, LeaseId, Proposal, Request, RequestError, Term};
 
 use crate::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
 use crate::model::{Applied, State, text};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 #[derive(Default)]
 pub(crate) struct DeniedWrite {
@@ -46,7 +46,7 @@ struct Counts {
 }
 
 impl DeniedWrite {
-    pub(crate) fn new(_: &Scenario) -> Self {
+    pub(crate) fn new(_: &Script) -> Self {
         Self::default()
     }
 

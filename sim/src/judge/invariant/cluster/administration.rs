@@ -14,7 +14,7 @@ use crate::judge::bound::{Bounds, Promise};
 use crate::judge::obligation::MEMBERSHIP_PROGRESS;
 use crate::judge::{AdminCall, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::model::text;
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 #[derive(Default)]
 pub(crate) struct Administration {
@@ -25,7 +25,7 @@ pub(crate) struct Administration {
 }
 
 impl Administration {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
         let settling = Bounds::new(scenario).of(Promise::Settling);
         Self { applies, is_fast, settling, ..Self::default() }
@@ -139,7 +139,7 @@ pub(crate) struct MembershipProgress {
 }
 
 impl MembershipProgress {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self {
             applies: is_fast_cluster(scenario),
             bounds: Bounds::new(scenario),

@@ -14,7 +14,7 @@ use super::is_fast_cluster;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::model::text;
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 /// The latest gap in the service of a healthy majority. A new majority starts with one.
 #[derive(Default)]
@@ -44,7 +44,7 @@ pub(crate) struct Availability {
 }
 
 impl Availability {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let bounds = Bounds::new(scenario);
         Self {
             applies: scenario.runs_raft_host()
@@ -94,7 +94,7 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self {
             applies: is_fast_cluster(scenario)
                 && scenario.herds.iter().all(|herd| herd.leases <= 200)

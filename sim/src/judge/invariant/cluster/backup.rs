@@ -8,7 +8,7 @@ use std::time::Duration;
 use lessor::{LogIndex, Term};
 
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 #[derive(Default)]
 pub(crate) struct Backup {
@@ -19,7 +19,7 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.runs_raft_host(), ..Self::default() }
     }
 }

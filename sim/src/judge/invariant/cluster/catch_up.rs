@@ -9,7 +9,7 @@ use lessor::{LogIndex, MemberId};
 use super::{entry_bytes, is_fast_cluster};
 use crate::env::raft::Note;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 #[derive(Default)]
 pub(crate) struct CatchUp {
@@ -26,7 +26,7 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: is_fast_cluster(scenario), ..Self::default() }
     }
 }

@@ -9,7 +9,7 @@ use lessor::MemberId;
 use super::is_fast_cluster;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
 pub(crate) struct Eviction {
@@ -25,7 +25,7 @@ pub(crate) struct Eviction {
 }
 
 impl Eviction {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let bound = Bounds::new(scenario).of(Promise::Settling);
         Self { applies: is_fast_cluster(scenario), bound, ..Self::default() }
     }

@@ -9,7 +9,7 @@ use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
 pub(crate) struct Handover {
@@ -22,7 +22,7 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let bound = Bounds::new(scenario).of(Promise::Handover);
         Self {
             bound,

@@ -8,7 +8,7 @@ use lessor::MemberId;
 
 use crate::env::raft::Note;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
 pub(crate) struct Membership {
@@ -20,7 +20,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.runs_raft_host(), ..Self::default() }
     }
 }

@@ -5,7 +5,7 @@ use postcard::ser_flavors::Size;
 
 use crate::judge::Check;
 use crate::judge::bound::Bounds;
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 pub(super) mod administration;
 pub(super) mod availability;
@@ -36,7 +36,7 @@ fn within<const N: usize>(bounds: [(&str, u64, u64); N]) -> Check {
 }
 
 /// Whether it runs the Raft host with round trips well below a tick, and without packet loss.
-fn is_fast_cluster(scenario: &Scenario) -> bool {
+fn is_fast_cluster(scenario: &Script) -> bool {
     scenario.runs_raft_host()
         && Bounds::new(scenario).is_fast()
         && scenario.network.loss_ppm == 0

@@ -8,7 +8,7 @@ use lessor::{MemberId, MemberInput, Role};
 
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 #[derive(Default)]
 pub(crate) struct Redirect {
@@ -19,7 +19,7 @@ pub(crate) struct Redirect {
 }
 
 impl Redirect {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let bound = Bounds::new(scenario).of(Promise::Release);
         Self { applies: scenario.runs_raft_host() && scenario.forwards, bound, ..Self::default() }
     }

@@ -9,7 +9,7 @@ use postcard::ser_flavors::Size;
 
 use super::{entry_bytes, message_bytes, within};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 #[derive(Default)]
 pub(crate) struct Resources {
@@ -21,7 +21,7 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.runs_raft_host(), ..Self::default() }
     }
 }

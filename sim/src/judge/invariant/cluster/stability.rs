@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 pub(crate) struct Stability {
     applies: bool,
@@ -14,7 +14,7 @@ pub(crate) struct Stability {
 }
 
 impl Stability {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: is_fast_cluster(scenario), is_stable: false }
     }
 }

@@ -12,7 +12,7 @@ use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef};
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
 pub(crate) struct TruthfulStatus {
@@ -33,7 +33,7 @@ pub(crate) struct TruthfulStatus {
 }
 
 impl TruthfulStatus {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
         Self { applies, is_fast, bounds: Bounds::new(scenario), ..Self::default() }
     }

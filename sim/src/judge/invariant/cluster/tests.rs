@@ -17,7 +17,7 @@ use super::{backup, catch_up, handover, membership, redirect, resources, stabili
 use crate::env::raft::Note;
 use crate::judge::{AdminCall, Asker, Checker, ClusterEvent, Event, Exchange, Health, Kind};
 use crate::model::State;
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Script};
 
 const ONE: MemberId = MemberId(1);
 const TWO: MemberId = MemberId(2);
@@ -27,9 +27,9 @@ struct Run<C>(C);
 
 impl<C: Checker> Run<C> {
     /// After six calm seconds under member 1.
-    fn new(new: fn(&Scenario) -> C) -> Self {
+    fn new(new: fn(&Script) -> C) -> Self {
         let text = "schema = 2\nmembers = 3\nforwards = true\nduration = '60s'\nlog.name = 'raft'";
-        let mut run = Self(new(&Scenario::parse("x", text).unwrap()));
+        let mut run = Self(new(&Script::from_toml("x", text).unwrap()));
         assert!(run.0.applies() && !run.health(0, &calm()) && !run.health(6, &calm()));
         run
     }

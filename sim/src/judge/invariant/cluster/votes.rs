@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::{MemberId, Term};
 
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 #[derive(Default)]
 pub(crate) struct Votes {
@@ -17,7 +17,7 @@ pub(crate) struct Votes {
 }
 
 impl Votes {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.log_name == PartName::RAFT, ..Self::default() }
     }
 }

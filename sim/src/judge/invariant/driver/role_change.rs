@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::{MemberId, Output, Response};
 
 use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 #[derive(Default)]
 pub(crate) struct RoleChange {
@@ -19,7 +19,7 @@ pub(crate) struct RoleChange {
 }
 
 impl RoleChange {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.host == PartName::DRIVER, ..Self::default() }
     }
 }

@@ -43,7 +43,7 @@ impl Invariant for BoundedLifetime {
     wants!(Agreed BeganAnew Demoted Ended Held Opened Promoted Scheduled Served);
 
     fn configure(&mut self, scenario: &Scenario) {
-        self.bounds = Bounds::new(scenario);
+        self.bounds = Bounds::new(&scenario.into());
     }
 
     fn outlives_the_log(&self) -> bool {

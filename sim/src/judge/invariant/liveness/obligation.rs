@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
-use crate::compat;
-use crate::judge::{Broken, Property, PropertyDef};
+use crate::judge::{Finding, Property, PropertyDef};
 use crate::model::text;
 
 pub(crate) const WAKE_UP: PropertyDef = PropertyDef::liveness("L19", "wake-up");
@@ -58,7 +57,7 @@ pub(crate) struct Healthy {
 
 impl Healthy {
     /// Fails for the first obligation that is overdue, and names a few of the others.
-    pub(crate) fn check(self, now: Duration, pending: &[Obligation]) -> Result<(), Broken> {
+    pub(crate) fn check(self, now: Duration, pending: &[Obligation]) -> Result<(), Finding> {
         let mut overdue = pending.iter().filter(|it| self.is_overdue(now, it.since));
         let Some(first) = overdue.next() else { return Ok(()) };
         let others: Vec<_> = overdue.take(3).map(|it| it.expected.as_str()).collect();
@@ -71,12 +70,15 @@ impl Healthy {
         if !others.is_empty() {
             message = format!("{message}; also pending: {}", others.join("; "));
         }
-        let broken = compat::to_broken(first.property, &message);
-        Err(Broken { member: first.member, lease: first.lease, ..broken })
+        Err(Finding {
+            member: first.member,
+            lease: first.lease,
+            ..Finding::new(first.property, message)
+        })
     }
 
     /// Fails if no fault explains an election at this time.
-    pub(crate) fn check_election(self, now: Duration, leader: MemberId) -> Result<(), Broken> {
+    pub(crate) fn check_election(self, now: Duration, leader: MemberId) -> Result<(), Finding> {
         if !self.is_overdue(now, Duration::ZERO) {
             return Ok(());
         }
@@ -84,7 +86,7 @@ impl Healthy {
         let message = format!(
             "expected a lasting leader without a fault since {since}, got another election"
         );
-        Err(Broken::new(Property::L7, message).of(leader))
+        Err(Finding { member: Some(leader), ..Finding::new(Property::L7.into(), message) })
     }
 
     /// Whether what arose at `since` should be done by now.
@@ -96,7 +98,6 @@ impl Healthy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::Violation;
     use crate::judge::invariant::harness::is_blind;
 
     const HEALTHY: Healthy = Healthy { since: secs(10), bound: secs(30) };
@@ -105,10 +106,8 @@ mod tests {
         Duration::from_secs(secs)
     }
 
-    fn id(result: Result<(), Broken>) -> Option<String> {
-        let Broken { property, what, member, lease } = result.err()?;
-        let violation = Violation { property, what, at: secs(0), member, lease, lessee: None };
-        Some(violation.id().to_owned()).filter(|id| !is_blind(id))
+    fn id(result: Result<(), Finding>) -> Option<String> {
+        Some(result.err()?.id).filter(|id| !is_blind(id))
     }
 
     #[test]
@@ -136,7 +135,7 @@ mod tests {
         let pending = ["a primary", "a response"]
             .map(|expected| Obligation::new(Property::L7, secs(0), expected.to_owned()));
         assert_eq!(
-            HEALTHY.check(secs(40), &pending).unwrap_err().what,
+            HEALTHY.check(secs(40), &pending).unwrap_err().message,
             "expected a primary, but that is still pending 30s after 10.000, without a fault; also pending: \
              a response"
         );

@@ -11,7 +11,7 @@ use crate::judge::{
 };
 use crate::model::recipe::Outcome;
 use crate::model::{Applied, State};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 mod calls;
 mod history;
@@ -48,7 +48,7 @@ pub(super) struct Recipe<R> {
 }
 
 impl<R: Rule> Recipe<R> {
-    pub(super) fn new(scenario: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.has_recipes(), ..Self::default() }
     }
 

@@ -1,8 +1,6 @@
-//! Quoting for commands that the user pastes into a POSIX shell.
+//! The words of commands that the user pastes into a POSIX shell.
 
 use std::path::Path;
-
-use super::input::seed;
 
 /// Quotes a word, if it needs that.
 pub(crate) fn quote(word: &str) -> String {
@@ -18,4 +16,16 @@ pub(crate) fn quote_path(path: impl AsRef<Path>) -> String {
     let path = path.as_ref().to_string_lossy();
     let prefix = if path.starts_with('-') || seed(&path).is_ok() { "./" } else { "" };
     quote(&format!("{prefix}{path}"))
+}
+
+/// A seed: a number, also in hexadecimal.
+pub(crate) fn seed(text: &str) -> Result<u64, String> {
+    let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
+    // The number parsers of std take a sign as well.
+    let number = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
+    number.ok_or_else(|| {
+        "a seed is a number from 0 to 2^64 - 1 = 18446744073709551615, or 0x followed by up to 16 \
+         hexadecimal digits"
+            .into()
+    })
 }

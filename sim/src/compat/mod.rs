@@ -1,9 +1,10 @@
 //! Conversions between open types and released types that cannot grow.
 
-use lessor::Request;
+pub(crate) mod scenario;
 
-use crate::judge::{Broken, Property, PropertyDef, Violation};
-use crate::scenario::{Action, Injection, PartName, Span};
+use std::time::Duration;
+
+use crate::judge::{Broken, Finding, Property, PropertyDef, Violation};
 
 /// Stand-ins for properties without a variant, so that `Property::is_liveness` stays correct.
 const SAFETY: Property = Property::SPEC;
@@ -51,17 +52,24 @@ impl From<Property> for PropertyDef {
     }
 }
 
-/// `Broken` and `Violation` have no field for an open property, so it prefixes the text.
-pub(crate) fn to_broken(property: PropertyDef, message: &str) -> Broken {
-    let PropertyDef { id, title, is_liveness } = property;
-    match Property::of_id(id) {
-        Some(released) => Broken::new(released, message.to_owned()),
-        None => to_named_broken(id, title, is_liveness, message),
+impl From<Broken> for Finding {
+    fn from(Broken { property, what, member, lease }: Broken) -> Self {
+        Self { member, lease, ..Self::new(property.into(), what) }
     }
 }
 
-pub(crate) fn to_named_broken(id: &str, title: &str, is_liveness: bool, message: &str) -> Broken {
-    Broken::new(if is_liveness { LIVENESS } else { SAFETY }, format!("[{id} {title}] {message}"))
+impl Finding {
+    /// `Violation` has no field for a property without a variant, so its ID and title prefix the text.
+    pub(crate) fn into_violation(self, at: Duration) -> Violation {
+        let Self { id, title, is_liveness, message, member, lease } = self;
+        let (property, what) = match Property::of_id(&id) {
+            Some(released) => (released, message),
+            None => {
+                (if is_liveness { LIVENESS } else { SAFETY }, format!("[{id} {title}] {message}"))
+            }
+        };
+        Violation { property, what, at, member, lease, lessee: None }
+    }
 }
 
 impl Violation {
@@ -87,41 +95,5 @@ impl Violation {
         let (id, rest) = self.what.strip_prefix('[')?.split_once(' ')?;
         let (title, message) = rest.split_once("] ")?;
         matches!(self.property, SAFETY | LIVENESS).then_some((id, title, message))
-    }
-}
-
-/// `Action` has no variant for a registered fault, so it travels as a read by a client with this reserved prefix.
-/// Code that moves, drops or copies steps, or renumbers their members, works on it unchanged.
-const INJECTION: &str = "\0inject ";
-
-impl Injection {
-    pub(crate) fn to_action(&self) -> Action {
-        Action::Ask {
-            request: Request::LeaseOf { item: self.parameters.to_string().into() },
-            member: Some(self.member),
-            lessee: Some(format!("{INJECTION}{}", self.fault)),
-            answer: None,
-            patience: self.span.map(|span| span.0),
-        }
-    }
-}
-
-impl Action {
-    /// Whether it starts this registered fault. It does not parse the parameters.
-    pub(crate) fn injects(&self, fault: &str) -> bool {
-        matches!(self, Self::Ask { lessee: Some(name), .. } if name.strip_prefix(INJECTION) == Some(fault))
-    }
-
-    pub(crate) fn injection(&self) -> Option<Injection> {
-        let Self::Ask { request: Request::LeaseOf { item }, member, lessee, patience, .. } = self
-        else {
-            return None;
-        };
-        Some(Injection {
-            fault: PartName::new(lessee.as_ref()?.strip_prefix(INJECTION)?)?,
-            member: (*member)?,
-            span: patience.map(Span),
-            parameters: toml::from_slice(item.key()).ok()?,
-        })
     }
 }

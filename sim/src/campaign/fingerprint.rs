@@ -1,0 +1,21 @@
+//! Tells one kind of failure from another.
+
+use crate::record::report::{Report, Verdict};
+use crate::record::source_path::portable;
+
+/// The first violated property, or the location of the panic. Empty if nothing failed.
+#[must_use]
+pub fn fingerprint(report: &Report) -> String {
+    let fails = match report.verdict() {
+        Verdict::Clean | Verdict::Stopped | Verdict::Vacuous => false,
+        Verdict::Liveness | Verdict::Safety | Verdict::Nondeterminism | Verdict::Testbed => true,
+    };
+    match (&report.panic, report.violations.first()) {
+        _ if !fails => String::new(),
+        (Some(panic), _) => {
+            format!("panic-{}-{}", portable(&panic.file).replace('/', "-"), panic.line)
+        }
+        (None, Some(violation)) => violation.id().to_owned(),
+        (None, None) => "expectation".to_owned(),
+    }
+}

@@ -1,0 +1,165 @@
+//! Builds the checkers of a run, and hands each the inputs that it wants.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use strum::EnumCount as _;
+
+use super::fact::FactKind;
+use super::obligation::WAKE_UP;
+use super::{
+    Checker, ClusterEvent, Event, Fact, Finding, Invariant, Judgements, PropertyDef, Scene,
+    invariant,
+};
+use crate::compat;
+use crate::scenario::Script;
+
+/// The checkers to build for each run, in order.
+#[derive(Clone, Default)]
+pub(crate) struct Registry {
+    checkers: Vec<(PropertyDef, Arc<Factory>)>,
+    /// Whether a user has added one.
+    pub(crate) has_custom: bool,
+}
+
+type Factory = dyn Fn(&Script) -> Option<Box<dyn AnyChecker>> + Send + Sync;
+
+#[derive(Clone, Copy)]
+pub(super) enum Input<'a> {
+    Event(&'a Event<'a>),
+    Cluster(Duration, &'a ClusterEvent<'a>),
+    Fact(&'a Scene<'a>, &'a Fact<'a>),
+}
+
+impl Input<'_> {
+    fn kind(self) -> usize {
+        match self {
+            Self::Fact(_, fact) => FactKind::from(fact) as usize,
+            Self::Event(_) => FactKind::COUNT,
+            Self::Cluster(..) => FactKind::COUNT + 1,
+        }
+    }
+}
+
+impl Registry {
+    pub(crate) fn with<C: Checker>(
+        mut self,
+        new: impl Fn(&Script) -> C + Send + Sync + 'static,
+    ) -> Self {
+        let PropertyDef { id, title, .. } = C::PROPERTY;
+        // The capital keeps it apart from faults, marks and fingerprints such as `expectation`.
+        assert!(
+            id.starts_with(|c: char| c.is_ascii_uppercase())
+                && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'),
+            "invalid property ID {id:?}: use a capital, then letters, digits or `-`"
+        );
+        assert!(!title.contains(']'), "invalid property title {title:?}: remove the `]`");
+        assert!(self.title_of(id).is_none(), "property ID {id} is already in use");
+        let factory = move |scenario: &Script| -> Option<Box<dyn AnyChecker>> {
+            Some(Box::new(Registered(Some(new(scenario)).filter(C::applies)?)))
+        };
+        self.checkers.push((C::PROPERTY, Arc::new(factory)));
+        self
+    }
+
+    /// All of `Property`, then the registered ones.
+    pub(crate) fn properties(&self) -> impl Iterator<Item = PropertyDef> {
+        let released = super::Property::ALL.into_iter().map(PropertyDef::from);
+        let registered = self.checkers.iter().map(|(property, _)| *property);
+        released.chain([WAKE_UP]).chain(compat::RETIRED_DEFINITIONS).chain(registered)
+    }
+
+    pub(crate) fn title_of(&self, id: &str) -> Option<&'static str> {
+        self.properties().find(|property| property.id == id).map(|property| property.title)
+    }
+
+    pub(super) fn build(&self, scenario: &Script, checks: &mut Judgements) -> Checkers {
+        // A count of zero is how a campaign notices a checker that never checks.
+        for property in self.properties().skip(super::Property::ALL.len()) {
+            checks.add_open(property.id, 0);
+        }
+        let mut checkers = Checkers::new(invariant::for_run(scenario));
+        for (property, new) in &self.checkers {
+            match new(scenario) {
+                Some(checker) => checkers.all.push(checker),
+                None => checkers.inapplicable.push(property.id),
+            }
+        }
+        checkers
+    }
+}
+
+/// The checkers of one run: the invariants, and then the registered ones.
+pub(super) struct Checkers {
+    all: Vec<Box<dyn AnyChecker>>,
+    /// The positions of those that want each kind of input, once it has occurred.
+    subscribers: [Option<Vec<usize>>; FactKind::COUNT + 2],
+    inapplicable: Vec<&'static str>,
+}
+
+impl Checkers {
+    pub(super) fn new(invariants: Vec<Box<dyn Invariant>>) -> Self {
+        Self {
+            all: invariants.into_iter().map(|it| Box::new(it) as Box<dyn AnyChecker>).collect(),
+            subscribers: [const { None }; _],
+            inapplicable: Vec::new(),
+        }
+    }
+
+    pub(super) fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Vec<Finding> {
+        let Self { all, subscribers, .. } = self;
+        let subscribers = subscribers[input.kind()]
+            .get_or_insert_with(|| (0..all.len()).filter(|at| all[*at].wants(input)).collect());
+        subscribers.iter().filter_map(|at| all[*at].check(input, checks)).collect()
+    }
+
+    /// A restore from a backup voids the guarantees that were given since.
+    pub(super) fn handle_restore(&mut self) {
+        for (checker, fresh) in self.all.iter_mut().zip(invariant::all()) {
+            if !fresh.outlives_the_log() {
+                *checker = Box::new(fresh);
+            }
+        }
+    }
+
+    pub(super) fn inapplicable(&self) -> impl Iterator<Item = &'static str> {
+        self.inapplicable.iter().copied()
+    }
+}
+
+/// A [`Checker`], or an [`Invariant`] of several properties.
+trait AnyChecker: Send {
+    fn wants(&self, input: Input<'_>) -> bool;
+
+    fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Option<Finding>;
+}
+
+struct Registered<C>(C);
+
+impl<C: Checker> AnyChecker for Registered<C> {
+    fn wants(&self, _: Input<'_>) -> bool {
+        true
+    }
+
+    fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Option<Finding> {
+        let check = match input {
+            Input::Event(event) => self.0.on_event(event),
+            Input::Cluster(now, event) => self.0.on_cluster_event(now, event),
+            Input::Fact(scene, fact) => self.0.on_fact(scene, fact),
+        };
+        check.count(C::PROPERTY, checks)
+    }
+}
+
+impl AnyChecker for Box<dyn Invariant> {
+    fn wants(&self, input: Input<'_>) -> bool {
+        matches!(input, Input::Fact(_, fact) if Invariant::wants(&**self, fact))
+    }
+
+    fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Option<Finding> {
+        let Input::Fact(scene, fact) = input else { return None };
+        let broken = self.observe(scene, fact, checks).err()?;
+        checks.add_one(broken.property);
+        Some(broken.into())
+    }
+}

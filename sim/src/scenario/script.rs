@@ -1,0 +1,233 @@
+//! A scenario as the simulator works on it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use lessor::{MemberId, Request};
+
+use super::{
+    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Expect, Fault, FaultKind, Herd,
+    Injection, NetworkSettings, PartName, ScenarioError, Upkeep, check, error, read, write,
+};
+
+/// The fields are those of [`Scenario`](super::Scenario), which documents them.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Script {
+    pub(crate) name: String,
+    pub(crate) story: String,
+    pub(crate) seed: u64,
+    pub(crate) may_miss: bool,
+    pub(crate) twins: bool,
+    pub(crate) commits_twice: bool,
+    pub(crate) forwards: bool,
+    pub(crate) members: u8,
+    pub(crate) duration: Duration,
+    pub(crate) store: PartName,
+    pub(crate) host: PartName,
+    pub(crate) config: Configs,
+    pub(crate) log_name: PartName,
+    pub(crate) log: Delays,
+    pub(crate) upkeep: Upkeep,
+    pub(crate) disks: Disks,
+    pub(crate) network: NetworkSettings,
+    pub(crate) clocks: Clocks,
+    pub(crate) ending: Option<Ending>,
+    pub(crate) steps: Vec<ScriptStep>,
+    pub(crate) herds: Vec<Herd>,
+    pub(crate) expects: Vec<Expect>,
+}
+
+/// Equality ignores the line.
+#[derive(Clone, Debug)]
+pub(crate) struct ScriptStep {
+    pub(crate) at: Duration,
+    /// 0 for a generated step.
+    pub(crate) line: usize,
+    pub(crate) action: Instruction,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Instruction {
+    Request {
+        request: Request,
+        /// By default the leader.
+        member: Option<MemberId>,
+        client: Option<String>,
+        expected: Option<AnswerKind>,
+        /// After this long the client retries at another member. Without one it waits forever.
+        timeout: Option<Duration>,
+    },
+    /// A primitive fault.
+    Fault(Fault),
+    /// Starts a registered fault, which acts through primitive faults and requests.
+    Inject(Injection),
+}
+
+impl Script {
+    /// Expects nothing more but what this line does.
+    pub(crate) fn expect_only(&mut self, line: usize) {
+        self.expects.retain(|expect| expect.line == line);
+        for step in self.steps.iter_mut().filter(|step| step.line != line) {
+            if let Instruction::Request { expected: answer, .. } = &mut step.action {
+                *answer = None;
+            }
+        }
+    }
+
+    pub(crate) fn from_file(path: &Path) -> Result<Self, ScenarioError> {
+        let bytes = read(path)?;
+        let text = std::str::from_utf8(&bytes);
+        Self::from_toml(path, text.map_err(|error| error::not_utf8(path, &bytes, error))?)
+    }
+
+    /// `label` stands for the file in errors, and its stem is the name.
+    pub(crate) fn from_toml(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
+        check::parse(label.as_ref(), text)
+    }
+
+    /// Whether its file loads as the same scenario, apart from name and story.
+    pub(crate) fn round_trips(&self) -> bool {
+        let (name, story) = (self.name.clone(), self.story.clone());
+        Self::from_toml("", &self.to_toml())
+            .is_ok_and(|loaded| Self { name, story, ..loaded } == *self)
+    }
+
+    /// Whether its only primitive faults are elections.
+    pub(crate) fn is_calm(&self) -> bool {
+        let mut faults = self.steps.iter().filter_map(|step| step.action.fault());
+        faults.all(|fault| matches!(fault, Fault::Elect { .. }))
+    }
+
+    /// Whether there are commands of the host.
+    pub(crate) fn has_host_commands(&self) -> bool {
+        self.steps.iter().any(|step| step.action.is_host_command())
+    }
+
+    /// Whether its members carry out commands of the host: only the simulated host knows what they mean.
+    pub(crate) fn carries_out_commands(&self) -> bool {
+        self.host == PartName::DRIVER && [PartName::REDB, PartName::JOURNAL].contains(&self.store)
+    }
+
+    /// Leaves out the steps that need a host with keys, or with commands, if it has none.
+    pub(crate) fn leave_out_what_its_host_lacks(&mut self) {
+        let has_keys = self.store == PartName::REDB_KEYS;
+        let has_commands = self.carries_out_commands();
+        self.steps.retain(|ScriptStep { action, .. }| {
+            let needs_keys = matches!(action, Instruction::Fault(Fault::RefuseDeletion { .. }));
+            (has_keys || !needs_keys) && (has_commands || !action.is_host_command())
+        });
+    }
+
+    /// Whether each member has its log and its leases in one file of redb, as in production. Then the log makes
+    /// both durable.
+    pub(crate) fn log_is_in_store(&self) -> bool {
+        self.log_name == PartName::RAFT
+            && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
+    }
+
+    /// Whether hosts open redb on storage of their own instead of a file, as one seed in four does.
+    pub(crate) fn opens_custom_storage(&self) -> bool {
+        self.seed.is_multiple_of(4)
+    }
+
+    /// Whether members consist of the parts that `lessor_raft::open` uses.
+    pub(crate) fn runs_raft_host(&self) -> bool {
+        self.log_is_in_store() && self.host == PartName::DRIVER
+    }
+
+    /// The members that found the group: all that no step adds to it.
+    pub(crate) fn founders(&self) -> impl Iterator<Item = MemberId> {
+        let faults = || self.steps.iter().filter_map(|step| step.action.fault());
+        let joins =
+            move |member: &MemberId| faults().any(|fault| fault.is(FaultKind::Join, *member));
+        (1..=self.members.into()).map(MemberId).filter(move |member| !joins(member))
+    }
+
+    /// Drops the faults that are impossible on this log.
+    pub(crate) fn on_log(mut self, name: PartName) -> Self {
+        if name != PartName::MODELLED {
+            self.steps
+                .retain(|step| step.action.fault().is_none_or(|fault| fault.is_possible_on(&name)));
+            (self.log, self.upkeep) = (DELAYS, Upkeep::default());
+        }
+        if name == PartName::RAFT && self.store == PartName::JOURNAL {
+            self.store = PartName::REDB;
+        }
+        self.log_name = name;
+        self
+    }
+
+    pub(crate) fn to_toml(&self) -> String {
+        write::to_toml(self)
+    }
+}
+
+impl ScriptStep {
+    /// Whether it adds a member. Such a step affects the run from its start: that member is no founder.
+    pub(crate) fn is_join(&self) -> bool {
+        matches!(self.action, Instruction::Fault(Fault::Join { .. }))
+    }
+
+    /// Where it stands, for messages: a step that was drawn is in no file.
+    pub(crate) fn location(&self) -> String {
+        match self.line {
+            0 => format!("the step at {}", crate::model::text::moment(self.at)),
+            line => format!("line {line}"),
+        }
+    }
+
+    /// It, as its file has it.
+    pub(crate) fn action_in_words(&self) -> String {
+        write::action(&self.action)
+    }
+}
+
+impl PartialEq for ScriptStep {
+    fn eq(&self, other: &Self) -> bool {
+        (self.at, &self.action) == (other.at, &other.action)
+    }
+}
+
+impl Instruction {
+    /// An anonymous request without a timeout.
+    pub(crate) fn request(member: Option<MemberId>, request: Request) -> Self {
+        Self::Request { request, member, client: None, expected: None, timeout: None }
+    }
+
+    pub(crate) fn fault(&self) -> Option<&Fault> {
+        if let Self::Fault(fault) = self { Some(fault) } else { None }
+    }
+
+    pub(crate) fn injection(&self) -> Option<&Injection> {
+        if let Self::Inject(injection) = self { Some(injection) } else { None }
+    }
+
+    /// Whether it starts the registered fault of this name.
+    pub(crate) fn injects(&self, name: &str) -> bool {
+        self.injection().is_some_and(|injection| injection.fault.as_str() == name)
+    }
+
+    pub(crate) fn is_host_command(&self) -> bool {
+        matches!(self, Self::Request { request: Request::Host(_), .. })
+    }
+
+    /// Whether it is valid in a cluster of this size.
+    pub(crate) fn fits(&self, members: u8) -> bool {
+        self.fault().is_none_or(|fault| fault.mistake(members).is_none())
+    }
+
+    pub(crate) fn members_mut(&mut self) -> Vec<&mut MemberId> {
+        match self {
+            Self::Request { member, .. } => member.iter_mut().collect(),
+            Self::Fault(fault) => fault.members_mut(),
+            Self::Inject(injection) => vec![&mut injection.member],
+        }
+    }
+
+    /// Maps the members that it names into a cluster of this size.
+    pub(crate) fn fold_members(&mut self, members: u64) {
+        for member in self.members_mut() {
+            *member = MemberId((member.0 - 1) % members + 1);
+        }
+    }
+}
