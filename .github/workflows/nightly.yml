@@ -109,6 +109,25 @@ jobs:
       - run: just upgrade
       - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
 
+  # Fuzzes the parsers of stored data and of scenarios, then checks that the targets detect their canaries.
+  fuzz-targets:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: rustup toolchain install nightly --profile minimal
+      - run: lessor/fuzz/run
+        env:
+          FUZZ_SECONDS: 600
+      - uses: actions/upload-artifact@v7
+        if: ${{ failure() }}
+        with:
+          name: fuzz-crashes
+          path: |
+            target/fuzz/artifacts
+            target/fuzz/*.log
+
   # Checks weekly that campaigns still detect the known bugs.
   bugs:
     if: github.event_name == 'workflow_dispatch' || github.event.schedule == '17 2 * * 0'

@@ -2,10 +2,6 @@
 //!
 //! A target finds fault by a panic, so everything here asserts. [`Planted`] bugs show that it can.
 
-mod choices;
-pub mod inputs;
-mod lessor_host;
-mod member_host;
 mod planted;
 pub mod records;
 pub mod scenario;

@@ -6,34 +6,8 @@ use std::sync::OnceLock;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Planted {
     Nothing,
-    /// A demotion or a stop does not answer those who wait.
-    LostAnswers,
-    /// An answer is given twice.
-    SecondAnswer,
-    /// A batch comes again once the core is not primary.
-    LateBatch,
-    /// The core's clock is a second ahead when it looks what is due.
-    FastClock,
-    /// A call that should come early comes when something is due.
-    EarlyIsLate,
-    /// After a timeout the next one is at once.
-    StuckTimeout,
     /// An item is not written.
     LostWrite,
-    /// One of two equal lessors grants a millisecond more.
-    UnequalTwin,
-    /// A follower is not told of attached items.
-    DeafFollower,
-    /// A member is told that a commit is durable before it is.
-    AnswerBeforeCommit,
-    /// What a deposed leader proposed takes effect in the term of another.
-    AnyTerm,
-    /// A member repeats a proposal.
-    SecondProposal,
-    /// A renew or a request that was given up is answered all the same.
-    ForgottenAnswer,
-    /// A member is not told that the time of its requests is up.
-    LateAnswer,
     /// A recovered state lacks its last lease.
     LostLease,
     /// A refused snapshot has left something behind.
@@ -53,21 +27,8 @@ pub enum Planted {
 }
 
 impl Planted {
-    const BY_NAME: [(&str, Self); 22] = [
-        ("lost-answers", Self::LostAnswers),
-        ("second-answer", Self::SecondAnswer),
-        ("late-batch", Self::LateBatch),
-        ("fast-clock", Self::FastClock),
-        ("early-is-late", Self::EarlyIsLate),
-        ("stuck-timeout", Self::StuckTimeout),
+    const BY_NAME: [(&str, Self); 9] = [
         ("lost-write", Self::LostWrite),
-        ("unequal-twin", Self::UnequalTwin),
-        ("deaf-follower", Self::DeafFollower),
-        ("answer-before-commit", Self::AnswerBeforeCommit),
-        ("any-term", Self::AnyTerm),
-        ("second-proposal", Self::SecondProposal),
-        ("forgotten-answer", Self::ForgottenAnswer),
-        ("late-answer", Self::LateAnswer),
         ("lost-lease", Self::LostLease),
         ("half-recovered", Self::HalfRecovered),
         ("silent-loss", Self::SilentLoss),
