@@ -167,10 +167,6 @@ instructions *ARGS:
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# the same, and the picture of it in docs
-bench-plot:
-    lessor/peers/run --plot docs/pictures/peers.svg
-
 # three members of lessor-raft beside three of etcd and of the release a143d00, under the same load (docs/RAFT.md)
 bench-cluster:
     #!/usr/bin/env bash

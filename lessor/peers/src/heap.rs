@@ -4,40 +4,23 @@
 //! It has no role, no retry, no items, no checkpoints, no digest and no writes to hand out.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BinaryHeap;
 use std::hint::black_box;
 
+use foldhash::HashMap;
 use lessor::{Instant, LeaseId, Ttl};
 
-use crate::samples::SIP_HEAP;
+use crate::samples::HEAP;
 use crate::{BATCH, Clocked, EXTEND, Peer};
 
 /// A lessor of a hash table and a heap.
-pub struct Heap<S = foldhash::fast::RandomState> {
-    leases: HashMap<LeaseId, (Ttl, Instant), S>,
+pub struct Heap {
+    leases: HashMap<LeaseId, (Ttl, Instant)>,
     deadlines: BinaryHeap<Reverse<(Instant, LeaseId)>>,
 }
 
-/// The heap with std's default hasher.
-pub type SipHeap = Heap<RandomState>;
-
-/// A hasher that the heap is measured with.
-pub trait HeapHasher: BuildHasher + Default {
-    /// The heap's column in the table.
-    const COLUMN: &str;
-}
-
-impl HeapHasher for foldhash::fast::RandomState {
-    const COLUMN: &str = "heap";
-}
-
-impl HeapHasher for RandomState {
-    const COLUMN: &str = SIP_HEAP;
-}
-
-impl<S: HeapHasher> Peer for Heap<S> {
-    const NAME: &'static str = S::COLUMN;
+impl Peer for Heap {
+    const NAME: &str = HEAP;
 
     fn new() -> Self {
         Self { leases: HashMap::default(), deadlines: BinaryHeap::new() }
@@ -63,7 +46,7 @@ impl<S: HeapHasher> Peer for Heap<S> {
     }
 }
 
-impl<S: HeapHasher> Clocked for Heap<S> {
+impl Clocked for Heap {
     fn expire(&mut self, now: Instant) -> usize {
         let mut batch = Vec::new();
         while batch.len() < BATCH
@@ -94,7 +77,7 @@ impl<S: HeapHasher> Clocked for Heap<S> {
     }
 }
 
-impl<S: HeapHasher> Heap<S> {
+impl Heap {
     fn compact(&mut self) {
         if self.deadlines.len() > 2 * self.leases.len() + BATCH {
             self.deadlines.retain(|Reverse((expiry, id))| {

@@ -3,14 +3,13 @@
 //!
 //! They check no items of a claim, keep no digest, and hand out no writes.
 
-use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;
 
 use foldhash::HashMap;
 use lessor::{Command, Instant, Item, LeaseId, Ttl};
 
-use crate::{BTree, Heap, Ours, Peer};
+use crate::{Heap, Ours, Peer};
 
 /// A peer that keeps items.
 pub trait Holds: Peer {
@@ -33,60 +32,47 @@ impl Holds for Ours {
 /// A key that both maps share.
 type Key = Arc<str>;
 
-macro_rules! with_items {
-    ($(#[doc = $doc:literal] $name:ident $peer:ident $map:ident)*) => {
-        $(
-            #[doc = $doc]
-            pub struct $name {
-                peer: $peer,
-                holders: $map<Key, LeaseId>,
-                items: $map<LeaseId, Vec<Key>>,
-            }
-
-            impl Peer for $name {
-                const NAME: &str = <$peer>::NAME;
-
-                fn new() -> Self {
-                    Self { peer: <$peer>::new(), holders: $map::default(), items: $map::default() }
-                }
-
-                fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {
-                    self.peer.grant(now, id, ttl);
-                }
-
-                fn renew(&mut self, now: Instant, id: LeaseId) {
-                    self.peer.renew(now, id);
-                }
-
-                fn revoke(&mut self, now: Instant, id: LeaseId) {
-                    self.peer.revoke(now, id);
-                    let items = self.items.remove(&id).unwrap_or_default();
-                    for item in &items {
-                        self.holders.remove(item);
-                    }
-                    black_box(items);
-                }
-            }
-
-            impl Holds for $name {
-                type Item = Key;
-
-                fn attach(&mut self, _: Instant, id: LeaseId, items: Vec<Key>) {
-                    for item in &items {
-                        self.holders.insert(item.clone(), id);
-                    }
-                    self.items.entry(id).or_default().extend(items);
-                }
-            }
-        )*
-    };
+/// The heap, and two hash tables.
+pub struct HeapWithItems {
+    peer: Heap,
+    holders: HashMap<Key, LeaseId>,
+    items: HashMap<LeaseId, Vec<Key>>,
 }
 
-with_items! {
-    /// The heap, and two hash tables.
-    HeapWithItems Heap HashMap
-    /// The trees, and two more.
-    BTreeWithItems BTree BTreeMap
+impl Peer for HeapWithItems {
+    const NAME: &str = Heap::NAME;
+
+    fn new() -> Self {
+        Self { peer: Heap::new(), holders: HashMap::default(), items: HashMap::default() }
+    }
+
+    fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {
+        self.peer.grant(now, id, ttl);
+    }
+
+    fn renew(&mut self, now: Instant, id: LeaseId) {
+        self.peer.renew(now, id);
+    }
+
+    fn revoke(&mut self, now: Instant, id: LeaseId) {
+        self.peer.revoke(now, id);
+        let items = self.items.remove(&id).unwrap_or_default();
+        for item in &items {
+            self.holders.remove(item);
+        }
+        black_box(items);
+    }
+}
+
+impl Holds for HeapWithItems {
+    type Item = Key;
+
+    fn attach(&mut self, _: Instant, id: LeaseId, items: Vec<Key>) {
+        for item in &items {
+            self.holders.insert(item.clone(), id);
+        }
+        self.items.entry(id).or_default().extend(items);
+    }
 }
 
 #[cfg(test)]

@@ -3,29 +3,20 @@
 //! A peer keeps no more than its calls need: what of a lease engine it lacks is said in its file. Ids, ttls and
 //! the order are the same for all, and for etcd in `etcd/peers_test.go`.
 //!
-//! Every peer that hashes uses foldhash, since lessor has a fast keyed hash too. [`SipHeap`] shows
-//! what std's default hasher costs. No contestant preallocates.
+//! Every peer that hashes uses foldhash, since lessor has a fast keyed hash too. No contestant preallocates.
 
 use std::time::Duration;
 
 use lessor::{Instant, LeaseId, Ttl};
 
-mod btree;
-mod cache;
-mod delay_queue;
 mod heap;
 mod items;
 mod ours;
-mod priority;
 pub mod samples;
 
-pub use btree::BTree;
-pub use cache::Moka;
-pub use delay_queue::Delays;
-pub use heap::{Heap, SipHeap};
-pub use items::{BTreeWithItems, HeapWithItems, Holds};
+pub use heap::Heap;
+pub use items::{HeapWithItems, Holds};
 pub use ours::Ours;
-pub use priority::Priorities;
 
 /// Something that keeps leases.
 pub trait Peer: Sized {
@@ -43,9 +34,6 @@ pub trait Peer: Sized {
 
     /// Removes a lease that is there.
     fn revoke(&mut self, now: Instant, id: LeaseId);
-
-    /// Does what it has put off.
-    fn settle(&mut self) {}
 }
 
 /// A peer whose clock is handed in.
@@ -155,11 +143,7 @@ mod tests {
     #[test]
     fn each_peer_lets_leases_expire_when_they_should() {
         keeps_leases::<Ours>();
-        keeps_leases::<Delays>();
-        keeps_leases::<BTree>();
         keeps_leases::<Heap>();
-        keeps_leases::<SipHeap>();
-        keeps_leases::<Priorities>();
     }
 
     #[test]

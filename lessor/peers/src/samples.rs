@@ -44,36 +44,15 @@ impl Samples {
         let values = self.of(operation, leases, peer);
         values.get(values.len() / 2).copied()
     }
-
-    /// The median of the fastest peer in Rust.
-    #[must_use]
-    pub fn best(&self, operation: &str, leases: u64) -> Option<f64> {
-        let medians = RUST.iter().filter_map(|peer| self.median(operation, leases, peer));
-        medians.min_by(f64::total_cmp)
-    }
 }
 
 fn parse(line: &str) -> Option<((String, u64, String), f64)> {
     let mut fields = line.split('\t');
     let (operation, leases, peer) = (fields.next()?, fields.next()?.parse().ok()?, fields.next()?);
     let known = OPERATIONS.iter().any(|(name, _)| *name == operation)
-        && [OURS, ETCD, ETCD_ALONE, ETCD_SAME_IDS, TWO_READS]
-            .iter()
-            .chain(&RUST)
-            .any(|name| *name == peer);
+        && [OURS, ETCD, ETCD_ALONE, ETCD_SAME_IDS, HEAP].contains(&peer);
     let value = fields.next()?.parse().ok()?;
     (known && fields.next().is_none()).then(|| ((operation.into(), leases, peer.into()), value))
-}
-
-/// What the row of an operation is called.
-///
-/// # Panics
-///
-/// If there is none.
-#[must_use]
-pub fn label(operation: &str) -> &'static str {
-    let row = OPERATIONS.iter().find(|(name, _)| *name == operation);
-    row.map(|(_, label)| *label).expect("every operation has a row")
 }
 
 /// The lessor of this project.
@@ -84,12 +63,8 @@ pub const ETCD: &str = "etcd";
 pub const ETCD_ALONE: &str = "etcd, no store";
 /// With the ids that all others have.
 pub const ETCD_SAME_IDS: &str = "etcd, same ids";
-/// What memory allows.
-pub const TWO_READS: &str = "two reads";
-/// The heap with std's default hasher. The other Rust peers that hash use foldhash.
-pub const SIP_HEAP: &str = "heap, SipHash";
 /// What a Rust program would use instead.
-pub const RUST: [&str; 6] = ["DelayQueue", "BTree", "heap", SIP_HEAP, "priority-queue", "moka"];
+pub const HEAP: &str = "heap";
 
 /// In the order of the rows.
 pub const OPERATIONS: [(&str, &str); 15] = [

@@ -5,8 +5,7 @@
 
 use lessor::Ttl;
 use lessor_peers::{
-    BTree, BTreeWithItems, Delays, Heap, HeapWithItems, Holds, Moka, Ours, Peer, Priorities, START,
-    SipHeap, grant_all, items_for, long_ttl, short_ttl,
+    Heap, HeapWithItems, Holds, Ours, Peer, START, grant_all, items_for, long_ttl, short_ttl,
 };
 
 fn main() {
@@ -14,14 +13,8 @@ fn main() {
     bytes::<Ours>("bytes-long", LEASES, long_ttl, |_| {});
     bytes_with_items::<Ours>();
     bytes_with_items::<HeapWithItems>();
-    bytes_with_items::<BTreeWithItems>();
     bytes::<Ours>("bytes", JUST_DOUBLED, short_ttl, |_| {});
-    bytes::<Delays>("bytes", LEASES, short_ttl, |_| {});
-    bytes::<BTree>("bytes", LEASES, short_ttl, |_| {});
     bytes::<Heap>("bytes", LEASES, short_ttl, |_| {});
-    bytes::<SipHeap>("bytes", LEASES, short_ttl, |_| {});
-    bytes::<Priorities>("bytes", LEASES, short_ttl, |_| {});
-    bytes::<Moka>("bytes", LEASES, short_ttl, |_| {});
 }
 
 fn bytes_with_items<P: Holds>() {
@@ -39,7 +32,6 @@ fn bytes<P: Peer>(operation: &str, leases: u64, ttl: fn(u64) -> Ttl, more: impl 
     let counted = allocation_counter::measure(|| {
         let mut peer = P::new();
         grant_all(&mut peer, leases, ttl);
-        peer.settle();
         more(&mut peer);
         kept = Some(peer);
     });

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use lessor_peers::samples::{ETCD, ETCD_ALONE, ETCD_SAME_IDS, OPERATIONS, OURS, RUST, Samples};
+use lessor_peers::samples::{ETCD, ETCD_ALONE, ETCD_SAME_IDS, HEAP, OPERATIONS, OURS, Samples};
 
 fn main() -> ExitCode {
     match Samples::read(std::env::args().skip(1)).map(Tables).map(|tables| tables.table()) {
@@ -24,10 +24,10 @@ impl Tables {
     /// A row for each operation and number of leases, a column for each peer.
     fn table(&self) -> String {
         let mut table = format!("| | {OURS} | {ETCD} | {ETCD} / {OURS} |");
-        for peer in others() {
+        for peer in OTHERS {
             table += &format!(" {peer} |");
         }
-        table += &format!("\n|{}\n", "---|".repeat(4 + others().count()));
+        table += &format!("\n|{}\n", "---|".repeat(4 + OTHERS.len()));
         for (operation, label) in OPERATIONS {
             for leases in self.0.sizes(operation) {
                 let ratio =
@@ -35,7 +35,7 @@ impl Tables {
                 let cell = |peer| self.cell(operation, leases, peer);
                 let (ours, etcd) = (cell(OURS), cell(ETCD));
                 table += &format!("| {label}, {} | {ours} | {etcd} | {ratio} |", grouped(leases));
-                for peer in others() {
+                for peer in OTHERS {
                     table += &format!(" {} |", cell(peer));
                 }
                 table += "\n";
@@ -64,9 +64,7 @@ impl Tables {
 }
 
 /// The columns after the ratio.
-fn others() -> impl Iterator<Item = &'static str> {
-    [ETCD_ALONE, ETCD_SAME_IDS].into_iter().chain(RUST)
-}
+const OTHERS: [&str; 3] = [ETCD_ALONE, ETCD_SAME_IDS, HEAP];
 
 /// With a comma between thousands.
 fn grouped(number: u64) -> String {

@@ -7,10 +7,9 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use lessor::Ttl;
-use lessor_peers::samples::TWO_READS;
 use lessor_peers::{
-    BTree, BTreeWithItems, Clocked, Delays, Heap, HeapWithItems, Holds, Moka, Ours, Peer,
-    Priorities, SipHeap, at, grant_all, id, items_for, long_ttl, piled_ttl, short_ttl, shuffled,
+    Clocked, Heap, HeapWithItems, Holds, Ours, Peer, at, grant_all, id, items_for, long_ttl,
+    piled_ttl, short_ttl, shuffled,
 };
 
 fn main() {
@@ -19,40 +18,21 @@ fn main() {
     }
     for (leases, samples) in [(1_000, 101), (10_000, 21), (100_000, 7), (1_000_000, 3)] {
         for _ in 0..samples {
-            two_reads(leases);
             life::<Ours>(leases);
             expire::<Ours>(leases);
             promote::<Ours>("promote-piled", leases, piled_ttl);
             promote::<Ours>("promote-spread", leases, long_ttl);
-            peer::<Delays>(leases);
-            peer::<BTree>(leases);
-            peer::<Heap>(leases);
-            peer::<SipHeap>(leases);
-            peer::<Priorities>(leases);
+            life::<Heap>(leases);
+            expire::<Heap>(leases);
+            promote::<Heap>("promote-spread", leases, long_ttl);
             for each in [1, 10].into_iter().filter(|each| leases * each <= 1_000_000) {
                 with_items::<Ours>(leases, each);
                 with_items::<HeapWithItems>(leases, each);
-                with_items::<BTreeWithItems>(leases, each);
             }
         }
     }
-    // Beside the fastest renew of all with a million.
     life::<Ours>(10_000_000);
     life::<Heap>(10_000_000);
-    life::<SipHeap>(10_000_000);
-    // The slowest of all by far.
-    for (leases, samples) in [(100_000, 7), (1_000_000, 1)] {
-        for _ in 0..samples {
-            life::<Moka>(leases);
-        }
-    }
-}
-
-/// All that a peer can do that spreads no pile-up.
-fn peer<P: Clocked>(leases: u64) {
-    life::<P>(leases);
-    expire::<P>(leases);
-    promote::<P>("promote-spread", leases, long_ttl);
 }
 
 /// Grants, renews and revokes all of so many leases.
@@ -60,19 +40,16 @@ fn life<P: Peer>(leases: u64) {
     let mut peer = P::new();
     sample::<P>("grant", leases, || {
         grant_all(&mut peer, leases, short_ttl);
-        peer.settle();
     });
     sample::<P>("renew", leases, || {
         for (call, number) in (leases..).zip(shuffled(leases)) {
             peer.renew(at(call), id(number));
         }
-        peer.settle();
     });
     sample::<P>("revoke", leases, || {
         for (call, number) in (2 * leases..).zip(shuffled(leases)) {
             peer.revoke(at(call), id(number));
         }
-        peer.settle();
     });
 }
 
@@ -95,25 +72,6 @@ fn with_items<P: Holds>(leases: u64, each: u64) {
             peer.revoke(at(leases), id(number));
         }
     });
-}
-
-/// What memory allows: two reads, the second at a place that the first one names, among 64 bytes for each lease.
-/// No renew can do with less, for it finds the place of a lease and then the lease.
-fn two_reads(leases: u64) {
-    let count = usize::try_from(leases).expect("a number of leases");
-    let mut order: Vec<usize> = (0..count).collect();
-    order.sort_unstable_by_key(|number| id(*number as u64).get().reverse_bits());
-    let mut lines = vec![[0_usize; 8]; count];
-    for (place, next) in order.iter().zip(order.iter().cycle().skip(1)) {
-        lines[*place][0] = *next;
-    }
-    let mut place = 0;
-    timed("renew", leases, TWO_READS, || {
-        for _ in 0..leases {
-            place = lines[lines[place][0]][0];
-        }
-    });
-    black_box(place);
 }
 
 /// A neighbour on the same processor, which writes to more memory than its caches have.
@@ -148,12 +106,8 @@ fn promote<P: Clocked>(operation: &str, leases: u64, ttl: fn(u64) -> Ttl) {
 }
 
 fn sample<P: Peer>(operation: &str, leases: u64, work: impl FnOnce()) {
-    timed(operation, leases, P::NAME, work);
-}
-
-fn timed(operation: &str, leases: u64, who: &str, work: impl FnOnce()) {
     let begin = Instant::now();
     work();
     let taken = begin.elapsed().as_nanos();
-    println!("{operation}\t{leases}\t{who}\t{:.2}", taken as f64 / leases as f64);
+    println!("{operation}\t{leases}\t{}\t{:.2}", P::NAME, taken as f64 / leases as f64);
 }
