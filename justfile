@@ -167,21 +167,9 @@ instructions *ARGS:
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# three members of lessor-raft beside three of etcd and of the release a143d00, under the same load (docs/RAFT.md)
+# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.0 (docs/RAFT.md)
 bench-cluster:
-    #!/usr/bin/env bash
-    set -euo pipefail
-    source=$(dpkg -L golang-etcd-server-dev 2>/dev/null | grep '/src/go.etcd.io/etcd/clientv3$' || true)
-    if [ -z "$source" ] || ! command -v go >/dev/null || ! command -v etcd >/dev/null; then
-        echo "etcd or its client is missing; run: apt-get install golang-go golang-etcd-server-dev etcd-server" >&2
-        exit 1
-    fi
-    mkdir -p "${CARGO_TARGET_DIR:-target}/etcd"
-    work=$(cd "${CARGO_TARGET_DIR:-target}/etcd" && pwd)
-    GO111MODULE=off GOPATH=${source%/src/*} GOCACHE=$work/go-cache \
-        go build -o "$work/load" hosts/raft/benches/cluster/load.go
-    released=$(hosts/raft/released bench)
-    RELEASED_BENCH=$released ETCD_LOAD=$work/load cargo bench --package lessor-raft --bench cluster
+    released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
 # runs etcd's clients and their test suites against lessor-server; `bench` compares it with etcd (docs/ETCD.md)
 consumers *STEPS:

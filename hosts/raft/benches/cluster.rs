@@ -1,11 +1,6 @@
-//! Grants and renews a second of one member and of three on this machine, what they send, and how long a failover
-//! takes, beside the same of etcd:
+//! Throughput, traffic and failover time of one member and of three, on loopback.
 //!
-//! ```sh
-//! just bench-cluster
-//! ```
-//!
-//! Without etcd, `cargo bench --package lessor-raft` does.
+//! `just bench-cluster` also compares this build with release 0.1.0, so this file must compile against both.
 
 #![expect(clippy::disallowed_methods, reason = "measures real time")]
 
@@ -25,10 +20,6 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use self::etcd::Etcd;
-
-mod etcd;
-
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 #[tokio::main]
@@ -46,25 +37,19 @@ async fn main() -> Result<()> {
             let lessor = Lessor::found(members).await?;
             let leader = lessor.leader().await?;
             let name = if members == 1 { "one member" } else { "three members" };
-            row(clients, &format!("lessor, {name}"), &lessor.measure(leader, clients).await?);
+            row(clients, name, &lessor.measure(leader, clients).await?);
             if members > 1 {
                 let other = (leader + 1) % lessor.members.len();
                 row(clients, "  not asked where it leads", &lessor.measure(other, clients).await?);
             }
             lessor.stop().await?;
-            if let Some(etcd) = Etcd::found(members)? {
-                row(clients, &format!("etcd, {name}"), &etcd.measure(clients)?);
-            }
         }
     }
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut failovers = Vec::new();
     for _ in 0..5 {
-        ours.push(Lessor::found(3).await?.fail_over().await?);
-        theirs.extend(Etcd::found(3)?.map(Etcd::fail_over).transpose()?);
+        failovers.push(Lessor::found(3).await?.fail_over().await?);
     }
-    println!(
-        "\nfrom the death of the leader to the next answer: lessor {ours:?} ms, etcd {theirs:?} ms"
-    );
+    println!("\nfrom the leader's crash to the next response: {failovers:?} ms");
     Ok(())
 }
 
@@ -81,7 +66,7 @@ async fn sample(clients: usize) -> Result<[u64; 4]> {
     Ok([here.grants.0, here.renews.0, there.grants.0, there.renews.0])
 }
 
-/// Alternates with an earlier build of this program and with etcd, because single samples vary by more than the builds do.
+/// Alternates with an earlier build of this program, because single samples vary by more than the builds do.
 fn compare(released: &Path) -> Result<()> {
     let run = |program: &Path, clients| -> Result<[f64; 4]> {
         Ok(serde_json::from_slice(&Command::new(program).env(SAMPLE, clients).output()?.stdout)?)
@@ -96,15 +81,6 @@ fn compare(released: &Path) -> Result<()> {
     {
         print_ratios(name, pairs.iter().map(|(new, old)| new[column] / old[column]).collect());
     }
-    let mut ratios = Vec::new();
-    for _ in 0..PAIRS {
-        let Some(etcd) = Etcd::found(3)?.map(|etcd| etcd.measure(1)).transpose()? else {
-            return Ok(());
-        };
-        ratios.push(run(&std::env::current_exe()?, "1")?[0] / etcd.grants.0 as f64);
-    }
-    println!("three members, one client, in process, relative to etcd over gRPC");
-    print_ratios("grants", ratios);
     Ok(())
 }
 
