@@ -1,4 +1,5 @@
-# Development tasks. `just` lists them, each with the last line of its comment.
+# Development tasks. `just` lists them, each with the last line of its comment. `cargo sim` and `cargo instructions`
+# are aliases in .cargo/config.toml.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
@@ -15,14 +16,6 @@ check:
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
-
-# runs all tests
-test:
-    cargo test --workspace
-
-# replays all scenarios and prints a summary; `just sim replay scenarios/x.toml` is `cargo sim replay …`
-sim *ARGS:
-    cargo sim {{ ARGS }}
 
 # updates the trace snapshots; review the diff before you commit it
 bless:
@@ -49,10 +42,6 @@ compare-builds seeds="1500":
         --config profile.release.package.lessor-sim.codegen-units=64 \
         --config profile.release.package.lessor-sim.opt-level=2
     cargo sim determinism --seeds {{ seeds }} --against "${CARGO_TARGET_DIR:-target}/other/release/lessor-sim"
-
-# injects the known bugs one at a time, and counts the seeds and tests that detect each (docs/TESTING.md)
-bugs *ARGS:
-    cargo sim bugs {{ ARGS }}
 
 # changes the core in every small way, one at a time, and lists what no test notices (docs/TESTING.md)
 mutants *ARGS:
@@ -129,16 +118,6 @@ coverage-etcd seeds="100":
 fuzz-targets:
     lessor/fuzz/run
 
-# Proptest's cases are few because Miri is slow, and its flags are only seen if they are let in.
-# the core's unit tests in Miri, on the nightly toolchain with its components miri and rust-src
-miri:
-    @cargo +nightly miri --version >/dev/null 2>&1 || { \
-        echo "Miri is missing; run: rustup toolchain install nightly --component miri,rust-src" >&2; \
-        exit 1; \
-    }
-    MIRIFLAGS=-Zmiri-env-forward=PROPTEST_CASES PROPTEST_CASES=8 \
-        cargo +nightly miri test --locked --package lessor --no-default-features --lib
-
 # injects random faults into three real processes under load (docs/RAFT.md)
 torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
@@ -156,11 +135,6 @@ upgrade:
 # runs the benchmarks of the core and the driver (docs/BENCHMARKS.md)
 bench *ARGS:
     cargo bench --package lessor --all-features {{ ARGS }}
-
-# `--bless` updates the baseline.
-# counts the instructions of the core's hot paths, and fails if a count changes by 10 % (docs/BENCHMARKS.md)
-instructions *ARGS:
-    cargo instructions {{ ARGS }}
 
 # `--noisy` does it beside a neighbour that empties the caches.
 # the lessor beside its peers, etcd's among them, in one table (docs/BENCHMARKS.md)
@@ -221,8 +195,3 @@ release-check since: deny check-msrv (semver since)
     cargo public-api --package lessor --all-features diff {{ since }}..HEAD
     cargo publish --dry-run --locked --package lessor --package lessor-spec --package lessor-raft \
         --package lessor-raft-cli --package lessor-sim --package lessor-etcd --package lessor-server
-
-# builds the API documentation with all features, and prints its path
-doc:
-    cargo doc --workspace --no-deps --all-features
-    @echo "${CARGO_TARGET_DIR:-target}/doc/lessor/index.html"

@@ -1,7 +1,7 @@
 //! Counts the instructions of each hot path of the core, and the cache lines that it waits for, and fails if one is not
 //! what the baseline says.
 //!
-//! `just instructions`, docs/BENCHMARKS.md. valgrind runs this very program, once for each number of leases,
+//! `cargo instructions`, docs/BENCHMARKS.md. valgrind runs this very program, once for each number of leases,
 //! and writes a profile whenever [`measured`] returns; nothing outside of that function is counted.
 
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ fn guard() -> Result<(), String> {
     };
     Err(format!(
         "{} of these are not within {:.0} % of the baseline{compiler}; if that is meant, \
-        `just instructions --bless` takes them, and the commit says why",
+        `cargo instructions --bless` takes them, and the commit says why",
         differences.len(),
         100.0 * TOLERANCE,
     ))
@@ -103,7 +103,7 @@ fn count_all() -> Result<Figures, String> {
 fn build() -> Result<String, String> {
     if cfg!(debug_assertions) {
         return Err(
-            "this is a debug build, whose figures mean nothing; run: just instructions".to_owned()
+            "this is a debug build, whose figures mean nothing; run: cargo instructions".to_owned()
         );
     }
     let output = Command::new("rustc").arg("--version").output();
