@@ -43,7 +43,7 @@ compare-builds seeds="1500":
         --config profile.release.package.lessor-sim.opt-level=2
     cargo sim determinism --seeds {{ seeds }} --against "${CARGO_TARGET_DIR:-target}/other/release/lessor-sim"
 
-# changes the core in every small way, one at a time, and lists what no test notices (docs/TESTING.md)
+# mutates the core, and lists the mutants that survive its tests (docs/TESTING.md)
 mutants *ARGS:
     @cargo mutants --version >/dev/null 2>&1 || { \
         echo "cargo-mutants is missing; run: cargo install --locked cargo-mutants@27.1.0" >&2; \
@@ -55,12 +55,12 @@ mutants *ARGS:
     }
     NEXTEST_PROFILE=mutants cargo mutants --test-tool nextest --output target {{ ARGS }}
 
-# changes lessor and lessor-raft in `most` small ways, one at a time, and counts what a campaign alone finds (docs/TESTING.md)
+# samples `most` mutants of lessor and lessor-raft, and counts those that a campaign alone detects (docs/TESTING.md)
 mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 
 # Rust's own llvm-cov is a component of rustup that may be missing; Debian's reads the same files.
-# which regions of lessor and lessor-raft a campaign enters, without any test (docs/TESTING.md)
+# measures a campaign's region coverage of lessor and lessor-raft (docs/TESTING.md)
 coverage seeds="600":
     #!/usr/bin/env bash
     set -euo pipefail
@@ -68,23 +68,23 @@ coverage seeds="600":
         echo "llvm-cov-19 is missing; run: apt-get install llvm-19" >&2
         exit 1
     }
-    folder=${CARGO_TARGET_DIR:-target}/coverage
-    program=$folder/release/lessor-sim
-    # What is run while it is built would leave its own figures in the tree.
-    LLVM_PROFILE_FILE=/dev/null cargo build --locked --release --package lessor-sim --target-dir "$folder" \
+    directory=${CARGO_TARGET_DIR:-target}/coverage
+    program=$directory/release/lessor-sim
+    # Instrumented build scripts would leave their profiles in the tree.
+    LLVM_PROFILE_FILE=/dev/null cargo build --locked --release --package lessor-sim --target-dir "$directory" \
         --config 'build.rustflags=["-C","instrument-coverage"]'
-    rm -f "$folder"/*.profraw
-    LLVM_PROFILE_FILE="$folder/%p.profraw" "$program" fuzz --seeds {{ seeds }}
-    llvm-profdata-19 merge -sparse "$folder"/*.profraw -o "$folder/all.profdata"
+    rm -f "$directory"/*.profraw
+    LLVM_PROFILE_FILE="$directory/%p.profraw" "$program" fuzz --seeds {{ seeds }}
+    llvm-profdata-19 merge -sparse "$directory"/*.profraw -o "$directory/all.profdata"
     # Real I/O, TLS, formatting and the test kit are left out.
-    aside='/testing/|/(compat|describe|display|entropy|error|files|metrics|open|parse_error|pem|pinned|platform|suspend|system|tls)\.rs$'
-    what=("$program" -instr-profile "$folder/all.profdata" --ignore-filename-regex "$aside")
-    llvm-cov-19 show "${what[@]}" -format html -output-dir "$folder/html" lessor/src hosts/raft/src
-    for crate in lessor hosts/raft; do llvm-cov-19 report "${what[@]}" $crate/src; done
-    echo "line by line: $folder/html/index.html"
+    excluded='/testing/|/(compat|describe|display|entropy|error|files|metrics|open|parse_error|pem|pinned|platform|suspend|system|tls)\.rs$'
+    inputs=("$program" -instr-profile "$directory/all.profdata" --ignore-filename-regex "$excluded")
+    llvm-cov-19 show "${inputs[@]}" -format html -output-dir "$directory/html" lessor/src hosts/raft/src
+    for crate in lessor hosts/raft; do llvm-cov-19 report "${inputs[@]}" $crate/src; done
+    echo "line by line: $directory/html/index.html"
 
 # The test is instrumented too, since the crate's generic and async functions are compiled into it.
-# which regions of lessor-etcd its simulation enters, generated code aside (docs/ETCD.md)
+# measures the simulation's region coverage of lessor-etcd, without generated code (docs/ETCD.md)
 coverage-etcd seeds="100":
     #!/usr/bin/env bash
     set -euo pipefail
@@ -92,9 +92,9 @@ coverage-etcd seeds="100":
         echo "llvm-cov-19 is missing; run: apt-get install llvm-19" >&2
         exit 1
     }
-    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/coverage-etcd")
-    export RUSTC_WORKSPACE_WRAPPER=$folder/instrument
-    mkdir -p "$folder"
+    directory=$(realpath -m "${CARGO_TARGET_DIR:-target}/coverage-etcd")
+    export RUSTC_WORKSPACE_WRAPPER=$directory/instrument
+    mkdir -p "$directory"
     cat >"$RUSTC_WORKSPACE_WRAPPER" <<'END'
     #!/usr/bin/env bash
     case " $* " in
@@ -103,16 +103,16 @@ coverage-etcd seeds="100":
     esac
     END
     chmod +x "$RUSTC_WORKSPACE_WRAPPER"
-    simulation=(cargo test --locked --package lessor-etcd --test simulation --target-dir "$folder")
+    simulation=(cargo test --locked --package lessor-etcd --test simulation --target-dir "$directory")
     program=$("${simulation[@]}" --no-run --message-format json-render-diagnostics |
         sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
-    rm -f "$folder"/*.profraw
-    LLVM_PROFILE_FILE="$folder/%p.profraw" LESSOR_SIM_SEEDS={{ seeds }} "${simulation[@]}" the_key_space
-    llvm-profdata-19 merge -sparse "$folder"/*.profraw -o "$folder/all.profdata"
-    what=("$program" -instr-profile "$folder/all.profdata" hosts/etcd/src)
-    llvm-cov-19 show "${what[@]}" -format html -output-dir "$folder/html"
-    llvm-cov-19 report "${what[@]}"
-    echo "line by line: $folder/html/index.html"
+    rm -f "$directory"/*.profraw
+    LLVM_PROFILE_FILE="$directory/%p.profraw" LESSOR_SIM_SEEDS={{ seeds }} "${simulation[@]}" the_key_space
+    llvm-profdata-19 merge -sparse "$directory"/*.profraw -o "$directory/all.profdata"
+    inputs=("$program" -instr-profile "$directory/all.profdata" hosts/etcd/src)
+    llvm-cov-19 show "${inputs[@]}" -format html -output-dir "$directory/html"
+    llvm-cov-19 report "${inputs[@]}"
+    echo "line by line: $directory/html/index.html"
 
 # runs the fuzz targets for FUZZ_SECONDS each, 60 by default, on the nightly toolchain (docs/TESTING.md)
 fuzz-targets:
@@ -136,8 +136,8 @@ upgrade:
 bench *ARGS:
     cargo bench --package lessor --all-features {{ ARGS }}
 
-# `--noisy` does it beside a neighbour that empties the caches.
-# the lessor beside its peers, etcd's among them, in one table (docs/BENCHMARKS.md)
+# `--noisy` adds a cache-thrashing neighbour.
+# compares the core with etcd's lessor and a plain heap (docs/BENCHMARKS.md)
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 

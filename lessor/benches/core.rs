@@ -1,8 +1,7 @@
-//! How long the core takes for each of its paths, from a thousand leases to ten million, beside what
-//! the memory of this machine takes at the same size.
+//! Times the core's operations, from a thousand leases to ten million, with memory baselines of the same size.
 //!
 //! `cargo bench -p lessor --all-features --bench core`, or `-- renew` for one path. All effects are drained, as
-//! a host does it. Where "item/s" is shown, an item is a lease.
+//! a host would. Where "item/s" is shown, an item is a lease.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -19,25 +18,26 @@ fn main() {
     divan::main();
 }
 
-/// A renew of any lease of many.
+/// Renews a random lease.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn renew(bencher: Bencher<'_, '_>, leases: u64) {
     let (mut lessor, mut random) = (primary(leases, short), Random::default());
-    bencher.bench_local(|| lessor.try_renew(NOW, id(random.below(leases))).expect("it is there"));
+    bencher
+        .bench_local(|| lessor.try_renew(NOW, id(random.below(leases))).expect("the lease exists"));
 }
 
-/// The same while somebody lists by expiry.
+/// Renews a random lease while a listing keeps the expiry index.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn renew_while_listed(bencher: Bencher<'_, '_>, leases: u64) {
     let (mut lessor, mut random) = (in_order(leases, LeaseOrder::Expiry), Random::default());
     let mut now = NOW;
     bencher.bench_local(|| {
         now += Duration::from_micros(1);
-        lessor.try_renew(now, id(random.below(leases))).expect("it is there")
+        lessor.try_renew(now, id(random.below(leases))).expect("the lease exists")
     });
 }
 
-/// All grants from none to so many leases.
+/// Grants all leases, starting from an empty table.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn grant(bencher: Bencher<'_, '_>, leases: u64) {
     all(
@@ -47,14 +47,14 @@ fn grant(bencher: Bencher<'_, '_>, leases: u64) {
         |lessor| {
             for number in 0..leases {
                 let (id, ttl) = (id(number), short(number));
-                lessor.apply(NOW, Command::Grant { id, ttl }).expect("no other has this id");
+                lessor.apply(NOW, Command::Grant { id, ttl }).expect("the ID is unused");
                 drain(lessor);
             }
         },
     );
 }
 
-/// All revokes from so many leases to none, in another order than they were granted in.
+/// Revokes all leases in shuffled order.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn revoke(bencher: Bencher<'_, '_>, leases: u64) {
     all(
@@ -70,26 +70,26 @@ fn revoke(bencher: Bencher<'_, '_>, leases: u64) {
     );
 }
 
-/// One item more for any lease of many that have one, and its detach.
+/// Attaches a second item to a random lease, and detaches it.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn attach_and_detach(bencher: Bencher<'_, '_>, leases: u64) {
     let (mut lessor, mut random) = (with_items(leases), Random::default());
     bencher.bench_local(|| {
         let number = random.below(leases);
         let (id, items) = (id(number), vec![Item::from(format!("{number:08}/b"))]);
-        lessor.apply(NOW, Command::Attach { id, items: items.clone() }).expect("it is there");
-        lessor.apply(NOW, Command::Detach { id, items }).expect("it is there");
+        lessor.apply(NOW, Command::Attach { id, items: items.clone() }).expect("the lease exists");
+        lessor.apply(NOW, Command::Detach { id, items }).expect("the lease exists");
         drain(&mut lessor);
     });
 }
 
-/// A page of 1,000 of many leases, from anywhere.
+/// Lists 1,000 leases by ID, from a random position.
 #[divan::bench(args = LEASES, sample_size = 1)]
 fn page_by_id(bencher: Bencher<'_, '_>, leases: u64) {
     page(bencher, leases, LeaseOrder::Id);
 }
 
-/// The same in the order in which they expire.
+/// Lists 1,000 leases by expiry, from a random position.
 #[divan::bench(args = LEASES, sample_size = 1)]
 fn page_by_expiry(bencher: Bencher<'_, '_>, leases: u64) {
     page(bencher, leases, LeaseOrder::Expiry);
@@ -111,58 +111,62 @@ fn in_order(leases: u64, order: LeaseOrder) -> Lessor {
     lessor
 }
 
-/// So many items for one lease by one command.
+/// Attaches all items to one lease in one command.
 #[divan::bench(args = ITEMS, sample_count = SAMPLES, sample_size = 1)]
-fn attach_of_many(bencher: Bencher<'_, '_>, items: u64) {
+fn attach_many(bencher: Bencher<'_, '_>, items: u64) {
     bencher
         .counter(ItemsCount::new(items))
         .with_inputs(|| (primary(1, short), many(items)))
         .bench_local_values(|(mut lessor, items)| {
-            lessor.apply(NOW, Command::Attach { id: id(0), items }).expect("it is there");
+            lessor.apply(NOW, Command::Attach { id: id(0), items }).expect("the lease exists");
             drain(&mut lessor);
             lessor
         });
 }
 
-/// One call of those that attach a million items, piece by piece; the slowest is what others wait for.
+/// One chunk of an attach of a million items. The slowest chunk bounds the delay of other requests.
 #[divan::bench(sample_count = 900, sample_size = 1)]
-fn piece_of_an_attach(bencher: Bencher<'_, '_>) {
+fn attach_chunk(bencher: Bencher<'_, '_>) {
     let mut lessor = primary(1, short);
-    lessor.begin(NOW, Command::Attach { id: id(0), items: many(1_000_000) }).expect("it is there");
+    lessor
+        .begin(NOW, Command::Attach { id: id(0), items: many(1_000_000) })
+        .expect("the lease exists");
     drain(&mut lessor);
     bencher.bench_local(|| {
-        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand pieces");
+        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand chunks");
         drain(&mut lessor);
     });
 }
 
-/// The same of a revoke.
+/// One chunk of a revoke of a million items.
 #[divan::bench(sample_count = 900, sample_size = 1)]
-fn piece_of_a_revoke(bencher: Bencher<'_, '_>) {
+fn revoke_chunk(bencher: Bencher<'_, '_>) {
     let mut lessor = primary(1, short);
-    lessor.apply(NOW, Command::Attach { id: id(0), items: many(1_000_000) }).expect("it is there");
+    lessor
+        .apply(NOW, Command::Attach { id: id(0), items: many(1_000_000) })
+        .expect("the lease exists");
     drain(&mut lessor);
-    lessor.begin(NOW, Command::Revoke { id: id(0) }).expect("it is there");
+    lessor.begin(NOW, Command::Revoke { id: id(0) }).expect("the lease exists");
     bencher.bench_local(|| {
-        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand pieces");
+        assert!(lessor.resume_apply(NOW) == Ok(false), "there are a thousand chunks");
     });
 }
 
-/// The end of a lease with so many items.
+/// Revokes one lease with all items.
 #[divan::bench(args = ITEMS, sample_count = SAMPLES, sample_size = 1)]
-fn revoke_of_many(bencher: Bencher<'_, '_>, items: u64) {
-    let made = || {
+fn revoke_many(bencher: Bencher<'_, '_>, items: u64) {
+    let set_up = || {
         let mut lessor = primary(1, short);
         let attach = Command::Attach { id: id(0), items: many(items) };
-        lessor.apply(NOW, attach).expect("it is there");
+        lessor.apply(NOW, attach).expect("the lease exists");
         drain(&mut lessor);
         lessor
     };
     let work = |lessor: &mut Lessor| {
-        lessor.apply(NOW, Command::Revoke { id: id(0) }).expect("it is there");
+        lessor.apply(NOW, Command::Revoke { id: id(0) }).expect("the lease exists");
         drain(lessor);
     };
-    all(bencher, items, made, work);
+    all(bencher, items, set_up, work);
 }
 
 fn many(items: u64) -> Vec<Item> {
@@ -170,7 +174,7 @@ fn many(items: u64) -> Vec<Item> {
     (0..items).map(key).collect()
 }
 
-/// So many leases expire and leave in one batch, with no limit to the rate.
+/// Expires all leases in one batch, without a rate limit.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn expire(bencher: Bencher<'_, '_>, leases: u64) {
     all(
@@ -184,7 +188,7 @@ fn expire(bencher: Bencher<'_, '_>, leases: u64) {
     );
 }
 
-/// A promotion with so many leases that all pile up, and are spread at etcd's rate.
+/// A promotion that smooths a pile-up of all leases at etcd's rate.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn promote_with_a_pile_up(bencher: Bencher<'_, '_>, leases: u64) {
     all(
@@ -197,7 +201,7 @@ fn promote_with_a_pile_up(bencher: Bencher<'_, '_>, leases: u64) {
     );
 }
 
-/// A promotion with so many leases that expire at less than the rate anyway.
+/// A promotion that needs no smoothing.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn promote_without_a_pile_up(bencher: Bencher<'_, '_>, leases: u64) {
     all(
@@ -215,7 +219,7 @@ fn demote(bencher: Bencher<'_, '_>, leases: u64) {
     all(bencher, leases, || primary(leases, short), |lessor| lessor.demote(NOW));
 }
 
-/// The first checkpoint of so many leases, all due at once, at the rate of the core.
+/// The first checkpoint of all leases, which are due at once, at the core's rate limit.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn checkpoint_pass(bencher: Bencher<'_, '_>, leases: u64) {
     // Long before any is due again.
@@ -233,7 +237,7 @@ fn checkpoint_pass(bencher: Bencher<'_, '_>, leases: u64) {
     );
 }
 
-/// The state of so many leases from what a store has loaded.
+/// Builds the state from a loaded snapshot.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn recover(bencher: Bencher<'_, '_>, leases: u64) {
     let snapshot = snapshot(leases, short);
@@ -242,15 +246,14 @@ fn recover(bencher: Bencher<'_, '_>, leases: u64) {
         leases,
         || Lessor::new(&Config::default()),
         |lessor| {
-            lessor.recover(NOW, &snapshot).expect("it is sound");
+            lessor.recover(NOW, &snapshot).expect("the snapshot is valid");
         },
     );
 }
 
-/// Two reads of memory, the second at a place that the first one names, among 64 bytes for each
-/// lease: less than that no renew can do, which finds the place of a lease and then the lease.
+/// Two dependent memory reads over 64 bytes per lease. A renew needs as many: one of the index and one of the row.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
-fn limit_of_a_renew(bencher: Bencher<'_, '_>, leases: u64) {
+fn baseline_dependent_reads(bencher: Bencher<'_, '_>, leases: u64) {
     let mut order: Vec<usize> = (0..usize::try_from(leases).expect("it fits")).collect();
     order.sort_unstable_by_key(|position| Random(*position as u64).next());
     let mut lines = vec![[0_usize; 8]; order.len()];
@@ -264,9 +267,9 @@ fn limit_of_a_renew(bencher: Bencher<'_, '_>, leases: u64) {
     });
 }
 
-/// One pass over 64 bytes for each lease that changes each of them: what a promotion cannot do without.
+/// A read-modify-write pass over 64 bytes per lease, which is the least that a promotion needs.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
-fn limit_of_a_promotion(bencher: Bencher<'_, '_>, leases: u64) {
+fn baseline_sequential_pass(bencher: Bencher<'_, '_>, leases: u64) {
     let lines = || vec![[1_u64; 8]; usize::try_from(leases).expect("it fits")];
     all(bencher, leases, lines, |lines| {
         for line in lines {
@@ -275,9 +278,9 @@ fn limit_of_a_promotion(bencher: Bencher<'_, '_>, leases: u64) {
     });
 }
 
-/// Times one piece of work on all leases; what it works on is made before and dropped after.
-fn all<T>(bencher: Bencher<'_, '_>, leases: u64, made: impl Fn() -> T, work: impl Fn(&mut T)) {
-    bencher.counter(ItemsCount::new(leases)).with_inputs(made).bench_local_values(|mut value| {
+/// Times one operation on all leases, excluding set-up and drop.
+fn all<T>(bencher: Bencher<'_, '_>, leases: u64, set_up: impl Fn() -> T, work: impl Fn(&mut T)) {
+    bencher.counter(ItemsCount::new(leases)).with_inputs(set_up).bench_local_values(|mut value| {
         work(&mut value);
         value
     });
@@ -289,27 +292,27 @@ fn drain(lessor: &mut Lessor) {
     }
 }
 
-/// A primary with so many leases, which may expire all at once.
+/// A primary without a revoke rate limit.
 fn primary(leases: u64, ttl: impl Fn(u64) -> Ttl) -> Lessor {
     let mut lessor = Lessor::new(&Config::default().with_revoke_rate(NonZeroU32::MAX));
-    lessor.recover(NOW, &snapshot(leases, ttl)).expect("it is sound");
+    lessor.recover(NOW, &snapshot(leases, ttl)).expect("the snapshot is valid");
     lessor.promote(NOW, Duration::ZERO);
     lessor
 }
 
-/// A member that is not primary, with so many leases and etcd's rate.
+/// A follower with etcd's revoke rate.
 fn recovered(leases: u64, ttl: impl Fn(u64) -> Ttl) -> Lessor {
     let mut lessor = Lessor::new(&Config::default());
-    lessor.recover(NOW, &snapshot(leases, ttl)).expect("it is sound");
+    lessor.recover(NOW, &snapshot(leases, ttl)).expect("the snapshot is valid");
     lessor
 }
 
-/// A primary with so many leases, each with an item.
+/// A primary with one item per lease.
 fn with_items(leases: u64) -> Lessor {
     let mut lessor = primary(leases, short);
     for number in 0..leases {
         let (id, items) = (id(number), vec![Item::from(format!("{number:08}/a"))]);
-        lessor.apply(NOW, Command::Attach { id, items }).expect("it is there");
+        lessor.apply(NOW, Command::Attach { id, items }).expect("the lease exists");
         drain(&mut lessor);
     }
     lessor
@@ -320,12 +323,12 @@ fn snapshot(leases: u64, ttl: impl Fn(u64) -> Ttl) -> Snapshot {
     Snapshot { leases: (0..leases).map(lease).collect(), items: Vec::new() }
 }
 
-/// One to five minutes, short of what is checkpointed.
+/// One to five minutes, too short for a checkpoint.
 fn short(number: u64) -> Ttl {
     Ttl::from_secs(60 + number % 240)
 }
 
-/// Numbers that no cache can foresee (splitmix64).
+/// The splitmix64 generator.
 #[derive(Default)]
 struct Random(u64);
 
@@ -346,6 +349,6 @@ impl Random {
 const LEASES: [u64; 4] = [1_000, 100_000, 1_000_000, 10_000_000];
 const ITEMS: [u64; 3] = [10_000, 500_000, 1_000_000];
 const SAMPLES: u32 = 3;
-/// Prime to every number of leases.
+/// Coprime with every number of leases.
 const STRIDE: u64 = 7_368_787;
 const NOW: Instant = Instant::from_secs(1);

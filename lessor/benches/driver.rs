@@ -1,8 +1,7 @@
-//! What the driver on redb reaches, beside what the same disk and the same redb do without it.
+//! Measures the driver on redb, with the bare disk and bare redb as baselines.
 //!
 //! `cargo bench -p lessor --all-features --bench driver`, with the name of a part at the end to run only that.
-//! The files are made in the target folder. What is compared takes turns, and the median of the rounds counts,
-//! because disks are moody.
+//! Its files are in the target directory. Disk speed varies, so the compared runs alternate and medians are reported.
 #![expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use std::error::Error;
@@ -18,7 +17,7 @@ use lessor::driver::{Driver, FlightRecorder, Handle, LocalLog, TokioRuntime};
 use lessor::{Config, Instant, LeaseId, Lessor, Transaction};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use self::store::{fill, folder};
+use self::store::{fill, temp_dir};
 
 mod ids;
 mod store;
@@ -43,19 +42,19 @@ fn main() -> Outcome {
     Ok(())
 }
 
-/// How often this disk syncs.
+/// Measures the disk's fsync rate.
 fn disk() -> Outcome {
-    let folder = folder()?;
-    let mut file = File::create(folder.path().join("plain"))?;
+    let directory = temp_dir()?;
+    let mut file = File::create(directory.path().join("plain"))?;
     let syncs = rate(|| {
         file.write_all(&[7; 4096])?;
         Ok(file.sync_data().map(|()| 1)?)
     })?;
-    println!("a write of 4 KiB and its sync, in a loop: {syncs:.0} a second");
+    println!("a write of 4 KiB and its fsync, in a loop: {syncs:.0} a second");
     Ok(())
 }
 
-/// Grants that are durable when they are answered.
+/// Measures durable grants.
 fn grants() -> Outcome {
     println!(
         "\n{:>8}  {:>31}  {:>41}  {:>15}",
@@ -63,7 +62,7 @@ fn grants() -> Outcome {
     );
     println!(
         "{:>8}  {:>15} {:>15}  {:>10} {:>6} {:>7} {:>7} {:>7}  {:>7} {:>7}",
-        "at once",
+        "callers",
         "default",
         "two phases",
         "grants/s",
@@ -74,12 +73,12 @@ fn grants() -> Outcome {
         "default",
         "two ph."
     );
-    for at_once in [1, 16, 256, 4096] {
+    for callers in [1, 16, 256, 4096] {
         let (mut single, mut double, mut through) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            single.push(raw_grants(at_once, false)?);
-            double.push(raw_grants(at_once, true)?);
-            through.push(runtime(2)?.block_on(durable_grants(at_once))?);
+            single.push(raw_grants(callers, false)?);
+            double.push(raw_grants(callers, true)?);
+            through.push(runtime(2)?.block_on(durable_grants(callers))?);
         }
         through.sort_by(|a, b| a.rate.total_cmp(&b.rate));
         let (single, double) = (median(single), median(double));
@@ -87,7 +86,7 @@ fn grants() -> Outcome {
         latencies.sort_unstable();
         let at = |share: usize| latencies[(latencies.len() - 1) * share / 1000].as_secs_f64() * 1e3;
         println!(
-            "{at_once:>8}  {single:>15.0} {double:>15.0}  {rate:>10.0} {batch:>6.1} {:>7.2} {:>7.2} {:>7.2}  {:>6.0}% {:>6.0}%",
+            "{callers:>8}  {single:>15.0} {double:>15.0}  {rate:>10.0} {batch:>6.1} {:>7.2} {:>7.2} {:>7.2}  {:>6.0}% {:>6.0}%",
             at(500),
             at(990),
             at(1000),
@@ -98,10 +97,10 @@ fn grants() -> Outcome {
     Ok(())
 }
 
-/// Rows like those of grants, so many a commit. Their ids count up, like those that a member picks.
+/// Commits `batch` grant-sized rows at a time. Their IDs ascend, like those that a member picks.
 fn raw_grants(batch: u64, two_phases: bool) -> Outcome<f64> {
-    let folder = folder()?;
-    let database = Database::create(folder.path().join("raw.redb"))?;
+    let directory = temp_dir()?;
+    let database = Database::create(directory.path().join("raw.redb"))?;
     let mut number = 0;
     rate(|| {
         let mut write = database.begin_write()?;
@@ -123,23 +122,23 @@ struct Durable {
     latencies: Vec<Duration>,
 }
 
-/// So many tasks, each of which grants again when it was answered.
-async fn durable_grants(at_once: u64) -> Outcome<Durable> {
-    let folder = folder()?;
+/// Each caller sends its next grant on receiving a response.
+async fn durable_grants(callers: u64) -> Outcome<Durable> {
+    let directory = temp_dir()?;
     let commits = Arc::new(AtomicU64::new(0));
-    let backend = RedbBackend::open(folder.path().join("leases.redb"))?;
+    let backend = RedbBackend::open(directory.path().join("leases.redb"))?;
     let leases = open(Counting { backend, commits: commits.clone() }, None).await?;
     let start = Clock::now();
     let work = move |leases: Handle| async move {
         let mut latencies = Vec::new();
         while start.elapsed() < ROUND {
-            let asked = Clock::now();
+            let sent = Clock::now();
             leases.grant(None, Duration::from_secs(60)).await.expect("it is the primary");
-            latencies.push(asked.elapsed());
+            latencies.push(sent.elapsed());
         }
         latencies
     };
-    let tasks: Vec<_> = (0..at_once).map(|_| tokio::spawn(work(leases.clone()))).collect();
+    let tasks: Vec<_> = (0..callers).map(|_| tokio::spawn(work(leases.clone()))).collect();
     let mut latencies = Vec::new();
     for task in tasks {
         latencies.extend(task.await?);
@@ -170,7 +169,7 @@ fn renews() -> Outcome {
     Ok(())
 }
 
-/// The same, of an engine with a flight recorder and of one without, in short turns.
+/// Compares renews with and without a flight recorder, in short alternating runs.
 fn recorded() -> Outcome {
     println!(
         "\n{:>8}  {:>34} {:>34}",
@@ -189,11 +188,11 @@ fn recorded() -> Outcome {
 
 /// Renews a second without a recorder and with one, and the median of their ratios.
 async fn both_rates(tasks: u64) -> Outcome<(f64, f64, f64)> {
-    let folder = folder()?;
-    let recorder = FlightRecorder::create(folder.path().join("flight"))?;
-    let plain = RedbBackend::open(folder.path().join("plain.redb"))?;
+    let directory = temp_dir()?;
+    let recorder = FlightRecorder::create(directory.path().join("flight"))?;
+    let plain = RedbBackend::open(directory.path().join("plain.redb"))?;
     let plain = Renewers::new(open(plain, None).await?, tasks).await?;
-    let recorded = RedbBackend::open(folder.path().join("recorded.redb"))?;
+    let recorded = RedbBackend::open(directory.path().join("recorded.redb"))?;
     let recorded = Renewers::new(open(recorded, Some(recorder)).await?, tasks).await?;
     let (mut without, mut with, mut shares) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..TURNS {
@@ -207,15 +206,15 @@ async fn both_rates(tasks: u64) -> Outcome<(f64, f64, f64)> {
 }
 
 async fn renew_rate(tasks: u64) -> Outcome<f64> {
-    let folder = folder()?;
-    let backend = RedbBackend::open(folder.path().join("leases.redb"))?;
+    let directory = temp_dir()?;
+    let backend = RedbBackend::open(directory.path().join("leases.redb"))?;
     let renewers = Renewers::new(open(backend, None).await?, tasks).await?;
     let rate = renewers.rate(ROUND).await?;
     renewers.leases.stop().await?;
     Ok(rate)
 }
 
-/// So many tasks, each with a lease.
+/// One lease for each renewing task.
 struct Renewers {
     leases: Handle,
     ids: Vec<LeaseId>,
@@ -230,7 +229,7 @@ impl Renewers {
         Ok(Self { leases, ids })
     }
 
-    /// How many renews a second they get answered, over this time.
+    /// Renews for `time`, and returns the renews per second.
     async fn rate(&self, time: Duration) -> Outcome<f64> {
         let start = Clock::now();
         let renew = |id| {
@@ -239,7 +238,7 @@ impl Renewers {
                 let mut renews = 0_u64;
                 while start.elapsed() < time {
                     for _ in 0..100 {
-                        leases.renew(id).await.expect("it is there");
+                        leases.renew(id).await.expect("the lease exists");
                     }
                     renews += 100;
                 }
@@ -255,10 +254,10 @@ impl Renewers {
     }
 }
 
-/// A million leases from a file, beside a scan of the same rows that does nothing with them.
+/// Times the recovery of a million leases, with a bare scan of the same rows as the baseline.
 fn recovery() -> Outcome {
-    let folder = folder()?;
-    let path = folder.path().join("leases.redb");
+    let directory = temp_dir()?;
+    let path = directory.path().join("leases.redb");
     fill(&path, LEASES)?;
     let (mut scans, mut opens, mut loads, mut recovers, mut sums) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -287,7 +286,7 @@ fn recovery() -> Outcome {
         ("open: every page verified, every row read", opens),
         ("recover: the state from what was read", recovers),
         ("open, load and recover", sums),
-        ("a load of its own, behind the first", loads),
+        ("a second load", loads),
     ] {
         let time = median(times);
         println!("{what:48} {time:>7.3} s  {:>5.2} scans", time / scan);
@@ -343,7 +342,7 @@ fn runtime(threads: usize) -> Outcome<tokio::runtime::Runtime> {
     Ok(builder.worker_threads(threads).enable_time().build()?)
 }
 
-/// How many a second: `work` is done again and again, and says how many it did.
+/// Repeats `work`, which returns its number of operations, and returns the operations per second.
 fn rate(mut work: impl FnMut() -> Outcome<u64>) -> Outcome<f64> {
     let (start, mut done) = (Clock::now(), 0);
     while start.elapsed() < ROUND {
@@ -363,18 +362,18 @@ fn median(mut figures: Vec<f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// The bytes of memory that this process has, where the system says so.
+/// The resident set size in bytes, or 0 without procfs.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     line.and_then(|kib| kib.trim().trim_end_matches(" kB").parse::<u64>().ok()).unwrap_or(0) << 10
 }
 
-/// The leases as the store keeps them.
+/// The store's table of leases.
 const ROWS: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.leases");
 const LEASES: u64 = 1_000_000;
 const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(1);
-/// Short, so that both engines meet the same neighbours.
+/// Short, so that both engines see the same background load.
 const TURNS: usize = 101;
 const TURN: Duration = Duration::from_millis(20);

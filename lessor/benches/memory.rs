@@ -1,7 +1,7 @@
 //! How much memory a lease takes, and what the paths of the core allocate.
 //!
-//! `cargo bench -p lessor --all-features --bench memory`. The bytes are those that were asked of the allocator,
-//! without what it adds to each allocation.
+//! `cargo bench -p lessor --all-features --bench memory`. It counts the bytes requested from the allocator,
+//! without the allocator's overhead.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use self::ids::id;
 mod ids;
 
 fn main() {
-    println!("{:36} {:>14} {:>14}", "bytes a lease", "held", "at the most");
+    println!("{:36} {:>14} {:>14}", "bytes per lease", "held", "peak");
     for leases in [1_000, 100_000, 1_000_000, 10_000_000] {
         held("no item, too short for checkpoints", leases, SHORT, 0);
     }
@@ -53,13 +53,13 @@ fn allocated(what: &str, work: impl FnOnce()) {
     println!("{what:36} {count_total:>14} {bytes_total:>14}");
 }
 
-/// A primary with so many leases.
+/// A primary with `items` items per lease.
 fn granted(leases: u64, ttl: Ttl, items: u64) -> Lessor {
     let mut lessor = Lessor::new(&Config::default());
     lessor.promote(NOW, Duration::ZERO);
     for number in 0..leases {
         let id = id(number);
-        lessor.apply(NOW, Command::Grant { id, ttl }).expect("no other has this id");
+        lessor.apply(NOW, Command::Grant { id, ttl }).expect("the ID is unused");
         drain(&mut lessor);
         if items > 0 {
             let items = (0..items).map(|item| Item::from(format!("{number:08}/{item}"))).collect();
@@ -76,5 +76,5 @@ fn drain(lessor: &mut Lessor) {
 
 const NOW: Instant = Instant::from_secs(1);
 const SHORT: Ttl = Ttl::from_secs(60);
-/// Longer than the interval of checkpoints, so that a second deadline is armed for each lease.
+/// Longer than the checkpoint interval, so that a second deadline is armed for each lease.
 const LONG: Ttl = Ttl::from_secs(3_600);

@@ -1,10 +1,8 @@
-//! How long one large call holds up everybody else, on the real redb and tokio.
+//! Measures how long one large call stalls other callers, on real redb and tokio.
 //!
-//! `cargo bench -p lessor --all-features --bench stalls`. The engine has a thread to itself, and somebody
-//! renews a lease and looks it up all the while. For each large call: how long it took itself, the longest
-//! wait of such a renew and of such a lookup, and the longest time for which the engine held its
-//! thread, as the wall has it and as the processor has it (of Linux, in steps of its tick), which a
-//! machine that does other things besides does not lengthen.
+//! `cargo bench -p lessor --all-features --bench stalls`. The engine has its own thread, while a client keeps
+//! renewing and looking up one lease. Each row gives the large call's duration, that client's worst latencies, and the
+//! engine's longest poll in wall and CPU time. CPU time excludes background load, but has the resolution of a Linux tick.
 #![expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use std::error::Error;
@@ -20,7 +18,7 @@ use lessor::driver::{CallError, Driver, Handle, LocalLog, TokioRuntime};
 use lessor::{Config, Item, LeaseId, LeaseOrder};
 
 use self::ids::id;
-use self::store::{fill, folder};
+use self::store::{fill, temp_dir};
 
 mod ids;
 mod store;
@@ -28,10 +26,7 @@ mod store;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 fn main() -> Outcome {
-    println!(
-        "{:<46} {:>9}  {:>17}  {:>17}",
-        "ms", "the call", "longest wait of a", "engine held, most"
-    );
+    println!("{:<46} {:>9}  {:>17}  {:>17}", "ms", "the call", "longest wait of a", "longest poll");
     println!("{:<46} {:>9}  {:>8} {:>8}  {:>8} {:>8}", "", "", "renew", "lookup", "wall", "cpu");
     items()?;
     leases()
@@ -70,9 +65,9 @@ fn items() -> Outcome {
         leases.attach(other, moved).await
     })?;
     engine.measure("revoke of 500,000 items", |leases| async move { leases.revoke(one).await })?;
-    let refused = items.clone();
+    let rejected = items.clone();
     engine.measure("attach of 1,000,000 items to no lease", |leases| async move {
-        leases.attach(one, refused).await.expect_err("it is revoked");
+        leases.attach(one, rejected).await.expect_err("it is revoked");
         Ok(())
     })?;
     let detached = half();
@@ -121,7 +116,7 @@ fn leases() -> Outcome {
     engine.stop()
 }
 
-/// Does this for each lease, so many at once that a commit has much to do.
+/// Runs `work` for each lease, with enough calls in flight to fill large commits.
 async fn each<T, F>(leases: &[LeaseId], work: impl Fn(usize, LeaseId) -> F) -> Result<(), CallError>
 where
     T: Send + 'static,
@@ -139,27 +134,27 @@ where
     Ok(())
 }
 
-/// An engine with a thread to itself, and a runtime for those who ask.
+/// An engine on its own thread, and a runtime for its callers.
 struct Engine {
     leases: Handle,
     watched: LeaseId,
-    held: Arc<Held>,
+    longest_poll: Arc<LongestPoll>,
     thread: JoinHandle<()>,
-    askers: tokio::runtime::Runtime,
-    _folder: tempfile::TempDir,
+    callers: tokio::runtime::Runtime,
+    _directory: tempfile::TempDir,
 }
 
 impl Engine {
-    /// On a new store with so many leases, and one that is watched.
+    /// Opens a new store with `leases` leases, and grants one more to watch.
     fn open(leases: u64) -> Outcome<Self> {
-        let folder = folder()?;
-        let path = folder.path().join("leases.redb");
+        let directory = temp_dir()?;
+        let path = directory.path().join("leases.redb");
         if leases > 0 {
             fill(&path, leases)?;
         }
-        let held = Arc::<Held>::default();
+        let longest_poll = Arc::<LongestPoll>::default();
         let (sender, receiver) = mpsc::channel();
-        let holds = held.clone();
+        let shared = longest_poll.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             runtime.expect("a runtime").block_on(async {
@@ -167,44 +162,46 @@ impl Engine {
                 let (handle, driver) =
                     Driver::open(&Config::default(), TokioRuntime::new(), store, LocalLog::new())
                         .await
-                        .expect("what was just written");
-                sender.send(handle).expect("it is waited for");
-                Timed { work: pin!(driver.run()), held: holds }.await.expect("nothing fails");
+                        .expect("the store is valid");
+                sender.send(handle).expect("the receiver is waiting");
+                Timed { work: pin!(driver.run()), longest_poll: shared }
+                    .await
+                    .expect("nothing fails");
             });
         });
         let leases = receiver.recv()?;
-        let askers = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let watched = askers.block_on(leases.grant(None, HOUR))?.id;
-        Ok(Self { leases, watched, held, thread, askers, _folder: folder })
+        let callers = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        let watched = callers.block_on(leases.grant(None, HOUR))?.id;
+        Ok(Self { leases, watched, longest_poll, thread, callers, _directory: directory })
     }
 
     fn once<T, F>(&self, call: impl FnOnce(Handle) -> F) -> Outcome<T>
     where
         F: Future<Output = Result<T, CallError>>,
     {
-        Ok(self.askers.block_on(call(self.leases.clone()))?)
+        Ok(self.callers.block_on(call(self.leases.clone()))?)
     }
 
-    /// Makes the call and prints what it did to others.
+    /// Makes the call, and prints its duration and the stalls that it caused.
     fn measure<T, F>(&self, what: &str, call: impl FnOnce(Handle) -> F) -> Outcome
     where
         F: Future<Output = Result<T, CallError>> + Send + 'static,
     {
-        self.held.reset();
+        self.longest_poll.reset();
         let done = AtomicBool::new(false);
         let (took, waits) = std::thread::scope(|scope| {
             let watcher = scope.spawn(|| watch(&self.leases, self.watched, &done));
             let start = Clock::now();
-            let outcome = self.askers.block_on(call(self.leases.clone()));
+            let outcome = self.callers.block_on(call(self.leases.clone()));
             let took = start.elapsed();
-            // What the engine throws away behind its answer holds it up too.
+            // Freeing memory after the response stalls the engine too.
             std::thread::sleep(Duration::from_millis(50));
             done.store(true, Ordering::Relaxed);
             let waits = watcher.join().expect("it does not panic")?;
             outcome.and(Ok((took, waits)))
         })?;
         let ms = |span: Duration| span.as_secs_f64() * 1e3;
-        let (wall, cpu) = self.held.longest();
+        let (wall, cpu) = self.longest_poll.get();
         println!(
             "{what:<46} {:>9.1}  {:>8.1} {:>8.1}  {:>8.1} {:>8.1}",
             ms(took),
@@ -217,39 +214,39 @@ impl Engine {
     }
 
     fn stop(self) -> Outcome {
-        self.askers.block_on(self.leases.stop())?;
+        self.callers.block_on(self.leases.stop())?;
         self.thread.join().expect("it does not panic");
         Ok(())
     }
 }
 
-/// Renews the lease and looks it up, again and again: the longest wait of each.
+/// Renews and looks up the lease until `done`, and returns the worst latency of each.
 fn watch(leases: &Handle, id: LeaseId, done: &AtomicBool) -> Result<[Duration; 2], CallError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.expect("a runtime").block_on(async {
         let mut waits = [Duration::ZERO; 2];
         while !done.load(Ordering::Relaxed) {
-            let asked = Clock::now();
+            let sent = Clock::now();
             leases.renew(id).await?;
-            waits[0] = waits[0].max(asked.elapsed());
-            let asked = Clock::now();
+            waits[0] = waits[0].max(sent.elapsed());
+            let sent = Clock::now();
             leases.lookup(id).await?;
-            waits[1] = waits[1].max(asked.elapsed());
+            waits[1] = waits[1].max(sent.elapsed());
             std::thread::sleep(Duration::from_micros(200));
         }
         Ok(waits)
     })
 }
 
-/// A future that notes for how long it holds its thread.
+/// A future that records its longest poll.
 struct Timed<'a, F> {
     work: Pin<&'a mut F>,
-    held: Arc<Held>,
+    longest_poll: Arc<LongestPoll>,
 }
 
-/// The longest that it did, in nanoseconds.
+/// In nanoseconds.
 #[derive(Default)]
-struct Held {
+struct LongestPoll {
     wall: AtomicU64,
     cpu: AtomicU64,
 }
@@ -261,25 +258,25 @@ impl<F: Future> Future for Timed<'_, F> {
         let (start, on_cpu) = (Clock::now(), cpu_time());
         let polled = self.work.as_mut().poll(context);
         let wall = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.held.wall.fetch_max(wall, Ordering::Relaxed);
-        self.held.cpu.fetch_max(cpu_time() - on_cpu, Ordering::Relaxed);
+        self.longest_poll.wall.fetch_max(wall, Ordering::Relaxed);
+        self.longest_poll.cpu.fetch_max(cpu_time() - on_cpu, Ordering::Relaxed);
         polled
     }
 }
 
-impl Held {
+impl LongestPoll {
     fn reset(&self) {
         self.wall.store(0, Ordering::Relaxed);
         self.cpu.store(0, Ordering::Relaxed);
     }
 
-    fn longest(&self) -> (Duration, Duration) {
+    fn get(&self) -> (Duration, Duration) {
         let of = |cell: &AtomicU64| Duration::from_nanos(cell.load(Ordering::Relaxed));
         (of(&self.wall), of(&self.cpu))
     }
 }
 
-/// For how many nanoseconds this thread has run; 0 where the system does not say.
+/// This thread's CPU time in nanoseconds, or 0 without procfs.
 fn cpu_time() -> u64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     stat.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0)

@@ -34,36 +34,38 @@ async fn main() -> Result<()> {
     println!("clients                               grants/s  renews/s  bytes/grant  bytes/renew");
     for clients in [1, 256, 2_048] {
         for members in [1, 3] {
-            let lessor = Lessor::found(members).await?;
-            let leader = lessor.leader().await?;
+            let cluster = Cluster::bootstrap(members).await?;
+            let leader = cluster.leader().await?;
             let name = if members == 1 { "one member" } else { "three members" };
-            row(clients, name, &lessor.measure(leader, clients).await?);
+            row(clients, name, &cluster.measure(leader, clients).await?);
             if members > 1 {
-                let other = (leader + 1) % lessor.members.len();
-                row(clients, "  not asked where it leads", &lessor.measure(other, clients).await?);
+                let other = (leader + 1) % cluster.members.len();
+                row(clients, "  at a follower", &cluster.measure(other, clients).await?);
             }
-            lessor.stop().await?;
+            cluster.stop().await?;
         }
     }
     let mut failovers = Vec::new();
     for _ in 0..5 {
-        failovers.push(Lessor::found(3).await?.fail_over().await?);
+        failovers.push(Cluster::bootstrap(3).await?.fail_over().await?);
     }
     println!("\nfrom the leader's crash to the next response: {failovers:?} ms");
     Ok(())
 }
 
-/// Makes this program measure three members once, with so many clients.
+/// If this variable is set, the program takes one sample of three members, with that number of clients.
 const SAMPLE: &str = "BENCH_SAMPLE";
 
 /// Grants and renews a second at the leader, and at a follower.
 async fn sample(clients: usize) -> Result<[u64; 4]> {
-    let lessor = Lessor::found(3).await?;
-    let leader = lessor.leader().await?;
-    let (here, there) =
-        (lessor.measure(leader, clients).await?, lessor.measure((leader + 1) % 3, clients).await?);
-    lessor.stop().await?;
-    Ok([here.grants.0, here.renews.0, there.grants.0, there.renews.0])
+    let cluster = Cluster::bootstrap(3).await?;
+    let leader = cluster.leader().await?;
+    let (at_leader, at_follower) = (
+        cluster.measure(leader, clients).await?,
+        cluster.measure((leader + 1) % 3, clients).await?,
+    );
+    cluster.stop().await?;
+    Ok([at_leader.grants.0, at_leader.renews.0, at_follower.grants.0, at_follower.renews.0])
 }
 
 /// Alternates with an earlier build of this program, because single samples vary by more than the builds do.
@@ -91,7 +93,7 @@ fn print_ratios(name: &str, mut ratios: Vec<f64>) {
     println!("  {name:21} {:.2} ({:.2} to {:.2})", ratios[PAIRS / 2], ratios[0], ratios[PAIRS - 1]);
 }
 
-/// How many of each there were in a second, and the bytes on the loopback interface for each.
+/// Requests per second, and loopback bytes per request.
 struct Rates {
     grants: (u64, u64),
     renews: (u64, u64),
@@ -104,37 +106,37 @@ fn row(clients: usize, name: &str, Rates { grants, renews }: &Rates) {
     );
 }
 
-/// A group on this machine.
-struct Lessor {
+/// Members in this process.
+struct Cluster {
     members: Vec<(Handle, Group)>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
-impl Lessor {
-    async fn found(count: u64) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+impl Cluster {
+    async fn bootstrap(count: u64) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
         let ports = free_ports(count)?;
         let address = |port| format!("127.0.0.1:{port}");
         let addresses: Vec<_> = (1..).map(MemberId).zip(ports.into_iter().map(address)).collect();
         let mut members = Vec::new();
         for (member, _) in &addresses {
-            let store = folder.path().join(format!("{member}.redb"));
+            let store = directory.path().join(format!("{member}.redb"));
             members.push(open_with_group(Config::new(*member, store, addresses.clone())).await?);
         }
-        Ok(Self { members, _folder: folder })
+        Ok(Self { members, _directory: directory })
     }
 
-    /// The position of the member that leads, once it serves.
+    /// The leader's position in `members`, once it serves.
     async fn leader(&self) -> Result<usize> {
         let (any, group) = &self.members[0];
         while any.grant(None, HOUR).await.is_err() {
             sleep(Duration::from_millis(5)).await;
         }
-        let leader = group.status().await?.leader.ok_or("nobody leads")?;
+        let leader = group.status().await?.leader.ok_or("there is no leader")?;
         Ok(usize::try_from(leader.0)? - 1)
     }
 
-    /// With so many clients, who ask one thing after another of this member.
+    /// Each client sends one request after another to `member`.
     async fn measure(&self, member: usize, clients: usize) -> Result<Rates> {
         let leases = &self.members[member].0;
         let mut ids = Vec::new();
@@ -160,10 +162,10 @@ impl Lessor {
     async fn fail_over(mut self) -> Result<u128> {
         let leader = self.leader().await?;
         let (dead, _) = self.members.remove(leader);
-        let begun = Instant::now();
+        let start = Instant::now();
         dead.abort();
         self.leader().await?;
-        let took = begun.elapsed().as_millis();
+        let took = start.elapsed().as_millis();
         self.stop().await?;
         Ok(took)
     }
@@ -176,28 +178,31 @@ impl Lessor {
     }
 }
 
-/// How often this succeeds in a second, and the bytes for each.
-async fn rate<F>(clients: usize, ask: impl Fn() -> F + Clone + Send + 'static) -> Result<(u64, u64)>
+/// Successful requests per second, and loopback bytes per request.
+async fn rate<F>(
+    clients: usize,
+    request: impl Fn() -> F + Clone + Send + 'static,
+) -> Result<(u64, u64)>
 where
     F: Future<Output = bool> + Send,
 {
-    let (done, begun, before) = (Arc::new(AtomicU64::new(0)), Instant::now(), loopback()?);
+    let (done, start, before) = (Arc::new(AtomicU64::new(0)), Instant::now(), loopback()?);
     let mut tasks = JoinSet::new();
     for _ in 0..clients {
-        let (ask, done) = (ask.clone(), done.clone());
+        let (request, done) = (request.clone(), done.clone());
         tasks.spawn(async move {
-            while begun.elapsed() < SPAN {
-                done.fetch_add(u64::from(ask().await), Ordering::Relaxed);
+            while start.elapsed() < SPAN {
+                done.fetch_add(u64::from(request().await), Ordering::Relaxed);
             }
         });
     }
     while tasks.join_next().await.is_some() {}
     let done = done.load(Ordering::Relaxed);
-    let millis = u64::try_from(begun.elapsed().as_millis())?;
+    let millis = u64::try_from(start.elapsed().as_millis())?;
     Ok((done * 1_000 / millis, (loopback()? - before) / done.max(1)))
 }
 
-/// How many bytes have come over the loopback interface.
+/// The bytes that the loopback interface has received.
 fn loopback() -> Result<u64> {
     let devices = fs::read_to_string("/proc/net/dev")?;
     let line = devices.lines().find_map(|line| line.trim().strip_prefix("lo:"));

@@ -1,4 +1,4 @@
-//! The handover of a lock beside a commit, on three members in one process. Each waiter has its own session.
+//! Compares a lock's handover with one commit, on three members in one process. Each waiter has its own session.
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The files of the benchmarks of the driver.
+//! Stores for the driver's benchmarks.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::ids::id;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// A store with so many leases, as grants leave it.
+/// Creates a store with `leases` granted leases.
 pub(crate) fn fill(path: &Path, leases: u64) -> Outcome {
     let mut backend = RedbBackend::open(path)?;
     let mut lessor = Lessor::new(&Config::default());
@@ -27,7 +27,7 @@ pub(crate) fn fill(path: &Path, leases: u64) -> Outcome {
     Ok(backend.commit(Transaction { after, applied, digest, reset: false, changes })?)
 }
 
-/// Beside the build, so on a disk, where the system's folder for such files may be in memory.
-pub(crate) fn folder() -> Outcome<tempfile::TempDir> {
+/// In the target directory, because the system's temporary directory may be a tmpfs.
+pub(crate) fn temp_dir() -> Outcome<tempfile::TempDir> {
     Ok(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?)
 }

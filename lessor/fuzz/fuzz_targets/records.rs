@@ -1,11 +1,11 @@
-//! Any bytes as what was stored or sent: records, a journal, a redb file.
+//! Arbitrary bytes as serialised records, a journal or a redb file.
 
 #![no_main]
 
-use lessor_fuzz::{Planted, records, stores};
+use lessor_fuzz::{Canary, records, stores};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(
-    init: stores::let_open_catch_panics(),
-    |bytes: &[u8]| records::run(bytes, Planted::from_environment())
+    init: stores::ignore_panics_in_open(),
+    |bytes: &[u8]| records::run(bytes, Canary::from_environment())
 );

@@ -1,10 +1,10 @@
-//! What the fuzz targets do with what libFuzzer gives them, and what must hold then.
+//! The checks behind the fuzz targets.
 //!
-//! A target finds fault by a panic, so everything here asserts. [`Planted`] bugs show that it can.
+//! libFuzzer detects only crashes, so each check is an assertion. A [`Canary`] shows that a check can fail.
 
-mod planted;
+mod canary;
 pub mod records;
 pub mod scenario;
 pub mod stores;
 
-pub use self::planted::Planted;
+pub use self::canary::Canary;

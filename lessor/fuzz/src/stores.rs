@@ -1,5 +1,5 @@
-//! Stores that are given anything. What a damaged one holds was once committed to it, and it goes
-//! on from there; all else it refuses, and leaves as it is. All kinds of stores hold the same.
+//! Corrupt stores and arbitrary transactions. A corrupt store either opens at a committed state and accepts further
+//! commits, or is rejected unchanged. All backends must agree.
 
 use std::fs;
 use std::panic;
@@ -18,26 +18,26 @@ use lessor_sim::env::journal::JournalBackend;
 use redb::StorageBackend as _;
 use redb::backends::InMemoryBackend;
 
-use crate::{Planted, records};
+use crate::{Canary, records};
 
-/// What is wrong with the content of a store.
+/// The changes to a store's bytes.
 #[derive(Arbitrary, Debug)]
-struct Damage {
+struct Corruption {
     /// Whether it was closed, or left open by a crash.
     closed: bool,
-    /// From which byte on it is missing, counted from its end.
+    /// How many bytes are truncated.
     missing: Option<u32>,
     patches: Vec<Patch>,
 }
 
-/// Some bytes are others, from one on that was not zero.
+/// Flips bits, starting at a non-zero byte.
 #[derive(Arbitrary, Debug)]
 struct Patch {
     position: u32,
     xor: Vec<u8>,
 }
 
-/// The content of a store, and all that it ever held, in order.
+/// The bytes of an intact store, and its committed states in order.
 struct Original {
     bytes: Vec<u8>,
     used: Vec<usize>,
@@ -50,23 +50,23 @@ impl Original {
         Self { bytes, used, history }
     }
 
-    fn damaged(&self, damage: &Damage) -> Vec<u8> {
+    fn corrupt(&self, corruption: &Corruption) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
-        for Patch { position, xor } in &damage.patches {
+        for Patch { position, xor } in &corruption.patches {
             let start = self.used[*position as usize % self.used.len()];
             for (byte, other) in bytes[start..].iter_mut().zip(xor) {
                 *byte ^= other;
             }
         }
-        if let Some(missing) = damage.missing {
+        if let Some(missing) = corruption.missing {
             bytes.truncate(bytes.len() - missing as usize % bytes.len());
         }
         bytes
     }
 }
 
-/// Any transactions into every kind of store. A digest of 0 stands for the right one.
-pub(crate) fn same_in_all(transactions: Vec<Transaction>, planted: Planted) {
+/// Commits arbitrary transactions to every backend. A digest of 0 is replaced by the valid one.
+pub(crate) fn compare_backends(transactions: Vec<Transaction>, canary: Canary) {
     let (mut memory, disk) = (MemoryBackend::new(), FaultyDisk::new());
     let mut journal = journal_on(&disk);
     journal.load().expect("the disk is empty");
@@ -74,14 +74,14 @@ pub(crate) fn same_in_all(transactions: Vec<Transaction>, planted: Planted) {
     for mut transaction in transactions {
         let before = memory.clone();
         let committed = memory.commit(transaction.clone()).is_ok();
-        assert!(committed || memory == before, "what is refused changes nothing");
+        assert!(committed || memory == before, "a rejected commit changed the store");
         if transaction.digest == Digest::default() {
             transaction.digest = digest_of(&mut memory).unwrap_or_default();
             memory = before;
             assert_eq!(memory.commit(transaction.clone()).is_ok(), committed);
         }
         assert_eq!(journal.commit(transaction.clone()).is_ok(), committed, "the journal");
-        if planted == Planted::LostWrite {
+        if canary == Canary::LostWrite {
             transaction
                 .changes
                 .retain(|change| !matches!(change, Change::Write(Write::PutItem(..))));
@@ -90,94 +90,94 @@ pub(crate) fn same_in_all(transactions: Vec<Transaction>, planted: Planted) {
     }
     let stored = memory.load().expect("it is in memory");
     let digest = digest_of(&mut memory);
-    let right = digest == Some(stored.digest);
-    judge(redb.load(), right, &stored);
-    // The journal takes what stands at the beginning of the log for empty, and asks for no digest.
-    let right = right || digest.is_some() && stored.applied == LogIndex(0);
+    let valid = digest == Some(stored.digest);
+    check_load(redb.load(), valid, &stored);
+    // The journal treats a state at index 0 as empty, and does not verify its digest.
+    let valid = valid || digest.is_some() && stored.applied == LogIndex(0);
     drop(journal);
-    judge(journal_on(&disk).load(), right, &stored);
-    records::recover(&stored.snapshot, planted);
+    check_load(journal_on(&disk).load(), valid, &stored);
+    records::recover(&stored.snapshot, canary);
 }
 
-/// The digest of what is stored, if it is a state.
+/// The digest of the stored snapshot, if that is consistent.
 fn digest_of(backend: &mut MemoryBackend) -> Option<Digest> {
     let snapshot = backend.load().expect("it is in memory").snapshot;
     let mut lessor = Lessor::new(&Config::default());
     lessor.recover(Instant::ZERO, &snapshot).ok().map(|()| lessor.digest())
 }
 
-fn judge(loaded: Result<Stored, BackendError>, right: bool, stored: &Stored) {
+fn check_load(loaded: Result<Stored, BackendError>, valid: bool, stored: &Stored) {
     match loaded {
         Ok(loaded) => {
-            assert_eq!(&loaded, stored, "stores that were told the same hold the same");
-            assert!(right, "what is wrong is loaded: {stored:?}");
+            assert_eq!(&loaded, stored, "the backends disagree");
+            assert!(valid, "an invalid state was loaded: {stored:?}");
         }
-        Err(error) => assert!(!right, "what is right is refused: {error}"),
+        Err(error) => assert!(!valid, "a valid state was rejected: {error}"),
     }
 }
 
-/// A redb file with damage.
-pub(crate) fn damaged_redb(bytes: &[u8], planted: Planted) {
+/// Opens a corrupt redb file.
+pub(crate) fn corrupt_redb(bytes: &[u8], canary: Canary) {
     static CLOSED: LazyLock<Original> = LazyLock::new(|| redb_file(true));
     static OPEN: LazyLock<Original> = LazyLock::new(|| redb_file(false));
-    let Ok(damage) = Damage::arbitrary(&mut Unstructured::new(bytes)) else { return };
-    let original = if damage.closed { &*CLOSED } else { &*OPEN };
-    let damaged = original.damaged(&damage);
-    // In the file of a crash redb takes the commit before for valid if one bit says so, and has no
-    // checksum of it.
-    let switched = !damage.closed && original.bytes.get(SWITCH) != damaged.get(SWITCH);
+    let Ok(corruption) = Corruption::arbitrary(&mut Unstructured::new(bytes)) else { return };
+    let original = if corruption.closed { &*CLOSED } else { &*OPEN };
+    let corrupt = original.corrupt(&corruption);
+    // After a crash, one bit without a checksum selects the valid commit, so flipping it rolls the file back.
+    let switched =
+        !corruption.closed && original.bytes.get(PRIMARY_SLOT) != corrupt.get(PRIMARY_SLOT);
     let last = original.history.len() - 1;
     let history = &original.history[if switched { 0 } else { last }..];
 
-    let path = file("damaged");
-    fs::write(&path, &damaged).expect("there is a folder for temporary files");
+    let path = file("corrupt");
+    fs::write(&path, &corrupt).expect("the temporary directory is writable");
     match open(&path) {
         Ok(mut backend) => {
-            let stored = accepted(&mut backend, history, planted);
+            let stored = check_accepted(&mut backend, history, canary);
             drop(backend);
             let again = open(&path).and_then(|mut backend| backend.load());
-            reopened(&stored, again, planted);
+            check_reopened(&stored, again, canary);
         }
         Err(error) => {
-            refused(&error);
-            if planted == Planted::TouchedFile {
+            check_rejected(&error);
+            if canary == Canary::TouchedFile {
                 fs::write(&path, b"touched").expect("it was written before");
             }
             let left = fs::read(&path).expect("it was written before");
-            assert!(left == damaged, "a refused file was changed: {error}");
+            assert!(left == corrupt, "a rejected file was modified: {error}");
         }
     }
 }
 
-/// The simulator's journal with damage.
-pub(crate) fn damaged_journal(bytes: &[u8], planted: Planted) {
+/// Opens a corrupt copy of the simulator's journal.
+pub(crate) fn corrupt_journal(bytes: &[u8], canary: Canary) {
     static JOURNAL: LazyLock<Original> = LazyLock::new(journal);
-    let Ok(damage) = Damage::arbitrary(&mut Unstructured::new(bytes)) else { return };
-    let disk = disk_with(&JOURNAL.damaged(&damage));
+    let Ok(corruption) = Corruption::arbitrary(&mut Unstructured::new(bytes)) else { return };
+    let disk = disk_with(&JOURNAL.corrupt(&corruption));
     let mut backend = journal_on(&disk);
     match backend.load() {
         Ok(_) => {
-            // What is broken at its end is torn, as far as a journal can know.
-            let stored = accepted(&mut backend, &JOURNAL.history, planted);
+            // A journal cannot tell a corrupt tail from a torn write.
+            let stored = check_accepted(&mut backend, &JOURNAL.history, canary);
             drop(backend);
-            reopened(&stored, journal_on(&disk).load(), planted);
+            check_reopened(&stored, journal_on(&disk).load(), canary);
         }
-        Err(error) => refused(&error),
+        Err(error) => check_rejected(&error),
     }
 }
 
-/// A journal of any bytes.
-pub(crate) fn any_journal(bytes: &[u8], planted: Planted) {
+/// Opens arbitrary bytes as a journal.
+pub(crate) fn arbitrary_journal(bytes: &[u8], canary: Canary) {
     let disk = disk_with(bytes);
     match journal_on(&disk).load() {
-        Ok(stored) => records::recover(&stored.snapshot, planted),
-        Err(error) => refused(&error),
+        Ok(stored) => records::recover(&stored.snapshot, canary),
+        Err(error) => check_rejected(&error),
     }
 }
 
-/// Lets panics pass that [`RedbBackend::open`] catches: libFuzzer's hook ends the process by every
-/// one. Call it once the hook is there.
-pub fn let_open_catch_panics() {
+/// Hides the panics that [`RedbBackend::open`] catches from libFuzzer's hook, which aborts on any panic. Call it after
+/// that hook is installed.
+pub fn ignore_panics_in_open() {
     let hook = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         if !OPENING.load(Ordering::Relaxed) {
@@ -196,17 +196,17 @@ fn open(path: &PathBuf) -> Result<RedbBackend, BackendError> {
     opened
 }
 
-/// What a damaged store holds, after it has taken one more transaction.
-fn accepted(backend: &mut impl Backend, history: &[Stored], planted: Planted) -> Stored {
+/// Checks that the store holds a committed state, commits once more, and returns the new state.
+fn check_accepted(backend: &mut impl Backend, history: &[Stored], canary: Canary) -> Stored {
     let mut stored = backend.load().expect("it was read before");
-    if planted == Planted::SilentLoss && stored.applied > LogIndex(2) {
+    if canary == Canary::SilentLoss && stored.applied > LogIndex(2) {
         stored = Stored::default();
     }
     let known = history.contains(&stored);
-    assert!(known, "it holds what it never held since {}: {stored:?}", history[0].applied);
+    assert!(known, "not a state committed since {}: {stored:?}", history[0].applied);
     let mut lessor = Lessor::new(&Config::default());
     lessor.recover(Instant::ZERO, &stored.snapshot).expect("it was valid once");
-    let (id, ttl) = (LeaseId::new(99).expect("it is not 0"), Ttl::from_secs(9));
+    let (id, ttl) = (LeaseId::new(99).expect("the ID is not 0"), Ttl::from_secs(9));
     let transaction = transaction(&mut lessor, stored.applied, Command::Grant { id, ttl });
     stored = Stored {
         applied: transaction.applied,
@@ -214,29 +214,29 @@ fn accepted(backend: &mut impl Backend, history: &[Stored], planted: Planted) ->
         id_salt: stored.id_salt,
         snapshot: lessor.snapshot(),
     };
-    backend.commit(transaction).expect("what is accepted can be written to");
+    backend.commit(transaction).expect("an opened store is writable");
     stored
 }
 
-fn reopened(stored: &Stored, again: Result<Stored, BackendError>, planted: Planted) {
-    let mut again = again.expect("what is accepted stays readable");
-    if planted == Planted::LostCommit {
+fn check_reopened(stored: &Stored, again: Result<Stored, BackendError>, canary: Canary) {
+    let mut again = again.expect("an opened store can be reopened");
+    if canary == Canary::LostCommit {
         again = Stored::default();
     }
-    assert_eq!(&again, stored, "what was committed behind the damage is there");
+    assert_eq!(&again, stored, "the commit after the corruption is lost");
 }
 
-fn refused(error: &BackendError) {
+fn check_rejected(error: &BackendError) {
     let text = error.to_string();
-    assert!(text.lines().count() == 1 && text.len() > 20, "no sentence: {text:?}");
+    assert!(text.lines().count() == 1 && text.len() > 20, "malformed message: {text:?}");
     assert!(!matches!(error, BackendError::Other(_) | BackendError::Locked { .. }), "{error:?}");
 }
 
-/// A few leases come, change and go.
+/// Commits a few grants, attaches and other commands, and returns each state.
 fn write_history(backend: &mut impl Backend) -> Vec<Stored> {
     let mut lessor = Lessor::new(&Config::default());
     let mut history = vec![backend.load().expect("it is new")];
-    let ids = [1, 2, i64::MIN, i64::MAX, 3].map(|id| LeaseId::new(id).expect("it is not 0"));
+    let ids = [1, 2, i64::MIN, i64::MAX, 3].map(|id| LeaseId::new(id).expect("the ID is not 0"));
     let grants = ids.map(|id| Command::Grant { id, ttl: Ttl::from_secs(60) });
     let attaches = ids.map(|id| {
         let items = [format!("a/{id}"), format!("b/{id}/{}", "long".repeat(9))];
@@ -249,16 +249,16 @@ fn write_history(backend: &mut impl Backend) -> Vec<Stored> {
         Command::Detach { id: ids[2], items: vec![Item::from(format!("a/{}", ids[2]))] },
     ];
     for command in grants.into_iter().chain(attaches).chain(rest) {
-        let applied = history.last().expect("it has a beginning").applied;
-        backend.commit(transaction(&mut lessor, applied, command)).expect("it follows");
-        history.push(backend.load().expect("it is whole"));
+        let applied = history.last().expect("the history is not empty").applied;
+        backend.commit(transaction(&mut lessor, applied, command)).expect("the index is next");
+        history.push(backend.load().expect("the store is intact"));
     }
     history
 }
 
 /// The transaction of one command, after an index of the log.
 fn transaction(lessor: &mut Lessor, after: LogIndex, command: Command) -> Transaction {
-    lessor.apply(Instant::ZERO, command).expect("it is allowed");
+    lessor.apply(Instant::ZERO, command).expect("the command is valid");
     let mut changes = Vec::new();
     while let Some(effect) = lessor.poll_effect() {
         match effect {
@@ -276,14 +276,14 @@ fn transaction(lessor: &mut Lessor, after: LogIndex, command: Command) -> Transa
 
 fn redb_file(closed: bool) -> Original {
     let path = file("original");
-    let _not_there = fs::remove_file(&path);
-    let mut backend = RedbBackend::open(&path).expect("there is a folder for temporary files");
+    let _absent = fs::remove_file(&path);
+    let mut backend = RedbBackend::open(&path).expect("the temporary directory is writable");
     let history = write_history(&mut backend);
     if closed {
         drop(backend);
         return Original::new(fs::read(&path).expect("it is closed"), history);
     }
-    // What a process has written when it is killed.
+    // Reading the file while it is open gives the bytes that a kill would leave.
     let bytes = fs::read(&path).expect("locks are advisory");
     Original::new(bytes, history)
 }
@@ -292,15 +292,15 @@ fn journal() -> Original {
     let disk = FaultyDisk::new();
     let history = write_history(&mut journal_on(&disk));
     let mut bytes = disk.platter();
-    // Some zeros at the end are kept, they mean something.
+    // Trailing zeros are significant, so some are kept.
     let end = bytes.iter().rposition(|byte| *byte != 0).expect("it is not empty");
     bytes.truncate(end + 40);
     Original::new(bytes, history)
 }
 
-/// The journal on a disk that nobody has open.
+/// Opens the journal of an unused disk.
 fn journal_on(disk: &FaultyDisk) -> JournalBackend {
-    JournalBackend::new(disk.mount()).expect("nobody has it open")
+    JournalBackend::new(disk.mount()).expect("the disk is not in use")
 }
 
 fn disk_with(bytes: &[u8]) -> FaultyDisk {
@@ -312,11 +312,11 @@ fn disk_with(bytes: &[u8]) -> FaultyDisk {
     disk
 }
 
-/// A file of this process.
+/// A temporary path that is unique to this process.
 #[expect(clippy::disallowed_methods, reason = "several processes may fuzz at once")]
 fn file(name: &str) -> PathBuf {
     std::env::temp_dir().join(format!("lessor-fuzz-{}-{name}", std::process::id()))
 }
 
 /// The byte of a redb file that says which of its two commits is valid.
-const SWITCH: usize = 9;
+const PRIMARY_SLOT: usize = 9;

@@ -1,4 +1,4 @@
-//! Instructions and cache lines per operation, as they were counted or as the baseline says, and how the two differ.
+//! Instructions and cache lines per operation, and their comparison with the baseline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,12 +6,12 @@ use std::fmt;
 /// By path and by the number of leases: instructions per operation, and cache lines if the path ends with [`LINES`].
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Figures {
-    /// What was counted: the compiler and the machine, in words.
+    /// The compiler version and the platform.
     pub(crate) build: String,
     pub(crate) rows: BTreeMap<String, BTreeMap<u64, f64>>,
 }
 
-/// What is not as the baseline says.
+/// A count that differs from the baseline.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Difference {
     pub(crate) path: String,
@@ -21,18 +21,18 @@ pub(crate) struct Difference {
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Kind {
-    Dearer {
+    Increased {
         from: f64,
         to: f64,
     },
-    Cheaper {
+    Decreased {
         from: f64,
         to: f64,
     },
-    /// It was counted, and the baseline has nothing of it.
+    /// Counted, but not in the baseline.
     New,
-    /// The baseline has it, and it was not counted.
-    Gone,
+    /// In the baseline, but not counted.
+    Missing,
 }
 
 impl Figures {
@@ -44,7 +44,7 @@ impl Figures {
     ///
     /// # Errors
     ///
-    /// The line that is wrong, and what it should be.
+    /// The number of a malformed line, and its expected form.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (build, table) = text.split_once('\n').unwrap_or_default();
         let mut lines = table.lines();
@@ -79,15 +79,15 @@ impl Figures {
             let from = self.rows.get(path).and_then(|row| row.get(&leases)).copied();
             let kind = match from {
                 None => Kind::New,
-                Some(from) if (to - from).abs() <= (from * TOLERANCE).max(LEAST) => continue,
-                Some(from) if to > from => Kind::Dearer { from, to },
-                Some(from) => Kind::Cheaper { from, to },
+                Some(from) if (to - from).abs() <= (from * TOLERANCE).max(NOISE_FLOOR) => continue,
+                Some(from) if to > from => Kind::Increased { from, to },
+                Some(from) => Kind::Decreased { from, to },
             };
             differences.push(Difference { path: path.to_owned(), leases, kind });
         }
         for (path, leases, _) in self.each() {
             if found.rows.get(path).is_none_or(|row| !row.contains_key(&leases)) {
-                differences.push(Difference { path: path.to_owned(), leases, kind: Kind::Gone });
+                differences.push(Difference { path: path.to_owned(), leases, kind: Kind::Missing });
             }
         }
         differences
@@ -126,26 +126,25 @@ impl fmt::Display for Difference {
         write!(f, "{} with {} leases: ", self.path, self.leases)?;
         let unit = if self.path.ends_with(LINES) { "cache lines" } else { "instructions" };
         match self.kind {
-            Kind::Dearer { from, to } | Kind::Cheaper { from, to } => {
+            Kind::Increased { from, to } | Kind::Decreased { from, to } => {
                 let percent = 100.0 * (to - from).abs() / from;
-                let change = if to > from { "dearer" } else { "cheaper" };
+                let change = if to > from { "more" } else { "less" };
                 write!(f, "{percent:.1} % {change}, {from:.1} {unit} before and {to:.1} now")
             }
             Kind::New => write!(f, "not in the baseline"),
-            Kind::Gone => write!(f, "in the baseline, but nobody counted it"),
+            Kind::Missing => write!(f, "in the baseline, but not counted"),
         }
     }
 }
 
-/// How much dearer or cheaper an operation may become before somebody has to say so. What is cheaper
-/// counts as well: a baseline above the code would let the next change eat up the gain unseen.
+/// The relative change that needs a new baseline. A decrease counts too, because it could hide a later regression.
 pub(crate) const TOLERANCE: f64 = 0.1;
 
-/// What is less than this is noise.
-const LEAST: f64 = 0.2;
-/// In place of what is not counted.
+/// Absolute changes up to this are noise.
+const NOISE_FLOOR: f64 = 0.2;
+/// The placeholder for a missing count.
 const NONE: &str = "-";
-/// How the rows end that have the cache lines of a path.
+/// The suffix of the rows that count cache lines.
 pub(crate) const LINES: &str = "-lines";
 
 #[cfg(test)]
@@ -153,36 +152,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn eleven_per_cent_are_seen_and_nine_are_not() {
+    fn tolerance_is_ten_per_cent() {
         assert_eq!(kinds(&[("renew", 100.0)], &[("renew", 109.0)]), []);
         assert_eq!(kinds(&[("renew", 100.0)], &[("renew", 91.0)]), []);
-        let dearer = Kind::Dearer { from: 100.0, to: 111.0 };
-        assert_eq!(kinds(&[("renew", 100.0)], &[("renew", 111.0)]), [dearer]);
-        let cheaper = Kind::Cheaper { from: 100.0, to: 89.0 };
-        assert_eq!(kinds(&[("renew", 100.0)], &[("renew", 89.0)]), [cheaper]);
+        let increased = Kind::Increased { from: 100.0, to: 111.0 };
+        assert_eq!(kinds(&[("renew", 100.0)], &[("renew", 111.0)]), [increased]);
+        let decreased = Kind::Decreased { from: 100.0, to: 89.0 };
+        assert_eq!(kinds(&[("renew", 100.0)], &[("renew", 89.0)]), [decreased]);
     }
 
     #[test]
-    fn a_path_that_is_new_or_gone_is_seen() {
+    fn new_and_missing_paths_differ() {
         assert_eq!(kinds(&[("renew", 1.0)], &[("renew", 1.0), ("grant", 1.0)]), [Kind::New]);
-        assert_eq!(kinds(&[("renew", 1.0), ("grant", 1.0)], &[("renew", 1.0)]), [Kind::Gone]);
-        assert_eq!(kinds(&[("renew", 1.0)], &[]), [Kind::Gone]);
+        assert_eq!(kinds(&[("renew", 1.0), ("grant", 1.0)], &[("renew", 1.0)]), [Kind::Missing]);
+        assert_eq!(kinds(&[("renew", 1.0)], &[]), [Kind::Missing]);
     }
 
     #[test]
-    fn a_number_of_leases_is_compared_with_its_own() {
+    fn sizes_are_compared_separately() {
         let (mut baseline, mut found) = (Figures::default(), Figures::default());
         for (leases, from, to) in [(1_000, 100.0, 100.0), (100_000, 200.0, 300.0)] {
             baseline.add("renew", leases, from);
             found.add("renew", leases, to);
         }
-        let kind = Kind::Dearer { from: 200.0, to: 300.0 };
+        let kind = Kind::Increased { from: 200.0, to: 300.0 };
         let difference = Difference { path: "renew".to_owned(), leases: 100_000, kind };
         assert_eq!(baseline.differences(&found), [difference]);
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn text_round_trips() {
         let mut figures = figures(&[("grant", 868.4), ("renew", 300.5)]);
         figures.add("renew-lines", 100_000, 2.5);
         figures.build = "rustc 1.95.0, x86_64".to_owned();
@@ -190,11 +189,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_damaged_is_refused() {
+    fn malformed_lines_are_rejected() {
         let text = figures(&[("renew", 300.5)]).to_string();
-        for (whole, damaged) in [("leases", "sizes"), ("300.5", "30o.5"), ("300.5", "300.5 1.0")] {
-            let damaged = text.replace(whole, damaged);
-            assert!(Figures::parse(&damaged).is_err(), "{damaged}");
+        for (valid, malformed) in [("leases", "sizes"), ("300.5", "30o.5"), ("300.5", "300.5 1.0")]
+        {
+            let malformed = text.replace(valid, malformed);
+            assert!(Figures::parse(&malformed).is_err(), "{malformed}");
         }
     }
 

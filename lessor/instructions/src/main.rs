@@ -1,7 +1,7 @@
-//! Counts the instructions of each hot path of the core, and the cache lines that it waits for, and fails if one is not
-//! what the baseline says.
+//! Counts the instructions of each hot path of the core, and its cache misses, and fails if a count differs from the
+//! baseline.
 //!
-//! `cargo instructions`, docs/BENCHMARKS.md. valgrind runs this very program, once for each number of leases,
+//! `cargo instructions`, docs/BENCHMARKS.md. valgrind runs this program, once for each number of leases,
 //! and writes a profile whenever [`measured`] returns; nothing outside of that function is counted.
 
 use std::collections::BTreeMap;
@@ -19,12 +19,12 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match arguments[..] {
-        [] => guard(),
+        [] => check(),
         ["--bless"] => bless(),
         ["measure", leases] => measure(leases, None, false),
         ["measure", leases, "slow-renew"] => measure(leases, None, true),
         ["measure", leases, path] => measure(leases, Some(path), false),
-        _ => Err(format!("{arguments:?} is not understood; say nothing, or --bless")),
+        _ => Err(format!("unknown arguments {arguments:?}; the only option is --bless")),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -35,8 +35,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Compares what is counted with the baseline, after it has seen that a slower renew would be found.
-fn guard() -> Result<(), String> {
+/// Runs the canary, and compares the counts with the baseline.
+fn check() -> Result<(), String> {
     let text = fs::read_to_string(BASELINE).map_err(|error| format!("{BASELINE}: {error}"))?;
     let baseline = Figures::parse(&text).map_err(|what| format!("{BASELINE}: {what}"))?;
     let found = count_all()?;
@@ -56,24 +56,24 @@ fn guard() -> Result<(), String> {
         format!(" (the baseline is of {}, and this is {})", baseline.build, found.build)
     };
     Err(format!(
-        "{} of these are not within {:.0} % of the baseline{compiler}; if that is meant, \
-        `cargo instructions --bless` takes them, and the commit says why",
+        "{} of these are not within {:.0} % of the baseline{compiler}; if that is intended, \
+        `cargo instructions --bless` accepts them; say why in the commit",
         differences.len(),
         100.0 * TOLERANCE,
     ))
 }
 
-/// A renew that looks its lease up twice must be found dearer, and nothing else.
+/// A renew that looks its lease up twice must be the only reported difference.
 fn canary(found: &Figures) -> Result<(), String> {
     let mut before = found.clone();
     for row in before.rows.values_mut() {
         row.retain(|leases, _| *leases == SIZES[0]);
     }
     let mut slow = Figures::default();
-    Counting::start(SIZES[0], What::SlowRenew)?.finish(&mut slow)?;
+    Run::start(SIZES[0], Metric::SlowRenew)?.finish(&mut slow)?;
     let differences = before.differences(&slow);
     match &differences[..] {
-        [one] if one.path == "renew" && matches!(one.kind, Kind::Dearer { .. }) => {
+        [one] if one.path == "renew" && matches!(one.kind, Kind::Increased { .. }) => {
             println!("canary, a renew that looks its lease up twice: {one}");
             Ok(())
         }
@@ -90,12 +90,11 @@ fn bless() -> Result<(), String> {
 
 fn count_all() -> Result<Figures, String> {
     let mut figures = Figures { build: build()?, ..Figures::default() };
-    let paths = SIZES.into_iter().map(|leases| (leases, What::Instructions));
-    let all = paths.chain([(LEASES_FOR_LINES, What::Lines)]);
-    let counting: Result<Vec<_>, _> =
-        all.map(|(leases, what)| Counting::start(leases, what)).collect();
-    for counting in counting? {
-        counting.finish(&mut figures)?;
+    let paths = SIZES.into_iter().map(|leases| (leases, Metric::Instructions));
+    let all = paths.chain([(LEASES_FOR_LINES, Metric::Lines)]);
+    let runs: Result<Vec<_>, _> = all.map(|(leases, metric)| Run::start(leases, metric)).collect();
+    for run in runs? {
+        run.finish(&mut figures)?;
     }
     Ok(figures)
 }
@@ -112,47 +111,48 @@ fn build() -> Result<String, String> {
     Ok(format!("{rustc}, {}-{}", std::env::consts::ARCH, std::env::consts::OS))
 }
 
-/// What is counted.
+/// The metric of a run.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum What {
+enum Metric {
     Instructions,
-    /// Those of a renew that looks its lease up twice.
+    /// Instructions, with the canary.
     SlowRenew,
-    /// The cache lines that come from memory, which takes three times as long.
+    /// Last-level cache misses. Simulating the caches takes three times as long.
     Lines,
 }
 
-/// This program, as valgrind runs it.
-struct Counting {
+/// A run of this program under valgrind.
+struct Run {
     leases: u64,
-    what: What,
+    metric: Metric,
     valgrind: Child,
     profiles: PathBuf,
 }
 
-impl Counting {
-    fn start(leases: u64, what: What) -> Result<Self, String> {
+impl Run {
+    fn start(leases: u64, metric: Metric) -> Result<Self, String> {
         let program = std::env::current_exe().map_err(|error| format!("no program: {error}"))?;
-        let folder = program.with_file_name(format!("instructions-{what:?}-{leases}"));
-        // A profile of another run must not be taken for one of this.
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let profiles = folder.join("profile");
+        let directory = program.with_file_name(format!("instructions-{metric:?}-{leases}"));
+        // A stale profile must not be read as part of this run.
+        let _ = fs::remove_dir_all(&directory);
+        fs::create_dir_all(&directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
+        let profiles = directory.join("profile");
         let valgrind = Command::new("valgrind")
             .args(["--tool=callgrind", "--quiet"])
-            .args(CACHES.iter().filter(|_| what == What::Lines))
+            .args(CACHES.iter().filter(|_| metric == Metric::Lines))
             .args([format!("--toggle-collect={MEASURED}"), format!("--dump-after={MEASURED}")])
             .arg(format!("--callgrind-out-file={}", profiles.display()))
             .arg(&program)
             .args(["measure", &leases.to_string()])
-            .args((what == What::SlowRenew).then_some("slow-renew"))
-            .env("GLIBC_TUNABLES", SAME_ON_EVERY_PROCESSOR)
+            .args((metric == Metric::SlowRenew).then_some("slow-renew"))
+            .env("GLIBC_TUNABLES", PORTABLE_MEMCPY)
             .stdout(Stdio::piped())
-            // It says which caches this machine has, which are not those that count.
+            // Valgrind reports the host's caches, which are not the simulated ones.
             .stderr(Stdio::piped())
             .spawn()
             .map_err(|error| format!("valgrind: {error}; run: apt-get install valgrind"))?;
-        Ok(Self { leases, what, valgrind, profiles })
+        Ok(Self { leases, metric, valgrind, profiles })
     }
 
     /// The n-th profile is that of the n-th path that the program names.
@@ -167,7 +167,7 @@ impl Counting {
             let operations: f64 = operations.parse().map_err(|_| "operations are a number")?;
             let totals = totals(&self.profiles.with_extension(number.to_string()))?;
             let count = |event| totals.get(event).copied().unwrap_or_default() / operations;
-            if self.what == What::Lines {
+            if self.metric == Metric::Lines {
                 let lines = count("DLmr") + count("DLmw");
                 figures.add(&format!("{path}{LINES}"), self.leases, lines);
             } else {
@@ -178,7 +178,7 @@ impl Counting {
     }
 }
 
-/// What a profile has counted, by the event. Zeros at the end may be missing.
+/// A profile's totals by event. Zeros at the end may be missing.
 fn totals(profile: &Path) -> Result<BTreeMap<String, f64>, String> {
     let text =
         fs::read_to_string(profile).map_err(|error| format!("{}: {error}", profile.display()))?;
@@ -195,7 +195,7 @@ fn totals(profile: &Path) -> Result<BTreeMap<String, f64>, String> {
         .collect()
 }
 
-/// Does all paths, or the one of that name, and names each after it was done.
+/// Runs all paths, and counts them all or `only` one. Prints the name of each counted path.
 fn measure(leases: &str, only: Option<&str>, slow_renew: bool) -> Result<(), String> {
     let leases = leases.parse().map_err(|_| format!("{leases} is no number of leases"))?;
     paths::run(leases, slow_renew, &mut Named { only });
@@ -217,7 +217,7 @@ impl Count for Named<'_> {
     }
 }
 
-/// What is counted. Valgrind sees it begin and end, so it must not be inlined, nor end in a jump.
+/// The counted region. Valgrind needs its entry and return, so it must not be inlined or end in a tail call.
 #[inline(never)]
 fn measured(work: &mut dyn FnMut()) {
     work();
@@ -227,12 +227,12 @@ fn measured(work: &mut dyn FnMut()) {
 const MEASURED: &str = "lessor_instructions::measured";
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/baseline.txt");
 const SIZES: [u64; 3] = [1_000, 100_000, 1_000_000];
-/// More than the caches below have room for.
+/// More than fit in the simulated caches.
 const LEASES_FOR_LINES: u64 = SIZES[1];
-/// Those of a core that nobody else uses, of usual sizes: bytes, ways, and bytes of a line.
+/// Typical caches of one core: size, associativity and line size.
 const CACHES: [&str; 4] =
     ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=2097152,16,64"];
-/// glibc copies memory in the way that is best for the processor. This is the way that each of them has.
-const SAME_ON_EVERY_PROCESSOR: &str = "\
+/// glibc picks a `memcpy` for the processor. This selects the one that every x86-64 processor has.
+const PORTABLE_MEMCPY: &str = "\
     glibc.cpu.hwcaps=-AVX2,-AVX2_Usable,-AVX512F,-AVX512VL,-AVX_Fast_Unaligned_Load,-ERMS,-SSSE3:\
     glibc.cpu.x86_non_temporal_threshold=0xc0000000";

@@ -1,7 +1,7 @@
-//! The hot paths of the core, each with the effects drained as a host would, on so many leases.
+//! The hot paths of the core, each with the effects drained as a host would.
 //!
-//! What is counted is what happens within [`Count::measure`]; making the leases is not. All is a function
-//! of the number of leases: two runs of one build have the same count.
+//! Only the work within [`Count::measure`] is counted, not the set-up. It depends on the number of leases alone, so two
+//! runs of one build give the same counts.
 
 use std::hint::black_box;
 use std::num::NonZeroU32;
@@ -12,24 +12,24 @@ use lessor::{
     Command, Config, Effect, Instant, Item, LeaseId, LeaseRecord, Lessor, Snapshot, Ticket, Ttl,
 };
 
-/// Whoever counts the instructions of a path.
+/// Counts the instructions of a path.
 pub(crate) trait Count {
-    /// Does the work once, which is so many operations.
+    /// Runs `work` once, which performs `operations` operations.
     fn measure(&mut self, path: &'static str, operations: u64, work: &mut dyn FnMut());
 }
 
-/// All paths with so many leases; for the guard's canary with a renew that looks its lease up twice.
+/// Runs all paths. `slow_renew` injects the canary, a renew that looks its lease up twice.
 pub(crate) fn run(leases: u64, slow_renew: bool, count: &mut dyn Count) {
     from_grant_to_revoke(leases, slow_renew, count);
     checkpoint(leases, count);
     let mut lessor = from_recover_to_demote(leases, count);
-    // The last, because the boxes that it leaves behind make the allocator search in what would follow.
+    // Items come last, because they fragment the heap, which would add to the counts of later paths.
     attach_and_detach(&mut lessor, leases, count);
     one_more_item(&mut lessor, count);
     revoke_with_items(&mut lessor, count);
 }
 
-/// A primary from its first lease to none, with deadlines that a renew has moved, and that all come at once.
+/// Grants and renews all leases, expires them at once, and revokes them.
 fn from_grant_to_revoke(leases: u64, slow_renew: bool, count: &mut dyn Count) {
     let mut lessor = Lessor::new(&any_rate());
     lessor.promote(NOW, Duration::ZERO);
@@ -101,8 +101,7 @@ fn checkpoint(leases: u64, count: &mut dyn Count) {
     assert!(done == leases, "{done} of {leases} leases had a checkpoint");
 }
 
-/// A new primary, whose leases are due in the order of their ttls; and another one with so many that are
-/// due at once that they are spread.
+/// Recovery, demotion, and promotion with and without a pile-up.
 fn from_recover_to_demote(leases: u64, count: &mut dyn Count) -> Lessor {
     let snapshot = snapshot_of(leases, |number| Ttl::from_millis(60_000 + 2 * number));
     let mut lessor = Lessor::new(&Config::default());
@@ -116,7 +115,7 @@ fn from_recover_to_demote(leases: u64, count: &mut dyn Count) -> Lessor {
     lessor
 }
 
-/// An item for each lease, or for each of many of them, attached and then detached in no order.
+/// Attaches and detaches one item per lease, for up to [`MANY`] leases in shuffled order.
 fn attach_and_detach(lessor: &mut Lessor, leases: u64, count: &mut dyn Count) {
     let commands = |make: fn(LeaseId, Vec<Item>) -> Command| {
         let command = |id: LeaseId| make(id, vec![Item::new(id.get().to_be_bytes())]);
@@ -132,7 +131,7 @@ fn attach_and_detach(lessor: &mut Lessor, leases: u64, count: &mut dyn Count) {
     });
 }
 
-/// Items that a few leases get and lose again, beside as many as they keep.
+/// Attaches and detaches an item on leases that already have 1, 10 or 1,000.
 fn one_more_item(lessor: &mut Lessor, count: &mut dyn Count) {
     let paths = [("attach-beside-1", 1), ("attach-beside-10", 10), ("attach-beside-1000", 1_000)];
     for (path, kept) in paths {
@@ -153,7 +152,7 @@ fn one_more_item(lessor: &mut Lessor, count: &mut dyn Count) {
     }
 }
 
-/// The end of a lease with very many items, for each of them.
+/// Revokes a lease with many items. The count is per item.
 fn revoke_with_items(lessor: &mut Lessor, count: &mut dyn Count) {
     let (id, many) = (id(0), MANY as u64);
     apply(lessor, NOW, Command::Attach { id, items: items_of(id, 0..many) });
@@ -186,19 +185,19 @@ fn snapshot_of(leases: u64, ttl: impl Fn(u64) -> Ttl) -> Snapshot {
     Snapshot { leases: (0..leases).map(record).collect(), items: Vec::new() }
 }
 
-/// The ids of all leases, in another order than that of their grants.
+/// The ids of all leases, shuffled.
 fn in_no_order(leases: u64) -> Vec<LeaseId> {
     (0..leases).map(|number| id(number * 7_368_787 % leases)).collect()
 }
 
-/// Ids that differ in any of their bits; none is 0.
+/// A non-zero ID that is spread over 63 bits.
 fn id(number: u64) -> LeaseId {
     let id = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1 << 63;
     LeaseId::new(id.cast_signed()).expect("its highest bit is set")
 }
 
 const FEW: u64 = 1_000;
-/// Items are dear to emulate, and their path is long enough with so many.
+/// Item operations are slow under valgrind, so their number is capped.
 const MANY: usize = 100_000;
 const NOW: Instant = Instant::from_secs(1);
 const TTL: Ttl = Ttl::from_secs(60);

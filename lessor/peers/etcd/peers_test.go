@@ -1,5 +1,5 @@
-// The Go side of `lessor/peers`: what src/bin/times.rs and src/bin/memory.rs do to each Rust peer, done to
-// etcd's lessor, with the same ids, ttls, order and sizes. It is copied into a copy of etcd's package `lease`,
+// The Go side of `lessor/peers`: the workloads of src/bin/times.rs and src/bin/memory.rs on
+// etcd's lessor, with the same IDs, TTLs, order and sizes. It is copied into a copy of etcd's package `lease`,
 // whose clock cannot be set from outside: here all deadlines are moved instead.
 //
 // Each sample is one line: operation, leases, peer and value, with tabs between them.
@@ -34,7 +34,7 @@ func TestPeers(t *testing.T) {
 		peers           []peer
 	}{
 		{100000, 7, []peer{withAscendingIDs, withoutStore}},
-		// A grant takes so long with the same ids that fewer must do.
+		// Grants with random IDs are slow, so there are fewer samples.
 		{100000, 3, []peer{withSameIDs}},
 		{1000000, 3, []peer{withoutStore}},
 		// Nearly all of this is bbolt's.
@@ -42,7 +42,7 @@ func TestPeers(t *testing.T) {
 	} {
 		for sample := 0; sample < run.samples; sample++ {
 			for _, peer := range run.peers {
-				life(t, report, run.leases, peer)
+				lifecycle(t, report, run.leases, peer)
 				expire(t, report, run.leases, peer)
 				if !peer.bolt {
 					promote(report, "promote-piled", run.leases, peer, func(int) int64 { return piledTTL })
@@ -61,9 +61,9 @@ type peer struct {
 }
 
 var (
-	// What all others are measured with.
+	// The IDs of the Rust peers.
 	withSameIDs = peer{"etcd, same ids", sameID, true}
-	// etcd's server makes ids that ascend, which its store takes far faster.
+	// etcd's server picks ascending IDs, which its store inserts much faster.
 	withAscendingIDs = peer{"etcd", ascendingID, true}
 	// The lessor alone.
 	withoutStore = peer{"etcd, no store", sameID, false}
@@ -71,8 +71,8 @@ var (
 
 type reporter func(operation string, leases int, peer peer, value float64)
 
-// Grants, renews and revokes all of so many leases.
-func life(t *testing.T, report reporter, leases int, peer peer) {
+// Grants, renews and revokes all leases.
+func lifecycle(t *testing.T, report reporter, leases int, peer peer) {
 	le, closeStore := start(peer)
 	defer closeStore()
 	le.Promote(0)
@@ -95,8 +95,8 @@ func life(t *testing.T, report reporter, leases int, peer peer) {
 	}))
 }
 
-// All leases have expired at once: they are found by batches and revoked. The entries that the retry leaves in
-// the heap come up when it is over, and are dropped; that is timed too, and reported beside it.
+// Revokes leases that have all expired, in batches. Their retry entries stay in the heap until they are due.
+// Discarding those is included, and also reported separately.
 func expire(t *testing.T, report reporter, leases int, peer peer) {
 	le, closeStore := start(peer)
 	defer closeStore()
@@ -115,13 +115,13 @@ func expire(t *testing.T, report reporter, leases int, peer peer) {
 		}
 	})
 	moveClock(le, time.Hour)
-	leftOver := perLease(leases, func() {
+	cleanup := perLease(leases, func() {
 		if found := le.findExpiredLeases(leases); len(found) != 0 {
 			t.Fatalf("%d leases have expired twice", len(found))
 		}
 	})
-	report("expire", leases, peer, taken+leftOver)
-	report("expire-left-over", leases, peer, leftOver)
+	report("expire", leases, peer, taken+cleanup)
+	report("expire-retry-entries", leases, peer, cleanup)
 }
 
 // A promotion touches no store.
@@ -133,7 +133,7 @@ func promote(report reporter, operation string, leases int, peer peer, ttl func(
 	report(operation, leases, peer, perLease(leases, func() { le.Promote(time.Second) }))
 }
 
-// What is left on the heap after a collection, without a store, whose memory is not the lessor's.
+// The live heap after a collection. There is no store, since its memory is not the lessor's.
 func memory(report reporter) {
 	const leases = 1000000
 	for _, kind := range []struct {
@@ -173,7 +173,7 @@ func heapInUse() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-// The nanoseconds that some work takes for each lease.
+// Times the work, in nanoseconds per lease.
 func perLease(leases int, work func()) float64 {
 	runtime.GC()
 	begin := time.Now()
@@ -189,7 +189,7 @@ func grantAll(le *lessor, leases int, peer peer, ttl func(int) int64) {
 	}
 }
 
-// Moves all deadlines as if so much time had passed. Their order stays, so the heap remains one.
+// Moves all deadlines as if time had passed. Their order is unchanged, so the heap stays valid.
 func moveClock(le *lessor, passed time.Duration) {
 	for _, item := range le.leaseExpiredNotifier.queue {
 		item.time -= int64(passed)
@@ -199,7 +199,7 @@ func moveClock(le *lessor, passed time.Duration) {
 	}
 }
 
-// A lessor that is not primary yet, and whose loop has ended, so that nothing is done but what is timed.
+// A lessor that is not primary yet, and whose loop has ended, so that no background work is timed.
 func start(peer peer) (*lessor, func()) {
 	var b backend.Backend = nothing{}
 	closeStore := func() {}
@@ -221,7 +221,7 @@ func start(peer peer) (*lessor, func()) {
 	return le, closeStore
 }
 
-// A store that keeps nothing, to tell the lessor's own time from bbolt's. What it lacks is never called.
+// A no-op store, which separates the lessor's time from bbolt's. Its other methods are never called.
 type nothing struct{ backend.Backend }
 
 func (nothing) BatchTx() backend.BatchTx { return nothingTx{} }

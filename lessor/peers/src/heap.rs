@@ -1,7 +1,7 @@
-//! A binary heap with lazy deletion: a renew pushes its new deadline, and the old one is dropped when it comes
-//! up, or when the old ones are more than the leases.
+//! A binary heap with lazy deletion: a renew pushes its new deadline, and the old one is dropped when it is
+//! due, or when stale deadlines outnumber the leases.
 //!
-//! It has no role, no retry, no items, no checkpoints, no digest and no writes to hand out.
+//! It has no role, no retry, no items, no checkpoints, no digest and no store records.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,12 +28,12 @@ impl Peer for Heap {
 
     fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {
         let expiry = now.saturating_add(ttl.as_duration());
-        assert!(self.leases.insert(id, (ttl, expiry)).is_none(), "no other has this id");
+        assert!(self.leases.insert(id, (ttl, expiry)).is_none(), "the ID is unused");
         self.deadlines.push(Reverse((expiry, id)));
     }
 
     fn renew(&mut self, now: Instant, id: LeaseId) {
-        let (ttl, expiry) = self.leases.get_mut(&id).expect("it is there");
+        let (ttl, expiry) = self.leases.get_mut(&id).expect("the lease exists");
         *expiry = now.saturating_add(ttl.as_duration());
         self.deadlines.push(Reverse((*expiry, id)));
         black_box(*ttl);
@@ -41,7 +41,7 @@ impl Peer for Heap {
     }
 
     fn revoke(&mut self, _: Instant, id: LeaseId) {
-        self.leases.remove(&id).expect("it is there");
+        self.leases.remove(&id).expect("the lease exists");
         self.compact();
     }
 }

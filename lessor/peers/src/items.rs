@@ -1,7 +1,7 @@
-//! Peers whose leases have items, which go with them: the plain map from an item to its lease, and the list of items of
-//! each lease. A revoke says which items are to be deleted, as ours does.
+//! Peers with items. The heap gets a map from each item to its lease, and a list of items per lease. Like lessor, it
+//! yields the items to delete on a revoke.
 //!
-//! They check no items of a claim, keep no digest, and hand out no writes.
+//! It checks no claims, keeps no digest, and emits no store records.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use lessor::{Command, Instant, Item, LeaseId, Ttl};
 use crate::{Heap, Ours, Peer};
 
 /// A peer that keeps items.
-pub trait Holds: Peer {
-    /// How it is handed an item.
+pub trait WithItems: Peer {
+    /// Its type of item.
     type Item: for<'a> From<&'a str>;
 
-    /// Gives a lease that is there items that no lease has.
+    /// Attaches new items to an existing lease.
     fn attach(&mut self, now: Instant, id: LeaseId, items: Vec<Self::Item>);
 }
 
-impl Holds for Ours {
+impl WithItems for Ours {
     type Item = Item;
 
     fn attach(&mut self, now: Instant, id: LeaseId, items: Vec<Item>) {
-        self.lessor.apply(now, Command::Attach { id, items }).expect("it is there");
+        self.lessor.apply(now, Command::Attach { id, items }).expect("the lease exists");
         self.drain();
     }
 }
@@ -64,7 +64,7 @@ impl Peer for HeapWithItems {
     }
 }
 
-impl Holds for HeapWithItems {
+impl WithItems for HeapWithItems {
     type Item = Key;
 
     fn attach(&mut self, _: Instant, id: LeaseId, items: Vec<Key>) {
@@ -81,7 +81,7 @@ mod tests {
     use crate::{START, id, piled_ttl};
 
     #[test]
-    fn items_go_with_their_lease() {
+    fn revoke_removes_items() {
         let mut peer = HeapWithItems::new();
         (0..2).for_each(|number| peer.grant(START, id(number), piled_ttl(number)));
         peer.attach(START, id(0), vec!["a".into(), "b".into()]);

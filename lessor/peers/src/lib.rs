@@ -1,9 +1,8 @@
-//! The lessor and its Rust peers, each behind the same few calls.
+//! The lessor and a plain heap, behind common traits.
 //!
-//! A peer keeps no more than its calls need: what of a lease engine it lacks is said in its file. Ids, ttls and
-//! the order are the same for all, and for etcd in `etcd/peers_test.go`.
+//! IDs, TTLs and the order of calls are the same for both, and for etcd in `etcd/peers_test.go`.
 //!
-//! Every peer that hashes uses foldhash, since lessor has a fast keyed hash too. No contestant preallocates.
+//! The heap uses foldhash, since lessor has a fast keyed hash too. No peer preallocates.
 
 use std::time::Duration;
 
@@ -15,52 +14,52 @@ mod ours;
 pub mod samples;
 
 pub use heap::Heap;
-pub use items::{HeapWithItems, Holds};
+pub use items::{HeapWithItems, WithItems};
 pub use ours::Ours;
 
-/// Something that keeps leases.
+/// A lease table under comparison.
 pub trait Peer: Sized {
     /// Its column of the table.
     const NAME: &str;
 
-    /// One without leases, which lets those expire that it is given.
+    /// An empty primary.
     fn new() -> Self;
 
-    /// Adds a lease whose id is not there.
+    /// Adds a lease with an unused ID.
     fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl);
 
-    /// Lets a lease that is there expire its ttl from now.
+    /// Restarts the TTL of an existing lease.
     fn renew(&mut self, now: Instant, id: LeaseId);
 
-    /// Removes a lease that is there.
+    /// Removes an existing lease.
     fn revoke(&mut self, now: Instant, id: LeaseId);
 }
 
-/// A peer whose clock is handed in.
+/// A peer that expires leases on the caller's clock.
 pub trait Clocked: Peer {
-    /// One without leases, which gives none a deadline before it is promoted, if it knows of that.
+    /// An empty follower. A peer without roles returns a primary.
     #[must_use]
     fn follower() -> Self {
         Self::new()
     }
 
-    /// Finds at most [`BATCH`] leases that have expired, revokes each, and says how many they were.
+    /// Revokes at most [`BATCH`] expired leases, and returns their number.
     fn expire(&mut self, now: Instant) -> usize;
 
-    /// Gives every lease a new deadline: its ttl and a second from now.
+    /// Gives every lease a new deadline: its TTL plus one second from now.
     fn promote(&mut self, now: Instant);
 }
 
-/// Grants so many leases.
+/// Grants the leases numbered `0..leases`.
 pub fn grant_all(peer: &mut impl Peer, leases: u64, ttl: impl Fn(u64) -> Ttl) {
     for number in 0..leases {
         peer.grant(at(number), id(number), ttl(number));
     }
 }
 
-/// So many items for each of so many leases, in an order that the caches cannot foresee.
+/// `each` items per lease, in shuffled order.
 #[must_use]
-pub fn items_for<P: Holds>(leases: u64, each: u64) -> Vec<(LeaseId, Vec<P::Item>)> {
+pub fn items_for<P: WithItems>(leases: u64, each: u64) -> Vec<(LeaseId, Vec<P::Item>)> {
     let items = |number: u64| {
         let item = |item| format!("{:016x}", id(number * each + item).get()).as_str().into();
         (id(number), (0..each).map(item).collect())
@@ -68,26 +67,25 @@ pub fn items_for<P: Holds>(leases: u64, each: u64) -> Vec<(LeaseId, Vec<P::Item>
     shuffled(leases).map(items).collect()
 }
 
-/// Ids as a lessor picks them: all over the place.
+/// An ID that is spread over 63 bits, like those that a lessor picks.
 #[must_use]
 pub fn id(number: u64) -> LeaseId {
     let id = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) << 1 >> 1 | 1;
     LeaseId::new(id.cast_signed()).expect("its lowest bit is set")
 }
 
-/// All numbers of so many leases, in an order that the caches cannot foresee.
+/// `0..leases`, in an order that defeats prefetching.
 pub fn shuffled(leases: u64) -> impl Iterator<Item = u64> {
     (1..=leases).map(move |step| step * STRIDE % leases)
 }
 
-/// The clock passes at each call, by what a call may take, because with one that stands still a renew would
-/// leave each deadline where it is.
+/// The time of a call. The clock advances, because on a frozen one a renew would not move its deadline.
 #[must_use]
 pub fn at(call: u64) -> Instant {
     START.saturating_add(Duration::from_micros(call))
 }
 
-/// Short of what is checkpointed.
+/// Too short for a checkpoint.
 #[must_use]
 pub fn short_ttl(number: u64) -> Ttl {
     Ttl::from_secs(60 + number % 240)
@@ -107,11 +105,11 @@ pub fn piled_ttl(_: u64) -> Ttl {
 
 /// The clock when the first lease is granted.
 pub const START: Instant = Instant::from_secs(1);
-/// What leaves at once: half of etcd's revoke rate, and of ours.
+/// The size of an expired batch: half of etcd's revoke rate, and of ours.
 pub const BATCH: usize = 500;
-/// Prime to every number of leases.
+/// Coprime with every number of leases.
 const STRIDE: u64 = 7_368_787;
-/// What a promotion adds to every ttl.
+/// What a promotion adds to every TTL.
 const EXTEND: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -141,13 +139,13 @@ mod tests {
     }
 
     #[test]
-    fn each_peer_lets_leases_expire_when_they_should() {
+    fn peers_expire_leases_on_time() {
         keeps_leases::<Ours>();
         keeps_leases::<Heap>();
     }
 
     #[test]
-    fn ids_differ_and_each_lease_has_its_turn_once() {
+    fn ids_are_unique_and_shuffle_is_a_permutation() {
         let sorted = |mut numbers: Vec<i64>| {
             numbers.sort_unstable();
             numbers.dedup();

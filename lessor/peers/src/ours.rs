@@ -1,4 +1,4 @@
-//! The lessor as a host uses it: with all its effects taken out.
+//! The lessor as a host uses it, with all effects drained.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -9,8 +9,7 @@ use crate::{Clocked, EXTEND, Peer, START};
 
 /// The lessor.
 pub struct Ours {
-    /// What no peer has is called directly.
-    pub lessor: Lessor,
+    pub(crate) lessor: Lessor,
 }
 
 impl Peer for Ours {
@@ -23,16 +22,16 @@ impl Peer for Ours {
     }
 
     fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) {
-        self.lessor.apply(now, Command::Grant { id, ttl }).expect("no other has this id");
+        self.lessor.apply(now, Command::Grant { id, ttl }).expect("the ID is unused");
         self.drain();
     }
 
     fn renew(&mut self, now: Instant, id: LeaseId) {
-        black_box(self.lessor.try_renew(now, id).expect("nothing stands in its way"));
+        black_box(self.lessor.try_renew(now, id).expect("the renew need not wait"));
     }
 
     fn revoke(&mut self, now: Instant, id: LeaseId) {
-        self.lessor.apply(now, Command::Revoke { id }).expect("it is there");
+        self.lessor.apply(now, Command::Revoke { id }).expect("the lease exists");
         self.drain();
     }
 }

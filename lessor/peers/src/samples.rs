@@ -1,4 +1,4 @@
-//! What was measured: one value a line, with its operation, number of leases and peer, and tabs between them.
+//! Files of samples. Each line has an operation, a number of leases, a peer and a value, separated by tabs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ impl Samples {
     ///
     /// # Errors
     ///
-    /// A file that cannot be read, or a line that is no sample.
+    /// A file that cannot be read, or a line that is malformed.
     pub fn read(files: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut samples = BTreeMap::new();
         for file in files {
@@ -18,7 +18,7 @@ impl Samples {
                 std::fs::read_to_string(&file).map_err(|e| format!("cannot read {file}: {e}"))?;
             for line in text.lines() {
                 let (key, value) =
-                    parse(line).ok_or_else(|| format!("{file}: no sample: {line:?}"))?;
+                    parse(line).ok_or_else(|| format!("{file}: malformed sample: {line:?}"))?;
                 samples.entry(key).or_insert_with(Vec::new).push(value);
             }
         }
@@ -32,13 +32,13 @@ impl Samples {
         self.0.keys().filter(|key| key.0 == operation).map(|key| key.1).collect()
     }
 
-    /// All values of a peer, from the least on.
+    /// All values of a peer, in ascending order.
     #[must_use]
     pub fn of(&self, operation: &str, leases: u64, peer: &str) -> &[f64] {
         self.0.get(&(operation.into(), leases, peer.into())).map_or(&[], Vec::as_slice)
     }
 
-    /// The one in the middle.
+    /// The median of a peer's values.
     #[must_use]
     pub fn median(&self, operation: &str, leases: u64, peer: &str) -> Option<f64> {
         let values = self.of(operation, leases, peer);
@@ -50,29 +50,29 @@ fn parse(line: &str) -> Option<((String, u64, String), f64)> {
     let mut fields = line.split('\t');
     let (operation, leases, peer) = (fields.next()?, fields.next()?.parse().ok()?, fields.next()?);
     let known = OPERATIONS.iter().any(|(name, _)| *name == operation)
-        && [OURS, ETCD, ETCD_ALONE, ETCD_SAME_IDS, HEAP].contains(&peer);
+        && [OURS, ETCD, ETCD_NO_STORE, ETCD_SAME_IDS, HEAP].contains(&peer);
     let value = fields.next()?.parse().ok()?;
     (known && fields.next().is_none()).then(|| ((operation.into(), leases, peer.into()), value))
 }
 
 /// The lessor of this project.
 pub const OURS: &str = "lessor";
-/// With its store.
+/// etcd's lessor with its store and ascending IDs.
 pub const ETCD: &str = "etcd";
-/// The lessor of etcd with a store that does nothing.
-pub const ETCD_ALONE: &str = "etcd, no store";
-/// With the ids that all others have.
+/// etcd's lessor with a no-op store.
+pub const ETCD_NO_STORE: &str = "etcd, no store";
+/// etcd's lessor with its store and the other peers' IDs.
 pub const ETCD_SAME_IDS: &str = "etcd, same ids";
-/// What a Rust program would use instead.
+/// The plain heap.
 pub const HEAP: &str = "heap";
 
-/// In the order of the rows.
+/// The operations and their labels, in the order of the rows.
 pub const OPERATIONS: [(&str, &str); 15] = [
     ("grant", "grant"),
     ("renew", "renew"),
     ("revoke", "revoke"),
     ("expire", "expire"),
-    ("expire-left-over", "of which etcd's left-overs"),
+    ("expire-retry-entries", "of which etcd's retry entries"),
     ("promote-piled", "promote, piled up"),
     ("promote-spread", "promote, spread already"),
     ("attach", "attach an item"),

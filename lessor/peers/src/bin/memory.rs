@@ -1,11 +1,11 @@
-//! What a lease takes of memory in the lessor and in its Rust peers: samples for the table of
-//! `lessor/peers/run`, in the form of `times.rs`. A program of its own, because counting costs time.
+//! Samples the memory per lease of the lessor and the heap. It is apart from `times.rs`, because counting allocations
+//! would distort the times.
 //!
-//! Counted are the bytes that were asked for and not given back, spare capacity included.
+//! It counts the bytes requested and not freed, including spare capacity.
 
 use lessor::Ttl;
 use lessor_peers::{
-    Heap, HeapWithItems, Holds, Ours, Peer, START, grant_all, items_for, long_ttl, short_ttl,
+    Heap, HeapWithItems, Ours, Peer, START, WithItems, grant_all, items_for, long_ttl, short_ttl,
 };
 
 fn main() {
@@ -17,7 +17,7 @@ fn main() {
     bytes::<Heap>("bytes", LEASES, short_ttl, |_| {});
 }
 
-fn bytes_with_items<P: Holds>() {
+fn bytes_with_items<P: WithItems>() {
     for (operation, leases, each) in [("bytes-item", LEASES, 1), ("bytes-10-items", FEWER, 10)] {
         bytes::<P>(operation, leases, short_ttl, |peer| {
             for (id, items) in items_for::<P>(leases, each) {
@@ -42,5 +42,5 @@ fn bytes<P: Peer>(operation: &str, leases: u64, ttl: fn(u64) -> Ttl, more: impl 
 
 const LEASES: u64 = 1_000_000;
 const FEWER: u64 = 100_000;
-/// One more than fits into a power of two, so that all that grows by doubling has just done so.
+/// One above a power of two: the worst case for arrays that double.
 const JUST_DOUBLED: u64 = (1 << 20) + 1;

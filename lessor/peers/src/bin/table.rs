@@ -1,8 +1,8 @@
-//! Makes one table of the files of samples that it is given.
+//! Prints the given files of samples as one table.
 
 use std::process::ExitCode;
 
-use lessor_peers::samples::{ETCD, ETCD_ALONE, ETCD_SAME_IDS, HEAP, OPERATIONS, OURS, Samples};
+use lessor_peers::samples::{ETCD, ETCD_NO_STORE, ETCD_SAME_IDS, HEAP, OPERATIONS, OURS, Samples};
 
 fn main() -> ExitCode {
     match Samples::read(std::env::args().skip(1)).map(Tables).map(|tables| tables.table()) {
@@ -44,14 +44,14 @@ impl Tables {
         table
     }
 
-    /// By what etcd's median is greater than ours; without its store where it was only measured so.
+    /// etcd's median divided by lessor's. It falls back to etcd without a store.
     fn ratio(&self, operation: &str, leases: u64) -> Option<f64> {
         let etcd = self.0.median(operation, leases, ETCD);
-        let etcd = etcd.or_else(|| self.0.median(operation, leases, ETCD_ALONE))?;
+        let etcd = etcd.or_else(|| self.0.median(operation, leases, ETCD_NO_STORE))?;
         Some(etcd / self.0.median(operation, leases, OURS)?)
     }
 
-    /// The median, and from where to where the samples go.
+    /// The median, and the range of the samples.
     fn cell(&self, operation: &str, leases: u64, peer: &str) -> String {
         match self.0.of(operation, leases, peer) {
             [] => "-".into(),
@@ -64,7 +64,7 @@ impl Tables {
 }
 
 /// The columns after the ratio.
-const OTHERS: [&str; 3] = [ETCD_ALONE, ETCD_SAME_IDS, HEAP];
+const OTHERS: [&str; 3] = [ETCD_NO_STORE, ETCD_SAME_IDS, HEAP];
 
 /// With a comma between thousands.
 fn grouped(number: u64) -> String {

@@ -1,14 +1,13 @@
-//! How long the lessor and its Rust peers take for each lease: samples for the table of `lessor/peers/run`.
+//! Samples the nanoseconds per lease of the lessor and the heap.
 //!
-//! Each sample is one line: operation, leases, peer and nanoseconds, with tabs between them. The peers take
-//! turns, so that what else the machine does is spread over all of them.
+//! The peers alternate, so that background load affects both alike.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use lessor::Ttl;
 use lessor_peers::{
-    Clocked, Heap, HeapWithItems, Holds, Ours, Peer, at, grant_all, id, items_for, long_ttl,
+    Clocked, Heap, HeapWithItems, Ours, Peer, WithItems, at, grant_all, id, items_for, long_ttl,
     piled_ttl, short_ttl, shuffled,
 };
 
@@ -18,11 +17,11 @@ fn main() {
     }
     for (leases, samples) in [(1_000, 101), (10_000, 21), (100_000, 7), (1_000_000, 3)] {
         for _ in 0..samples {
-            life::<Ours>(leases);
+            lifecycle::<Ours>(leases);
             expire::<Ours>(leases);
             promote::<Ours>("promote-piled", leases, piled_ttl);
             promote::<Ours>("promote-spread", leases, long_ttl);
-            life::<Heap>(leases);
+            lifecycle::<Heap>(leases);
             expire::<Heap>(leases);
             promote::<Heap>("promote-spread", leases, long_ttl);
             for each in [1, 10].into_iter().filter(|each| leases * each <= 1_000_000) {
@@ -31,12 +30,12 @@ fn main() {
             }
         }
     }
-    life::<Ours>(10_000_000);
-    life::<Heap>(10_000_000);
+    lifecycle::<Ours>(10_000_000);
+    lifecycle::<Heap>(10_000_000);
 }
 
-/// Grants, renews and revokes all of so many leases.
-fn life<P: Peer>(leases: u64) {
+/// Grants, renews and revokes all leases.
+fn lifecycle<P: Peer>(leases: u64) {
     let mut peer = P::new();
     sample::<P>("grant", leases, || {
         grant_all(&mut peer, leases, short_ttl);
@@ -54,7 +53,7 @@ fn life<P: Peer>(leases: u64) {
 }
 
 /// Gives each lease items, and then revokes them all.
-fn with_items<P: Holds>(leases: u64, each: u64) {
+fn with_items<P: WithItems>(leases: u64, each: u64) {
     let mut peer = P::new();
     grant_all(&mut peer, leases, short_ttl);
     let items = items_for::<P>(leases, each);
@@ -74,7 +73,7 @@ fn with_items<P: Holds>(leases: u64, each: u64) {
     });
 }
 
-/// A neighbour on the same processor, which writes to more memory than its caches have.
+/// A noisy neighbour, which writes to more memory than the caches hold.
 fn thrash_the_caches() -> ! {
     let mut memory = vec![0_u64; (256 << 20) / size_of::<u64>()];
     loop {
@@ -83,7 +82,7 @@ fn thrash_the_caches() -> ! {
     }
 }
 
-/// All leases have expired at once, and leave by batches: one each half second, by the clock that is handed in.
+/// Revokes leases that have all expired, in one batch per half second of the peer's clock.
 fn expire<P: Clocked>(leases: u64) {
     let mut peer = P::new();
     grant_all(&mut peer, leases, short_ttl);

@@ -1,32 +1,32 @@
-//! Bugs to be found: each is planted between what is tested and what judges it.
+//! Bugs that are injected between the code under test and its checks.
 
 use std::sync::OnceLock;
 
-/// A bug that a target must find, to show that it can find one.
+/// An injected bug that a target must detect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Planted {
-    Nothing,
+pub enum Canary {
+    None,
     /// An item is not written.
     LostWrite,
     /// A recovered state lacks its last lease.
     LostLease,
-    /// A refused snapshot has left something behind.
+    /// A rejected snapshot changes the state.
     HalfRecovered,
-    /// A damaged store is read as if it were empty.
+    /// A corrupt store loads as empty.
     SilentLoss,
-    /// A refused file was changed.
+    /// A rejected file is modified.
     TouchedFile,
-    /// What was stored last is not there when the store is opened again.
+    /// The last commit is missing when the store is reopened.
     LostCommit,
     /// A written scenario lacks its last line.
     LostLine,
-    /// A refusal has two lines.
-    LongRefusal,
-    /// A refusal names a line that is not there.
+    /// An error has two lines.
+    MultilineError,
+    /// An error cites a line that does not exist.
     WrongLine,
 }
 
-impl Planted {
+impl Canary {
     const BY_NAME: [(&str, Self); 9] = [
         ("lost-write", Self::LostWrite),
         ("lost-lease", Self::LostLease),
@@ -35,25 +35,25 @@ impl Planted {
         ("touched-file", Self::TouchedFile),
         ("lost-commit", Self::LostCommit),
         ("lost-line", Self::LostLine),
-        ("long-refusal", Self::LongRefusal),
+        ("multiline-error", Self::MultilineError),
         ("wrong-line", Self::WrongLine),
     ];
 
-    /// The bug that `LESSOR_FUZZ_PLANTED` names, or none if it is not set.
+    /// The bug that `LESSOR_FUZZ_CANARY` names, or none if it is not set.
     ///
-    /// Another name ends the process, and not by a panic: that would pass for a bug that is found.
+    /// An unknown name exits the process, because a panic would count as a detected bug.
     #[expect(clippy::disallowed_methods, reason = "libFuzzer owns the command line")]
     pub fn from_environment() -> Self {
-        static PLANTED: OnceLock<Planted> = OnceLock::new();
-        *PLANTED.get_or_init(|| {
-            let Ok(name) = std::env::var("LESSOR_FUZZ_PLANTED") else { return Self::Nothing };
+        static CANARY: OnceLock<Canary> = OnceLock::new();
+        *CANARY.get_or_init(|| {
+            let Ok(name) = std::env::var("LESSOR_FUZZ_CANARY") else { return Self::None };
             let found = Self::BY_NAME.iter().find(|(known, _)| *known == name);
             found.map_or_else(
                 || {
-                    eprintln!("LESSOR_FUZZ_PLANTED is {name}, but there is no such bug");
+                    eprintln!("LESSOR_FUZZ_CANARY is {name}, but there is no such bug");
                     std::process::exit(2);
                 },
-                |(_, planted)| *planted,
+                |(_, canary)| *canary,
             )
         })
     }
