@@ -29,6 +29,8 @@ pub(super) struct Leader {
     pub(super) address_index: u64,
     /// When the last no-op was appended to test the disks, and its index.
     pub(super) disk_probe: Option<(Tick, u64)>,
+    /// Whether a sign of a hung disk has yet to be followed by a probe.
+    needs_probe: bool,
     stall: StallDetector,
     /// The applied index, and since when entries have waited behind it.
     applied: (u64, Tick),
@@ -52,6 +54,7 @@ impl Leader {
             proposals: VecDeque::new(),
             proposal_bytes: 0,
             disk_probe: None,
+            needs_probe: false,
         }
     }
 
@@ -77,7 +80,13 @@ impl Leader {
         // Before the barrier, a sole voter may not have saved its term, and could reuse this index in it after a crash.
         if self.barrier.is_some() && node.propose(Vec::new(), Vec::new()).is_ok() {
             self.disk_probe = Some((now, node.raft.raft_log.last_index()));
+            self.needs_probe = false;
         }
+    }
+
+    /// The disk may have hung. Only an unsaved entry can be compared with a quorum's, so the next tick appends one.
+    pub(super) fn suspect_disk(&mut self) {
+        self.needs_probe = true;
     }
 
     /// Appends waiting proposals in one batch, until they have used up `budget` bytes.
@@ -118,10 +127,14 @@ impl Leader {
             self.applied = (applied, now);
         } else if now - self.applied.1 == timeout / 2 {
             // The disk may have hung under the lease store. Then this entry is not saved either, which shows below.
-            self.probe_disks(now, node);
+            self.suspect_disk();
         }
         self.blocked_for = if blocked.is_empty() { 0 } else { self.blocked_for + 1 };
         if self.blocked_for == timeout.div_ceil(2) {
+            self.suspect_disk();
+        }
+        // Repeated, because raft-rs drops proposals during a leadership transfer.
+        if self.needs_probe {
             self.probe_disks(now, node);
         }
         if self.stall.handle_tick(now, node, blocked)

@@ -199,8 +199,7 @@ impl Peer {
             if self.persistence.save_age(now) == timeout.div_ceil(2)
                 && log.persisted == log.last_index()
             {
-                // A save without entries may hang too, and only entries can be compared with a quorum's.
-                leader.probe_disks(now, &mut self.node);
+                leader.suspect_disk();
             }
             let blocked = self.sender.blocked(now, &self.node, &leader.replication);
             leader.handle_tick(now, &mut self.node, self.applied.0, &blocked, &mut self.outbox);
