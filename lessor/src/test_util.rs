@@ -5,12 +5,12 @@ use std::string::String;
 
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 
-#[cfg(all(target_os = "linux", not(miri)))]
+#[cfg(target_os = "linux")]
 #[path = "../tests/it/hang.rs"]
 mod hang;
 
 #[test]
-#[cfg(all(target_os = "linux", not(miri)))]
+#[cfg(target_os = "linux")]
 fn a_test_that_hangs_is_ended() {
     hang::watch_all("test_util::a_test_that_hangs_is_ended");
 }
