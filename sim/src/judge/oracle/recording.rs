@@ -18,10 +18,8 @@ pub(super) struct MemberRecording {
     is_slow: bool,
     /// Whether the recorder withheld pending data.
     is_silent: bool,
-    /// The time of the first input after the backlog was last emptied.
-    emptied_at: Instant,
-    /// The time up to which inputs must be recorded, because the backlog was empty.
-    resumed_at: Option<Instant>,
+    /// The clock at each input so far. It can step back, so times are matched, never ordered.
+    readings: Vec<Instant>,
 }
 
 /// A summary of a member's inputs and outputs.
@@ -31,14 +29,14 @@ struct Summary {
     outputs: u32,
     /// A checksum of the input times.
     times: u64,
-    latest: Option<Instant>,
+    last: Option<Instant>,
 }
 
 impl Summary {
     fn input(&mut self, clock: Instant) {
         self.inputs += 1;
         self.times = self.times.wrapping_mul(31).wrapping_add(clock.as_nanos());
-        self.latest = self.latest.max(Some(clock));
+        self.last = Some(clock);
     }
 }
 
@@ -56,21 +54,13 @@ impl MemberRecording {
             expected: Summary::default(),
             is_slow,
             is_silent: false,
-            emptied_at: clock,
-            resumed_at: None,
+            readings: Vec::new(),
         }
     }
 
     pub(super) fn input(&mut self, clock: Instant, input: &MemberInput) {
         self.expected.input(clock);
-        // One of two inputs is recorded: the first either ends a gap with a snapshot, or may fill the backlog again.
-        match self.expected.inputs % SLOW_TURN {
-            1 => self.emptied_at = clock,
-            2 if self.expected.inputs > SLOW_TURN => {
-                self.resumed_at = Some(self.emptied_at.min(clock));
-            }
-            _ => {}
-        }
+        self.readings.push(clock);
         self.recorder.before(clock, input);
     }
 
@@ -132,7 +122,13 @@ impl MemberRecording {
                 }
             }
         }
-        if found.latest < self.resumed_at {
+        // The backlog is empty after each slow turn. The next input ends a gap with a snapshot, and the one after it is
+        // recorded. Large snapshots can displace all files with inputs.
+        let emptied = self.expected.inputs.saturating_sub(2) / SLOW_TURN * SLOW_TURN;
+        let ends = [found.last, files.values().next_back().and_then(|file| start_time(file))];
+        let has_resumed =
+            self.readings[emptied as usize..].iter().any(|at| ends.contains(&Some(*at)));
+        if emptied > 0 && !has_resumed {
             return Some("expected the recorder to resume, but it did not".to_owned());
         }
         let mut last = files.values().next_back().into_iter();
@@ -186,6 +182,11 @@ fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'sta
         0 => Ok((start.begin, capacity + 2 * longest + HEADS)),
         _ => Err("a file is corrupt"),
     }
+}
+
+fn start_time(file: &[u8]) -> Option<Instant> {
+    let Record::Start(start) = Reader::new(file).ok()?.next()? else { return None };
+    Some(start.now)
 }
 
 /// Flips one bit.
@@ -330,7 +331,8 @@ mod tests {
     #[test]
     fn canary_a_recorder_that_stays_silent_is_found() {
         let (mut recording, _) = led();
-        recording.resumed_at = Some(Instant::from_secs(5));
+        recording.expected.inputs += SLOW_TURN + 1;
+        recording.readings.extend([Instant::from_secs(5); SLOW_TURN as usize + 1]);
         let what = recording.replay();
         assert_eq!(what.as_deref(), Some("expected the recorder to resume, but it did not"));
     }
