@@ -70,7 +70,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: cargo test --package lessor-sim --test it every_event
+      - run: cargo test --package lessor-sim --test it events_are_causally_ordered
         env:
           EVENTS_SEEDS: 500
 

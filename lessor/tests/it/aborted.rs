@@ -11,7 +11,7 @@ use lessor::{Config, LeaseId};
 /// The commit goes on in its thread, and so the store stays taken. Nobody gets it before that is over,
 /// and whoever gets it then finds the commit whole.
 #[tokio::test]
-async fn a_store_is_locked_until_the_commit_of_an_aborted_engine_is_over() {
+async fn abort_holds_lock_until_commit_ends() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("leases.redb");
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();

@@ -15,7 +15,7 @@ use lessor::{
 use tokio::sync::oneshot;
 
 #[test]
-fn a_renew_and_a_demotion_allocate_nothing_and_a_promotion_nothing_for_a_lease() {
+fn renew_and_role_change_allocations() {
     let mut promoted = Vec::new();
     for leases in [4_000, 64_000] {
         let mut lessor = Lessor::new(&Config::default());
@@ -42,7 +42,7 @@ fn a_renew_and_a_demotion_allocate_nothing_and_a_promotion_nothing_for_a_lease()
 /// The bytes that are asked of the allocator for each of many leases, with so many items of 10 or 11 bytes. Should they
 /// be fewer, lower the figures.
 #[test]
-fn a_lease_takes_as_much_memory_as_before() {
+fn memory_per_lease() {
     let before = [(0, 85), (1, 146), (10, 535), (100, 6_611)];
     let now = before.map(|(items, _)| (items, bytes_of_a_lease(items)));
     // Eight more for each lease are noticed, and for each item.
@@ -76,7 +76,7 @@ const NOW: Instant = Instant::from_secs(1);
 
 /// Most members answer none of the requests in the log.
 #[test]
-fn a_follower_keeps_no_reply_of_its_host() {
+fn follower_retains_no_host_replies() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let mut handle = None;
     let held = measure(|| {

@@ -32,7 +32,7 @@ async fn items(leases: &Handle, session: &Session) -> Vec<Item> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_are_served_in_order_by_one_entry_each_and_write_nothing_meanwhile() {
+async fn lock_waiters_are_fifo() {
     let leases = engine().await;
     let ((session, own), (_, other)) = (contender(&leases).await, contender(&leases).await);
     let index = async || leases.detach(session.lease(), ["none"]).await.unwrap().0;
@@ -54,7 +54,7 @@ async fn waiters_are_served_in_order_by_one_entry_each_and_write_nothing_meanwhi
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_of_two_simultaneous_tries_wins_and_losers_leave_nothing() {
+async fn concurrent_try_lock() {
     let leases = engine().await;
     let ((_, first), (session, second)) = (contender(&leases).await, contender(&leases).await);
     let (won, lost) = tokio::join!(first.try_lock(), second.try_lock());
@@ -66,7 +66,7 @@ async fn one_of_two_simultaneous_tries_wins_and_losers_leave_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_ends_the_work_and_says_why() {
+async fn lock_loss_cancels_work() {
     for cause in 0..4 {
         let leases = engine().await;
         let (session, mutex) = contender(&leases).await;
@@ -94,7 +94,7 @@ async fn a_loss_ends_the_work_and_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_lasts_as_long_as_its_guard_and_needs_a_leader() {
+async fn session_lifetime() {
     let leases = engine().await;
     let (session, mutex) = contender(&leases).await;
     let (id, guard) = (session.lease(), mutex.lock().await.unwrap());
@@ -108,7 +108,7 @@ async fn a_session_lasts_as_long_as_its_guard_and_needs_a_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn observers_see_each_leader_with_its_value() {
+async fn observe_leader_values() {
     let (session, _) = contender(&engine().await).await;
     let election = Election::new(&session, "a").unwrap();
     let mut observation = election.observe().await.unwrap();
@@ -126,7 +126,7 @@ async fn observers_see_each_leader_with_its_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_are_bounded_and_independent_and_have_a_fixed_layout() {
+async fn name_limits_and_key_layout() {
     let leases = engine().await;
     let (session, mutex) = contender(&leases).await;
     assert_eq!(Mutex::new(&session, "").unwrap_err(), Error::EmptyName);

@@ -14,7 +14,7 @@ use lessor::{
 // Grant
 
 #[test]
-fn a_grant_is_stored_and_found() {
+fn grant_and_lookup() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     assert_eq!(host.take(), [Effect::Write(Write::PutLease(record(1, 10)))]);
@@ -24,7 +24,7 @@ fn a_grant_is_stored_and_found() {
 }
 
 #[test]
-fn a_grant_is_refused_for_its_ttl_before_its_id() {
+fn grant_checks_ttl_before_id() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.take();
@@ -37,7 +37,7 @@ fn a_grant_is_refused_for_its_ttl_before_its_id() {
 }
 
 #[test]
-fn the_largest_ttl_of_all_overflows_nothing() {
+fn max_ttl_does_not_overflow() {
     let mut host = Host::primary();
     host.to(Instant::from_nanos(u64::MAX - 5));
     host.grant(1, 9_000_000_000).unwrap();
@@ -48,7 +48,7 @@ fn the_largest_ttl_of_all_overflows_nothing() {
 }
 
 #[test]
-fn a_lease_of_a_member_that_is_not_primary_has_no_expiry() {
+fn follower_lease_has_no_expiry() {
     let mut host = Host::new(&Config::default());
     host.grant(1, 10).unwrap();
     assert_eq!(host.lessor.lookup(id(1)).unwrap().expiry, None);
@@ -61,7 +61,7 @@ fn a_lease_of_a_member_that_is_not_primary_has_no_expiry() {
 // Revoke
 
 #[test]
-fn revoke_deletes_items_in_key_order_and_then_the_record() {
+fn revoke_deletion_order() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.attach(1, &["foo", "bar", "zoo", "baz"]).unwrap();
@@ -83,7 +83,7 @@ fn revoke_deletes_items_in_key_order_and_then_the_record() {
 
 /// Bank 21: etcd leaves the index, so that `GetLease` names a lease that is gone.
 #[test]
-fn revoke_forgets_who_held_the_items() {
+fn revoke_clears_item_owners() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.attach(1, &["foo"]).unwrap();
@@ -93,7 +93,7 @@ fn revoke_forgets_who_held_the_items() {
 }
 
 #[test]
-fn memory_comes_back_with_the_leases() {
+fn revoke_frees_memory() {
     let mut host = Host::primary();
     for number in 1..=10_000 {
         host.grant(number, 10).unwrap();
@@ -109,7 +109,7 @@ fn memory_comes_back_with_the_leases() {
 // Attach, Detach, GetLease
 
 #[test]
-fn items_are_attached_and_detached() {
+fn attach_and_detach() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.take();
@@ -126,7 +126,7 @@ fn items_are_attached_and_detached() {
 
 /// etcd has no such command.
 #[test]
-fn a_claim_takes_all_or_nothing_and_nothing_from_another() {
+fn claim_is_atomic_and_exclusive() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.grant(2, 10).unwrap();
@@ -149,7 +149,7 @@ fn a_claim_takes_all_or_nothing_and_nothing_from_another() {
 
 /// Bank 22: etcd drops the index entry of whoever holds it.
 #[test]
-fn detach_leaves_an_item_of_another_lease_alone() {
+fn detach_ignores_foreign_item() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.grant(2, 10).unwrap();
@@ -162,7 +162,7 @@ fn detach_leaves_an_item_of_another_lease_alone() {
 
 /// Bank 23 and etcd #8185: the old lease's end must not delete a key that has moved.
 #[test]
-fn an_item_that_is_attached_again_moves() {
+fn reattach_moves_item() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.grant(2, 10).unwrap();
@@ -177,7 +177,7 @@ fn an_item_that_is_attached_again_moves() {
 // Renew
 
 #[test]
-fn renew_extends_to_the_whole_ttl() {
+fn renew_restores_full_ttl() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.sleep(9);
@@ -190,7 +190,7 @@ fn renew_extends_to_the_whole_ttl() {
 }
 
 #[test]
-fn renew_is_refused_for_what_is_not_there_and_by_who_is_not_primary() {
+fn renew_unknown_lease_or_at_follower() {
     let mut host = Host::primary();
     assert_eq!(host.renew(1), Some(Err(Error::LeaseNotFound)));
     host.grant(1, 10).unwrap();
@@ -199,7 +199,7 @@ fn renew_is_refused_for_what_is_not_there_and_by_who_is_not_primary() {
 }
 
 #[test]
-fn renew_of_an_expired_lease_waits_for_its_revoke() {
+fn renew_expired_lease_awaits_revoke() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.sleep(10);
@@ -211,7 +211,7 @@ fn renew_of_an_expired_lease_waits_for_its_revoke() {
 }
 
 #[test]
-fn a_demotion_answers_renews_that_wait() {
+fn demote_fails_pending_renews() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.sleep(10);
@@ -224,7 +224,7 @@ fn a_demotion_answers_renews_that_wait() {
 
 /// Bank 24: etcd replaces the signal that they wait on, and they hang for ever.
 #[test]
-fn promoting_a_primary_again_keeps_renews_waiting_until_their_answer() {
+fn repromote_keeps_pending_renews() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.sleep(10);
@@ -239,7 +239,7 @@ fn promoting_a_primary_again_keeps_renews_waiting_until_their_answer() {
 // Promote, Demote
 
 #[test]
-fn promote_extends_every_lease_from_now() {
+fn promote_extends_all_leases() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.grant(2, 20).unwrap();
@@ -254,7 +254,7 @@ fn promote_extends_every_lease_from_now() {
 /// Bank 43: a checkpointed lease would get less than it was promised.
 /// It is due and stays, and its next deadline is the retry, which is later than the new expiry.
 #[test]
-fn promoting_again_sets_the_timer_of_a_lease_that_a_renew_keeps() {
+fn repromote_schedules_retained_lease() {
     let at = Instant::from_millis;
     let mut lessor = Lessor::new(&Config::default().with_retry_interval(secs(3)));
     lessor.promote(at(0), secs(0));
@@ -269,7 +269,7 @@ fn promoting_again_sets_the_timer_of_a_lease_that_a_renew_keeps() {
 }
 
 #[test]
-fn promoting_again_never_shortens_a_lease() {
+fn repromote_never_shortens_lease() {
     let mut host = Host::primary();
     host.grant(1, 600).unwrap();
     host.checkpoint(1, Some(100));
@@ -281,7 +281,7 @@ fn promoting_again_never_shortens_a_lease() {
 }
 
 #[test]
-fn demote_forgets_all_deadlines() {
+fn demote_clears_deadlines() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(5)));
     host.grant(1, 10).unwrap();
     host.demote();
@@ -296,7 +296,7 @@ fn demote_forgets_all_deadlines() {
 /// etcd: `TestLessorRenewExtendPileup` with its numbers: a rate of 10 a second, 100 leases of 10 s and
 /// 100 of 11 s, all due from one promotion.
 #[test]
-fn a_pileup_is_spread_below_the_rate_and_above_half_of_it() {
+fn pileup_smoothing_rate() {
     let mut host = Host::new(&Config::default().with_revoke_rate(rate(10)));
     for number in 1..=100 {
         host.grant(number, 10).unwrap();
@@ -321,7 +321,7 @@ fn a_pileup_is_spread_below_the_rate_and_above_half_of_it() {
 }
 
 #[test]
-fn a_few_leases_are_not_spread() {
+fn few_leases_are_not_smoothed() {
     let mut host = Host::new(&Config::default().with_revoke_rate(rate(10)));
     for number in 1..=9 {
         host.grant(number, 10).unwrap();
@@ -333,7 +333,7 @@ fn a_few_leases_are_not_spread() {
 // Expiry
 
 #[test]
-fn a_lease_expires_at_its_deadline_and_not_before() {
+fn expiry_at_exact_deadline() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.to(Instant::from_nanos(9_999_999_999));
@@ -343,7 +343,7 @@ fn a_lease_expires_at_its_deadline_and_not_before() {
 }
 
 #[test]
-fn a_batch_is_ordered_by_expiry_and_then_by_id() {
+fn expired_batch_order() {
     let mut host = Host::primary();
     for (number, ttl) in [(5, 3), (-4, 3), (3, 2), (9, 1), (1, 3)] {
         host.grant(number, ttl).unwrap();
@@ -354,7 +354,7 @@ fn a_batch_is_ordered_by_expiry_and_then_by_id() {
 
 /// etcd's `TestLeaseQueue` again: a lease that is there already moves to its new position and is in the queue once.
 #[test]
-fn a_renew_moves_a_lease_behind_those_that_are_due_before() {
+fn renew_reorders_expiry() {
     let mut host = Host::primary();
     for (number, ttl) in [(1, 10), (2, 11), (3, 12), (4, 20)] {
         host.grant(number, ttl).unwrap();
@@ -371,7 +371,7 @@ fn a_renew_moves_a_lease_behind_those_that_are_due_before() {
 
 /// etcd #9360, bug 47: the bound is of any half second, not of a tick.
 #[test]
-fn no_more_than_half_the_rate_leaves_in_any_half_second() {
+fn expiry_rate_limit() {
     let mut host = Host::with(&Config::default().with_revoke_rate(rate(10)));
     for number in 1..=12 {
         host.grant(number, 1).unwrap();
@@ -388,7 +388,7 @@ fn no_more_than_half_the_rate_leaves_in_any_half_second() {
 }
 
 #[test]
-fn a_rate_of_one_is_one_a_second() {
+fn expiry_rate_of_one() {
     let mut host = Host::with(&Config::default().with_revoke_rate(rate(1)));
     host.grant(1, 1).unwrap();
     host.grant(2, 1).unwrap();
@@ -402,7 +402,7 @@ fn a_rate_of_one_is_one_a_second() {
 
 /// etcd #10686, #9935.
 #[test]
-fn an_expired_lease_that_is_not_revoked_comes_again_after_the_retry_interval() {
+fn unrevoked_expiry_is_retried() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.sleep(10);
@@ -418,7 +418,7 @@ fn an_expired_lease_that_is_not_revoked_comes_again_after_the_retry_interval() {
 
 /// Banks 28 and 29: etcd drops a batch that finds no room, until the retry.
 #[test]
-fn a_batch_that_must_wait_leaves_as_soon_as_it_may() {
+fn throttled_batch_is_emitted_promptly() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.lessor.hold_expired(host.now, true);
@@ -433,7 +433,7 @@ fn a_batch_that_must_wait_leaves_as_soon_as_it_may() {
 
 /// Bank 48.
 #[test]
-fn a_full_batch_leaves_no_timeout_in_the_past() {
+fn full_batch_leaves_no_past_timeout() {
     let mut host = Host::with(&Config::default().with_revoke_rate(rate(2)));
     for number in 1..=5 {
         host.grant(number, 1).unwrap();
@@ -446,7 +446,7 @@ fn a_full_batch_leaves_no_timeout_in_the_past() {
 
 /// Bank 36.
 #[test]
-fn a_clock_that_goes_back_stands_still() {
+fn backward_clock_is_clamped() {
     let mut host = Host::primary();
     host.sleep(100);
     host.now = Instant::from_secs(50);
@@ -461,7 +461,7 @@ fn a_clock_that_goes_back_stands_still() {
 // Checkpoints
 
 #[test]
-fn a_lease_with_more_than_an_interval_left_is_checkpointed_each_interval() {
+fn checkpoint_each_interval() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(300)));
     host.grant(1, 300).unwrap();
     host.grant(2, 700).unwrap();
@@ -479,7 +479,7 @@ fn a_lease_with_more_than_an_interval_left_is_checkpointed_each_interval() {
 }
 
 #[test]
-fn with_an_interval_of_a_second_a_ttl_of_two_is_checkpointed_once() {
+fn short_ttl_is_checkpointed_once() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(1)));
     host.grant(1, 2).unwrap();
     host.sleep(1);
@@ -491,7 +491,7 @@ fn with_an_interval_of_a_second_a_ttl_of_two_is_checkpointed_once() {
 }
 
 #[test]
-fn a_ttl_of_ten_that_was_checkpointed_at_five_has_five_left_after_a_promotion() {
+fn checkpoint_survives_promotion() {
     let mut host = Host::new(&Config::default());
     host.grant(1, 10).unwrap();
     host.checkpoint(1, Some(5));
@@ -503,7 +503,7 @@ fn a_ttl_of_ten_that_was_checkpointed_at_five_has_five_left_after_a_promotion() 
 
 /// etcd #13491, #17132: also after the second promotion.
 #[test]
-fn a_promotion_counts_from_the_checkpoint_and_schedules_the_next_one() {
+fn promote_schedules_next_checkpoint() {
     let mut host = Host::new(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     for left in [90, 80, 70] {
@@ -520,7 +520,7 @@ fn a_promotion_counts_from_the_checkpoint_and_schedules_the_next_one() {
 
 /// Bank 27: etcd pushes another entry with each promotion.
 #[test]
-fn a_lease_has_one_checkpoint_due_however_often_it_is_promoted() {
+fn one_scheduled_checkpoint_per_lease() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     (0..5).for_each(|_| host.promote(0));
@@ -530,7 +530,7 @@ fn a_lease_has_one_checkpoint_due_however_often_it_is_promoted() {
 
 /// Issue 14: the schedule goes on, it does not begin again.
 #[test]
-fn promoting_again_leaves_the_schedule_of_checkpoints_alone() {
+fn repromote_keeps_checkpoint_schedule() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     host.sleep(6);
@@ -545,7 +545,7 @@ fn promoting_again_leaves_the_schedule_of_checkpoints_alone() {
 }
 
 #[test]
-fn checkpoints_leave_in_batches_of_a_thousand() {
+fn checkpoint_batch_size() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     for number in 1..=2_500 {
         host.grant(number, 100).unwrap();
@@ -567,7 +567,7 @@ fn checkpoints_leave_in_batches_of_a_thousand() {
 
 /// etcd: 500 batches at each tick of half a second.
 #[test]
-fn no_more_than_half_a_million_checkpoints_leave_in_any_half_second() {
+fn checkpoint_rate_limit() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     for number in 1..=500_001 {
         host.grant(number, 100).unwrap();
@@ -586,7 +586,7 @@ fn no_more_than_half_a_million_checkpoints_leave_in_any_half_second() {
 
 /// rustc 1.95 made this wrong in builds that are optimised and incremental.
 #[test]
-fn an_unset_of_what_is_not_set_writes_nothing() {
+fn redundant_reset_writes_nothing() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.take();
@@ -602,7 +602,7 @@ fn an_unset_of_what_is_not_set_writes_nothing() {
 }
 
 #[test]
-fn a_checkpoint_of_what_is_gone_is_ignored() {
+fn checkpoint_unknown_lease() {
     let mut host = Host::primary();
     host.checkpoint(1, Some(5));
     assert_eq!(host.take(), []);
@@ -610,7 +610,7 @@ fn a_checkpoint_of_what_is_gone_is_ignored() {
 
 /// S1c: else the next primary would count from the checkpoint and cut the renew short.
 #[test]
-fn a_renew_of_a_checkpointed_lease_waits_until_the_checkpoint_is_taken_back() {
+fn renew_awaits_checkpoint_reset() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     host.checkpoint(1, Some(60));
@@ -625,7 +625,7 @@ fn a_renew_of_a_checkpointed_lease_waits_until_the_checkpoint_is_taken_back() {
 /// Bank 46: a checkpoint that is only proposed may still land behind the answer.
 /// It came too late, and another one in time, which was given up: then it kept the lease for ever.
 #[test]
-fn a_late_renew_keeps_no_lease() {
+fn late_renew_does_not_retain_lease() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.checkpoint(1, Some(9));
@@ -640,7 +640,7 @@ fn a_late_renew_keeps_no_lease() {
 }
 
 #[test]
-fn a_renew_waits_for_a_checkpoint_that_is_on_its_way() {
+fn renew_awaits_in_flight_checkpoint() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     host.sleep(10);
@@ -656,7 +656,7 @@ fn a_renew_waits_for_a_checkpoint_that_is_on_its_way() {
 }
 
 #[test]
-fn an_unset_that_was_lost_is_proposed_again() {
+fn lost_reset_is_retried() {
     let mut host = Host::primary();
     host.grant(1, 1_000).unwrap();
     host.checkpoint(1, Some(900));
@@ -682,7 +682,7 @@ fn renewed_by_one_of_two_unsets() -> Host {
 
 /// S1c: an "unset" that is tried again may land between a newer checkpoint's proposal and its commit.
 #[test]
-fn an_unset_that_comes_twice_does_not_take_back_a_checkpoint_behind_it() {
+fn duplicate_reset_keeps_later_checkpoint() {
     let mut host = renewed_by_one_of_two_unsets();
     host.sleep(10);
     let late = host.checkpoints();
@@ -697,7 +697,7 @@ fn an_unset_that_comes_twice_does_not_take_back_a_checkpoint_behind_it() {
 
 /// What was lost stays counted, so a renew may be answered by the second unset only, but it is.
 #[test]
-fn an_unset_behind_a_checkpoint_that_was_lost_costs_a_renew_one_retry() {
+fn reset_after_lost_checkpoint() {
     let mut host = renewed_by_one_of_two_unsets();
     host.sleep(10);
     assert_eq!(host.checkpoints(), [checkpoint(1, Some(90))], "which is lost, like the retry");
@@ -710,7 +710,7 @@ fn an_unset_behind_a_checkpoint_that_was_lost_costs_a_renew_one_retry() {
 
 /// As above, but the checkpoint comes: then nothing is left that an unset could be in front of.
 #[test]
-fn an_unset_behind_a_checkpoint_that_came_answers_at_once() {
+fn reset_after_applied_checkpoint() {
     let mut host = renewed_by_one_of_two_unsets();
     host.sleep(10);
     assert_eq!(host.checkpoints(), [checkpoint(1, Some(90))]);
@@ -722,7 +722,7 @@ fn an_unset_behind_a_checkpoint_that_came_answers_at_once() {
 
 /// etcd #14078, bug 40.
 #[test]
-fn a_demoted_member_proposes_no_checkpoint() {
+fn no_checkpoint_after_demote() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     host.demote();
@@ -734,7 +734,7 @@ fn a_demoted_member_proposes_no_checkpoint() {
 
 /// Banks 26 and 30: all state is replaced, no deadline survives, and a ttl is taken as stored.
 #[test]
-fn recover_replaces_all_state_and_raises_no_ttl() {
+fn recover_replaces_state() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.attach(1, &["old"]).unwrap();
@@ -757,7 +757,7 @@ fn recover_replaces_all_state_and_raises_no_ttl() {
 }
 
 #[test]
-fn recover_refuses_what_contradicts_itself_and_changes_nothing() {
+fn recover_rejects_inconsistent_snapshot() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     let before = host.lessor.snapshot();
@@ -778,7 +778,7 @@ fn recover_refuses_what_contradicts_itself_and_changes_nothing() {
 }
 
 #[test]
-fn leases_come_in_pages_by_id_and_by_expiry() {
+fn paginate_by_id_and_expiry() {
     let mut host = Host::primary();
     for (number, ttl) in [(3, 10), (1, 30), (2, 20), (-5, 20)] {
         host.grant(number, ttl).unwrap();
@@ -805,7 +805,7 @@ fn is_due(host: &Host) -> bool {
 
 /// More than are put in order by one call, while some come and go.
 #[test]
-fn many_leases_are_put_in_order_bit_by_bit() {
+fn id_index_builds_incrementally() {
     let mut host = Host::primary();
     for number in (1..=2_500).rev() {
         host.grant(number, 100_000).unwrap();
@@ -831,7 +831,7 @@ fn many_leases_are_put_in_order_bit_by_bit() {
 
 /// The same by expiry, while some are renewed, in the order and out of it; then nobody lists any more.
 #[test]
-fn many_expiries_are_put_in_order_bit_by_bit_and_given_up_in_a_minute() {
+fn expiry_index_build_and_teardown() {
     let mut host = Host::primary();
     for number in 1..=2_500 {
         host.grant(number, 1_000 + number.unsigned_abs() % 7).unwrap();
@@ -872,7 +872,7 @@ fn many_expiries_are_put_in_order_bit_by_bit_and_given_up_in_a_minute() {
 
 /// Issue 14: each page finds all leases renewed, behind what it has shown.
 #[test]
-fn a_listing_by_expiry_until_a_moment_ends_though_leases_are_renewed() {
+fn bounded_listing_ends_despite_renews() {
     let mut host = Host::primary();
     for number in 1..=100 {
         host.grant(number, 10).unwrap();
@@ -896,7 +896,7 @@ fn a_listing_by_expiry_until_a_moment_ends_though_leases_are_renewed() {
 
 /// The key of the index is chance in a real host, so nothing may depend on it.
 #[test]
-fn the_key_of_the_index_changes_no_effect() {
+fn hash_key_does_not_affect_effects() {
     let run = |hash_key| {
         let mut host = Host::with(
             &Config::default()
@@ -928,7 +928,7 @@ fn the_key_of_the_index_changes_no_effect() {
 }
 
 #[test]
-fn every_input_can_be_given_as_data() {
+fn inputs_as_data() {
     let mut host = Host::new(&Config::default());
     let ttl = Ttl::from_secs(10);
     let inputs = [
@@ -950,7 +950,7 @@ fn every_input_can_be_given_as_data() {
 
 /// Every write states the new truth, so a store that follows them has the snapshot.
 #[test]
-fn the_writes_of_a_life_add_up_to_the_snapshot() {
+fn writes_add_up_to_snapshot() {
     let mut host = Host::primary();
     for number in 1..=5 {
         host.grant(number, 100).unwrap();

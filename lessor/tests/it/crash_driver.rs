@@ -22,13 +22,13 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::crash_planted;
+use super::crash_bugs;
 use super::group::{Settings, request, settings};
 use super::ledger::Ledger;
 use super::seed::{explore, failures};
 
 #[test]
-fn nothing_acknowledged_is_lost_at_whichever_commit_it_goes_wrong() {
+fn acknowledged_writes_survive_commit_faults() {
     let (cases, runs, answers) = (Cell::new(0), Cell::new(0), Cell::new(0));
     explore(CASES, &case(), |case| {
         let life = case.run(None, Planted::Nothing)?;
@@ -45,7 +45,7 @@ fn nothing_acknowledged_is_lost_at_whichever_commit_it_goes_wrong() {
 }
 
 #[test]
-fn every_planted_bug_is_found_by_the_rule_against_it() {
+fn injected_bugs_are_detected() {
     for (planted, rule) in Planted::BUGS {
         let cases = case();
         let mut failures = failures(CASES, &cases, |case| {
@@ -239,7 +239,7 @@ impl Machine {
             state.store = state.before.clone();
         }
         let stored = state.store.load().expect("it is in memory");
-        state.ledger.judge(&stored, config, crash_planted::Planted::Nothing)?;
+        state.ledger.judge(&stored, config, crash_bugs::Planted::Nothing)?;
         state.ledger.crash(&stored, false);
         (state.fuse, state.dead, state.failed) = (None, false, false);
         state.stuck = false;

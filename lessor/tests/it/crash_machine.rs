@@ -18,28 +18,28 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::crash_planted::Planted;
+use super::crash_bugs::Planted;
 use super::disk::{Disk, Memory, Platter};
 use super::group::{Settings, request, settings};
 use super::ledger::{Ledger, commit_once, open, picked};
 use super::seed::{explore, failures};
 
 #[test]
-fn nothing_acknowledged_is_lost_wherever_the_process_dies() {
+fn acknowledged_writes_survive_crash() {
     let seen = RefCell::default();
     explore(2_000, &case(), |case| live::<Memory>(case, Planted::Nothing, &seen));
     report("in memory", &seen.into_inner());
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_wherever_the_power_goes() {
+fn acknowledged_writes_survive_power_loss() {
     let seen = RefCell::default();
     explore(200, &case(), |case| live::<Platter>(case, Planted::Nothing, &seen));
     report("on redb", &seen.into_inner());
 }
 
 #[test]
-fn every_planted_bug_is_found_by_the_rule_against_it() {
+fn injected_bugs_are_detected() {
     for (planted, rule) in Planted::BUGS {
         let (cases, seen) = (case(), RefCell::default());
         let mut failures = failures(100, &cases, |case| {

@@ -12,22 +12,22 @@ use lessor::{Change, Config, Instant, LeaseId, LeaseRecord, Lessor, Transaction,
 use tempfile::TempDir;
 
 #[test]
-fn of_two_threads_that_create_a_store_at_once_one_gets_it() {
+fn create_race_of_two_threads() {
     race_threads::<2>(Before::Nothing);
 }
 
 #[test]
-fn of_three_threads_that_create_a_store_at_once_one_gets_it() {
+fn create_race_of_three_threads() {
     race_threads::<3>(Before::Nothing);
 }
 
 #[test]
-fn of_three_threads_that_open_a_store_at_once_one_gets_it() {
+fn open_race_of_three_threads() {
     race_threads::<3>(Before::Store);
 }
 
 #[test]
-fn of_four_processes_that_create_a_store_at_once_one_gets_it() {
+fn create_race_of_four_processes() {
     let folder = Folder::new();
     let mut children: Vec<Racer> = (0..4).map(|_| Racer::spawn()).collect();
     let mut tally = Tally::default();
@@ -52,7 +52,7 @@ fn of_four_processes_that_create_a_store_at_once_one_gets_it() {
 
 /// Not a test but one of the processes: does nothing unless the test above has started it.
 #[test]
-fn child_that_opens_what_it_is_told() {
+fn child_opens_stores() {
     #[expect(clippy::disallowed_methods, reason = "how the parent tells its child that it is one")]
     if std::env::var_os(RACER).is_none() {
         return;
@@ -183,7 +183,7 @@ struct Racer {
 impl Racer {
     fn spawn() -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "creation::child_that_opens_what_it_is_told", "--nocapture"])
+            .args(["--exact", "creation::child_opens_stores", "--nocapture"])
             .env(RACER, "1")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -8,7 +8,7 @@ use lessor::Transaction;
 use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
 use redb::StorageBackend;
 
-use super::crash_planted::Planted;
+use super::crash_bugs::Planted;
 use super::host_commands::Texts;
 
 /// Where a store keeps what it has, so that the test can see what a crash would leave of it.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 #[test]
-fn every_test_and_scenario_that_the_parity_table_names_is_there() {
+fn parity_table_references_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace");
     let table = fs::read_to_string(root.join("docs/SEMANTICS.md")).expect("it is there");
     let named = table.split('`').skip(1).step_by(2);
@@ -15,13 +15,13 @@ fn every_test_and_scenario_that_the_parity_table_names_is_there() {
 }
 
 #[test]
-fn canary_what_is_not_there_is_noticed() {
+fn canary_missing_reference() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace");
     let found = |word| is_there(root, word);
-    assert_eq!(found("docs::canary_what_is_not_there_is_noticed"), Some(true));
-    assert_eq!(found("driver::keys_are_read_while_others_attach_and_detach"), Some(true));
+    assert_eq!(found("docs::canary_missing_reference"), Some(true));
+    assert_eq!(found("driver::read_keys_during_attach_and_detach"), Some(true));
     assert_eq!(found("docs::is_there"), Some(false), "no test");
-    assert_eq!(found("conformnce::a_grant_is_stored_and_found"), Some(false));
+    assert_eq!(found("conformnce::grant_and_lookup"), Some(false));
     assert_eq!(found("scenarios/none.toml"), Some(false));
     assert_eq!(found("Lessor::renew"), None);
     assert_eq!(found("member.rs"), None);

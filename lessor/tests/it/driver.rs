@@ -23,7 +23,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{advance, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn what_is_asked_while_a_commit_is_held_shares_the_next_one() {
+async fn queued_requests_share_next_commit() {
     let mut engine = Engine::held().await;
     let first = engine.grant(1);
     engine.commit_begun().await;
@@ -42,7 +42,7 @@ async fn what_is_asked_while_a_commit_is_held_shares_the_next_one() {
 
 /// Whoever was answered asks again before the next commit begins.
 #[tokio::test(start_paused = true)]
-async fn what_is_asked_at_the_same_time_shares_a_commit() {
+async fn concurrent_requests_share_commit() {
     let mut engine = Engine::held().await;
     let handle = engine.handle.clone();
     let grants = |client: i64| {
@@ -66,7 +66,7 @@ async fn what_is_asked_at_the_same_time_shares_a_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_leaves_only_after_its_commit() {
+async fn response_follows_commit() {
     let mut engine = Engine::held().await;
     let grant = engine.grant(7);
     engine.commit_begun().await;
@@ -87,7 +87,7 @@ async fn an_answer_leaves_only_after_its_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_beyond_the_queue_wait_for_a_permit() {
+async fn full_queue_applies_backpressure() {
     let config = Config::default().with_queue(4.try_into().unwrap());
     let mut engine = Engine::start(&config, true).await;
     let grants: Vec<_> = (1..=50).map(|id| engine.grant(id)).collect();
@@ -105,7 +105,7 @@ async fn requests_beyond_the_queue_wait_for_a_permit() {
 
 /// A disk that stalled for 4 s ended a lease of 2 s that was renewed in time.
 #[tokio::test(start_paused = true)]
-async fn changes_that_wait_for_the_disk_hold_up_no_renew() {
+async fn pending_writes_block_no_renew() {
     let config = Config::default().with_queue(2.try_into().unwrap());
     let mut engine = Engine::start(&config, true).await;
     engine.let_through();
@@ -126,7 +126,7 @@ async fn changes_that_wait_for_the_disk_hold_up_no_renew() {
 
 /// The engine took what it asked next, again and again, and looked at nothing else.
 #[tokio::test]
-async fn a_client_that_asks_again_at_once_holds_up_nobody() {
+async fn busy_client_starves_no_other() {
     let engine = Engine::open().await;
     engine.handle.demote().await.unwrap();
     let handle = engine.handle.clone();
@@ -136,7 +136,7 @@ async fn a_client_that_asks_again_at_once_holds_up_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_whose_caller_has_gone_is_still_done() {
+async fn abandoned_request_still_applies() {
     let mut engine = Engine::held().await;
     let grant = engine.grant(7);
     engine.commit_begun().await;
@@ -148,7 +148,7 @@ async fn a_request_whose_caller_has_gone_is_still_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_serves_what_was_asked_before_and_may_be_called_by_many() {
+async fn stop_drains_and_is_idempotent() {
     let mut engine = Engine::held().await;
     let grants: Vec<_> = (1..=10).map(|id| engine.grant(id)).collect();
     engine.commit_begun().await;
@@ -179,7 +179,7 @@ async fn stop_serves_what_was_asked_before_and_may_be_called_by_many() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_tells_renews_that_wait() {
+async fn stop_fails_pending_renews() {
     let engine = Engine::open().await;
     let (handle, mut expired) = (&engine.handle, engine.handle.expired().await.unwrap());
     engine.fill_subscriber().await;
@@ -201,7 +201,7 @@ async fn stop_tells_renews_that_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_gets_through_when_renews_that_wait_have_taken_all_room() {
+async fn stop_with_queue_full_of_renews() {
     let config = Config::default().with_queue(2.try_into().unwrap());
     let engine = Engine::start(&config, false).await;
     let (handle, _expired) = (&engine.handle, engine.handle.expired().await.unwrap());
@@ -220,7 +220,7 @@ async fn stop_gets_through_when_renews_that_wait_have_taken_all_room() {
 
 /// If leases expire all the time there is always a commit, and a stop took until none was left.
 #[tokio::test(start_paused = true)]
-async fn no_lease_leaves_after_a_stop() {
+async fn no_expiry_after_stop() {
     let mut engine = Engine::held().await;
     for (number, ttl) in [(1, 2), (2, 4), (3, 6)] {
         engine.let_through();
@@ -243,7 +243,7 @@ async fn no_lease_leaves_after_a_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_does_not_wait_for_revokes_that_the_log_never_confirms() {
+async fn stop_skips_unconfirmed_revokes() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
     engine.log.confirm_nothing();
@@ -258,7 +258,7 @@ async fn stop_does_not_wait_for_revokes_that_the_log_never_confirms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_engine_stops_when_the_last_handle_is_dropped() {
+async fn last_handle_drop_stops_engine() {
     let engine = Engine::open().await;
     let second = engine.handle.clone();
     engine.handle.grant(Some(id(7)), SECOND).await.unwrap();
@@ -273,7 +273,7 @@ async fn the_engine_stops_when_the_last_handle_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_that_fails_fails_everybody_and_acknowledges_nothing() {
+async fn failed_commit_fails_all_requests() {
     let mut engine = Engine::held().await;
     let mut calls: Vec<_> = (1..=5).map(|id| engine.grant(id)).collect();
     engine.commit_begun().await;
@@ -297,7 +297,7 @@ async fn a_commit_that_fails_fails_everybody_and_acknowledges_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_driver_that_was_torn_down_says_so_to_everybody() {
+async fn dropped_driver_fails_all_callers() {
     let mut engine = Engine::held().await;
     let grant = engine.grant(7);
     engine.commit_begun().await;
@@ -314,7 +314,7 @@ async fn a_driver_that_was_torn_down_says_so_to_everybody() {
 
 /// It said that it had stopped well, and was called stopped from then on.
 #[tokio::test(start_paused = true)]
-async fn a_driver_that_panics_says_so_to_everybody() {
+async fn driver_panic_fails_all_callers() {
     let (config, runtime, taken) = (Config::default(), TokioRuntime::new(), Arc::default());
     let engine = Engine::with(&config, false, runtime, Panics, taken).await;
 
@@ -326,7 +326,7 @@ async fn a_driver_that_panics_says_so_to_everybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_cannot_wait_for_the_disk_aborts() {
+async fn abort_skips_pending_commit() {
     let disk = StallingDisk::default();
     let engine = Engine::on(disk.clone(), &Config::default()).await;
     disk.stall(3_600 * SECOND);
@@ -343,7 +343,7 @@ async fn whoever_cannot_wait_for_the_disk_aborts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abort_ends_an_engine_whose_disk_hangs_while_it_closes_the_store() {
+async fn abort_during_hung_close() {
     let disk = StallingDisk::default();
     let engine = Engine::on(disk.clone(), &Config::default()).await;
     engine.handle.grant(Some(id(7)), 600 * SECOND).await.unwrap();
@@ -357,7 +357,7 @@ async fn an_abort_ends_an_engine_whose_disk_hangs_while_it_closes_the_store() {
 
 /// It told of that at its next renew, 20 s later at a ttl of 60 s.
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_lost_at_once_when_its_engine_ends() {
+async fn engine_exit_loses_lease() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 60 * SECOND).await.unwrap();
     let mut alive = engine.handle.keep_alive(id(7)).await.unwrap();
@@ -372,7 +372,7 @@ async fn a_lease_is_lost_at_once_when_its_engine_ends() {
 
 /// It said that the member was stopped.
 #[tokio::test(start_paused = true)]
-async fn a_guard_whose_runtime_is_gone_says_that_nobody_renews() {
+async fn guard_reports_runtime_shutdown() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 60 * SECOND).await.unwrap();
     let runtime = TokioRuntime::new();
@@ -387,7 +387,7 @@ async fn a_guard_whose_runtime_is_gone_says_that_nobody_renews() {
 
 /// A stall of 6 s ended all of 50 sessions with a ttl of 5 s that were renewed each 1.5 s.
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_stalls_ends_no_lease_that_is_renewed_in_time() {
+async fn disk_stall_keeps_renewed_lease() {
     let disk = StallingDisk::default();
     let engine = Engine::on(disk.clone(), &Config::default()).await;
     for number in 1..=50 {
@@ -417,7 +417,7 @@ async fn a_disk_that_stalls_ends_no_lease_that_is_renewed_in_time() {
 
 /// A renew that waited for its turn in the queue of outputs came too late, though it had come in time.
 #[tokio::test(start_paused = true)]
-async fn a_renew_that_came_in_time_succeeds_whenever_it_is_worked_off() {
+async fn timely_renew_succeeds_despite_delay() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
     sleep(1_999 * MILLI).await;
@@ -438,7 +438,7 @@ async fn a_renew_that_came_in_time_succeeds_whenever_it_is_worked_off() {
 
 /// With a second configured, a grant was answered after the 8 s that its commit took.
 #[tokio::test(start_paused = true)]
-async fn a_request_is_of_unknown_fate_when_its_time_is_up_whatever_the_disk_does() {
+async fn request_times_out_during_disk_stall() {
     let config = Config::default().with_request_timeout(SECOND);
     let disk = StallingDisk::default();
     let engine = Engine::on(disk.clone(), &config).await;
@@ -461,7 +461,7 @@ async fn a_request_is_of_unknown_fate_when_its_time_is_up_whatever_the_disk_does
 
 /// 10,000 late renews let another's grant wait for 14.8 s.
 #[tokio::test(start_paused = true)]
-async fn renews_that_wait_for_their_revoke_hold_no_permit() {
+async fn blocked_renews_hold_no_permit() {
     let config = Config::default().with_queue(1.try_into().unwrap());
     let disk = StallingDisk::default();
     let engine = Engine::on(disk.clone(), &config).await;
@@ -481,7 +481,7 @@ async fn renews_that_wait_for_their_revoke_hold_no_permit() {
 
 /// With a subscriber that did not read, 200 such renews let nobody in for as long as it slept.
 #[tokio::test(start_paused = true)]
-async fn a_request_whose_future_is_dropped_frees_what_it_held() {
+async fn dropped_request_frees_resources() {
     let config = Config::default().with_queue(2.try_into().unwrap());
     let engine = Engine::start(&config, false).await;
     engine.handle.grant(Some(id(7)), 60 * SECOND).await.unwrap();
@@ -505,7 +505,7 @@ async fn a_request_whose_future_is_dropped_frees_what_it_held() {
 
 /// Whoever stops waits for what is under way, so what nobody waits for must not be.
 #[tokio::test(start_paused = true)]
-async fn a_request_whose_future_is_dropped_holds_up_no_stop() {
+async fn dropped_request_does_not_block_stop() {
     let engine = Engine::start(&Config::default(), false).await;
     engine.handle.grant(Some(id(7)), 60 * SECOND).await.unwrap();
     engine.log.confirm_nothing();
@@ -518,7 +518,7 @@ async fn a_request_whose_future_is_dropped_holds_up_no_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_that_takes_nothing_misses_batches_and_is_told_how_much() {
+async fn stalled_subscriber_reports_lag() {
     let config = Config::default()
         .with_revoke_rate(2.try_into().unwrap())
         .with_subscriber_timeout(5 * SECOND);
@@ -546,7 +546,7 @@ async fn a_subscriber_that_takes_nothing_misses_batches_and_is_told_how_much() {
 
 /// 80,000 of them held 120 MiB, and made a renew three times as dear.
 #[test]
-fn a_subscriber_that_is_gone_leaves_nothing_behind() {
+fn dropped_subscriber_leaks_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let engine = runtime.block_on(Engine::open());
     let come_and_go = async |subscribers| {
@@ -561,7 +561,7 @@ fn a_subscriber_that_is_gone_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_ends_ends_the_engine_and_closes_its_store() {
+async fn log_exit_stops_engine() {
     let mut engine = Engine::held().await;
     let grant = engine.grant(7);
     engine.commit_begun().await;
@@ -578,7 +578,7 @@ async fn a_log_that_ends_ends_the_engine_and_closes_its_store() {
 }
 
 #[tokio::test]
-async fn settings_that_no_grant_could_meet_are_not_opened() {
+async fn open_rejects_unsatisfiable_config() {
     let min_ttl = Ttl::from_millis(Ttl::MAX.as_millis() + 1);
     let config = Config::default().with_min_ttl(min_ttl);
     let folder = tempfile::tempdir().unwrap();
@@ -597,7 +597,7 @@ async fn settings_that_no_grant_could_meet_are_not_opened() {
 }
 
 #[tokio::test]
-async fn a_store_that_cannot_be_used_is_not_opened() {
+async fn open_rejects_unusable_store() {
     let config = Config::default();
     let open = |store| Driver::open(&config, TokioRuntime::new(), store, LocalLog::new());
     let error = open(Unusable(None)).await.err().unwrap();
@@ -619,7 +619,7 @@ async fn a_store_that_cannot_be_used_is_not_opened() {
 
 /// The second one was told that it had missed a batch for which it had room.
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_that_takes_all_misses_nothing_because_of_another() {
+async fn subscribers_lag_independently() {
     let engine = Engine::open().await;
     let _lazy = engine.handle.expired().await.unwrap();
     let mut eager = engine.handle.expired().await.unwrap();
@@ -636,7 +636,7 @@ async fn a_subscriber_that_takes_all_misses_nothing_because_of_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_batch_is_shown_before_its_leases_go() {
+async fn batch_is_published_before_revoke() {
     let engine = Engine::open().await;
     let handle = &engine.handle;
     let mut expired = handle.expired().await.unwrap();
@@ -657,7 +657,7 @@ async fn every_batch_is_shown_before_its_leases_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_that_is_slow_loses_nothing_where_patience_has_no_end() {
+async fn slow_subscriber_without_timeout() {
     let config = Config::default()
         .with_revoke_rate(2.try_into().unwrap())
         .with_subscriber_timeout(Duration::MAX);
@@ -694,7 +694,7 @@ async fn a_subscriber_that_is_slow_loses_nothing_where_patience_has_no_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_that_has_gone_holds_up_nothing() {
+async fn dropped_subscriber_blocks_nothing() {
     let config = Config::default().with_revoke_rate(2.try_into().unwrap());
     let engine = Engine::start(&config, false).await;
     let expired = engine.handle.expired().await.unwrap();
@@ -714,7 +714,7 @@ async fn a_subscriber_that_has_gone_holds_up_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_batches_are_a_stream() {
+async fn expired_batch_stream() {
     use futures_core::Stream;
     let engine = Engine::open().await;
     let mut expired = engine.handle.expired().await.unwrap();
@@ -726,7 +726,7 @@ async fn expired_batches_are_a_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renew_of_an_expired_lease_waits_for_its_revoke() {
+async fn renew_expired_lease_awaits_revoke() {
     let engine = Engine::open().await;
     let mut expired = engine.handle.expired().await.unwrap();
     engine.fill_subscriber().await;
@@ -744,7 +744,7 @@ async fn renew_of_an_expired_lease_waits_for_its_revoke() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_demotion_ends_renews_that_wait_and_keeps_the_leases() {
+async fn demote_fails_renews_and_keeps_leases() {
     let engine = Engine::open().await;
     let handle = &engine.handle;
     let _expired = handle.expired().await.unwrap();
@@ -768,7 +768,7 @@ async fn a_demotion_ends_renews_that_wait_and_keeps_the_leases() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn promoting_a_primary_again_extends_its_leases() {
+async fn repromote_extends_leases() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 10 * SECOND).await.unwrap();
     advance(4 * SECOND).await;
@@ -780,7 +780,7 @@ async fn promoting_a_primary_again_extends_its_leases() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grant_raises_a_short_ttl_and_picks_ids_that_differ() {
+async fn grant_min_ttl_and_unique_ids() {
     let engine = Engine::open().await;
     let handle = &engine.handle;
     let Granted { id: first, ttl, .. } = handle.grant(None, Ttl::MIN).await.unwrap();
@@ -797,7 +797,7 @@ async fn grant_raises_a_short_ttl_and_picks_ids_that_differ() {
 
 /// Whoever reads the keys of a lease while others attach and detach sees each change whole.
 #[tokio::test(start_paused = true)]
-async fn keys_are_read_while_others_attach_and_detach() {
+async fn read_keys_during_attach_and_detach() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 100 * SECOND).await.unwrap();
     let writers = (0..8).map(|writer| {
@@ -825,7 +825,7 @@ async fn keys_are_read_while_others_attach_and_detach() {
 /// Found by random crashes: promotions without a commit had raised the term above the index, and a
 /// restart came to a term that was used before.
 #[tokio::test(start_paused = true)]
-async fn an_id_that_was_picked_does_not_come_back_after_a_restart() {
+async fn generated_ids_unique_across_restart() {
     let engine = Engine::open().await;
     for _ in 0..2 {
         engine.handle.demote().await.unwrap();
@@ -847,7 +847,7 @@ async fn an_id_that_was_picked_does_not_come_back_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn items_follow_attach_detach_and_revoke() {
+async fn attach_detach_and_revoke_items() {
     let engine = Engine::open().await;
     let handle = &engine.handle;
     for number in [1, 2] {
@@ -881,7 +881,7 @@ async fn items_follow_attach_detach_and_revoke() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leases_come_in_pages() {
+async fn paginate_leases() {
     let engine = Engine::open().await;
     for number in 1..=10 {
         let ttl = Duration::from_secs(100 - u64::try_from(number).unwrap());
@@ -904,7 +904,7 @@ async fn leases_come_in_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn which_backend_it_is_may_be_decided_while_the_program_runs() {
+async fn backend_chosen_at_runtime() {
     let (gate, gated) = gate(false);
     let backend: Box<dyn Backend> = Box::new(gated);
     let (config, log) = (Config::default(), TestLog::new(&LogSwitch::default()));
@@ -916,7 +916,7 @@ async fn which_backend_it_is_may_be_decided_while_the_program_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_can_be_made_as_data() {
+async fn request_as_data() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 10 * SECOND).await.unwrap();
     advance(4 * SECOND).await;
@@ -928,7 +928,7 @@ async fn a_request_can_be_made_as_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keep_alive_outlives_the_ttl_until_it_is_dropped() {
+async fn keep_alive_until_dropped() {
     let engine = Engine::open().await;
     let handle = &engine.handle;
     let mut expired = handle.expired().await.unwrap();
@@ -946,14 +946,14 @@ async fn keep_alive_outlives_the_ttl_until_it_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keep_alive_needs_a_lease() {
+async fn keep_alive_unknown_lease() {
     let engine = Engine::open().await;
     let error = engine.handle.keep_alive(id(7)).await.unwrap_err();
     assert_eq!(error.refusal(), Some(Error::LeaseNotFound));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_lease_is_told_as_often_as_it_is_asked_for() {
+async fn lease_loss_is_reported_repeatedly() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 6 * SECOND).await.unwrap();
     let mut keep_alive = engine.handle.keep_alive(id(7)).await.unwrap();
@@ -967,7 +967,7 @@ async fn a_lost_lease_is_told_as_often_as_it_is_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_lost_when_no_renew_has_succeeded_for_a_ttl() {
+async fn lease_lost_after_ttl_without_renew() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 6 * SECOND).await.unwrap();
     let asked = tokio_now();
@@ -982,7 +982,7 @@ async fn a_lease_is_lost_when_no_renew_has_succeeded_for_a_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_lost_in_time_though_the_renew_hangs() {
+async fn lease_lost_while_renew_hangs() {
     let config = Config::default().with_request_timeout(1_000 * SECOND);
     let engine = Engine::start(&config, false).await;
     engine.handle.grant(Some(id(7)), 6 * SECOND).await.unwrap();
@@ -999,7 +999,7 @@ async fn a_lease_is_lost_in_time_though_the_renew_hangs() {
 
 /// After a pause of the process, the owner of a guard may run before the renewing task does.
 #[tokio::test(start_paused = true)]
-async fn a_guard_reports_its_loss_without_the_renewing_task() {
+async fn guard_reports_loss_without_task() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
     let guard = || engine.handle.keep_alive_on(TokioRuntime::new(), id(7));
@@ -1011,7 +1011,7 @@ async fn a_guard_reports_its_loss_without_the_renewing_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_deadline_of_a_guard_follows_its_renews() {
+async fn guard_deadline_follows_renews() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 6 * SECOND).await.unwrap();
     let guard = engine.handle.keep_alive(id(7)).await.unwrap();
@@ -1026,7 +1026,7 @@ async fn the_deadline_of_a_guard_follows_its_renews() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keep_alive_ends_with_the_engine() {
+async fn keep_alive_ends_with_engine() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 6 * SECOND).await.unwrap();
     let mut keep_alive = engine.handle.keep_alive(id(7)).await.unwrap();
@@ -1038,7 +1038,7 @@ async fn keep_alive_ends_with_the_engine() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_the_log_does_not_answer_is_of_unknown_fate() {
+async fn unresponsive_log_gives_unknown_outcome() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 60 * SECOND).await.unwrap();
     engine.log.confirm_nothing();

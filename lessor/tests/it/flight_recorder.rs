@@ -85,7 +85,7 @@ fn bytes_of(files: &[impl AsRef<Path>]) -> u64 {
 }
 
 #[tokio::test]
-async fn an_engine_is_replayed_from_its_files() {
+async fn replay_from_files() {
     let folder = tempfile::tempdir().unwrap();
     for run in 1..=2 {
         let (leases, engine) = open(FlightRecorder::create(folder.path()).unwrap()).await;
@@ -99,7 +99,7 @@ async fn an_engine_is_replayed_from_its_files() {
 }
 
 #[tokio::test]
-async fn the_files_stay_within_their_limit_and_each_is_enough_by_itself() {
+async fn files_are_bounded_and_self_contained() {
     let folder = tempfile::tempdir().unwrap();
     let limit = 200_000;
     let recorder = FlightRecorder::create(folder.path()).unwrap().with_limit(limit);
@@ -119,7 +119,7 @@ async fn the_files_stay_within_their_limit_and_each_is_enough_by_itself() {
 }
 
 #[tokio::test]
-async fn an_engine_goes_on_when_its_recorder_cannot_write() {
+async fn engine_survives_write_failure() {
     let folder = tempfile::tempdir().unwrap();
     let gone = folder.path().join("gone");
     let recorder = FlightRecorder::create(&gone).unwrap().with_limit(10_000);
@@ -135,7 +135,7 @@ async fn an_engine_goes_on_when_its_recorder_cannot_write() {
 
 /// Files end where they should, however long the engine does not come to hand over.
 #[test]
-fn a_long_turn_goes_into_several_files() {
+fn long_turn_spans_files() {
     let folder = tempfile::tempdir().unwrap();
     let config = Config::default();
     let member = Member::new(&config, &StateAt::default()).unwrap();
@@ -154,7 +154,7 @@ fn a_long_turn_goes_into_several_files() {
 
 /// Its first file begins with more bytes than may wait for a disk.
 #[test]
-fn a_large_state_is_recorded_once() {
+fn large_state_is_recorded_once() {
     let folder = tempfile::tempdir().unwrap();
     let record =
         LeaseRecord { id: LeaseId::new(7).unwrap(), ttl: Ttl::from_secs(60), remaining: None };

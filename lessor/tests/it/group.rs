@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use proptest::strategy::Union;
 
 use super::history::REQUESTS;
-use super::member_planted::{Adapter, Planted};
+use super::member_bugs::{Adapter, Planted};
 
 #[derive(Clone)]
 pub(crate) struct Group {

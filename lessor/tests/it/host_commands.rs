@@ -77,7 +77,7 @@ async fn run(store: RedbBackend) -> Handle {
 }
 
 #[tokio::test]
-async fn a_key_is_put_under_a_lease_in_one_step_and_goes_with_it() {
+async fn atomic_put_with_lease() {
     let store = Store::new();
     let backend = store.open().host_tables(Texts).range_deleter(delete);
     let database = backend.database();
@@ -105,7 +105,7 @@ async fn a_key_is_put_under_a_lease_in_one_step_and_goes_with_it() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_far_behind_gets_what_the_host_keeps() {
+async fn snapshot_includes_host_state() {
     let (ahead, behind) = (Store::new(), Store::new());
     let leases = run(ahead.open().host_tables(Texts).range_deleter(delete)).await;
     let id = leases.grant(None, Duration::from_secs(86_400)).await.unwrap().id;
@@ -130,7 +130,7 @@ async fn a_member_that_is_far_behind_gets_what_the_host_keeps() {
 }
 
 #[tokio::test]
-async fn a_store_without_tables_says_what_is_missing() {
+async fn store_without_tables_reports_error() {
     let store = Store::new();
     let leases = run(store.open()).await;
     let failed = leases.host(command(None, "web", "a")).await.unwrap_err().to_string();
@@ -139,7 +139,7 @@ async fn a_store_without_tables_says_what_is_missing() {
 
 /// Else a command could find a key on this member that is gone on all others.
 #[tokio::test]
-async fn with_tables_a_key_that_cannot_be_deleted_ends_the_engine() {
+async fn failed_table_delete_stops_engine() {
     let refuse = |_: &WriteTransaction, _: &RangeDelete| Err("it is refused".to_owned());
     let store = Store::new();
     let leases = run(store.open().host_tables(Texts).range_deleter(refuse)).await;

@@ -9,7 +9,7 @@ use lessor::driver::{Driver, Handle, LocalLog, TokioRuntime};
 use lessor::{Config, LeaseId};
 
 #[tokio::test]
-async fn two_fresh_stores_pick_different_ids() {
+async fn fresh_stores_generate_distinct_ids() {
     let folder = tempfile::tempdir().unwrap();
     let mut picked = Vec::new();
     for name in ["one.redb", "two.redb"] {
@@ -21,7 +21,7 @@ async fn two_fresh_stores_pick_different_ids() {
 
 /// A driver by hand draws nothing, but its stores have.
 #[tokio::test]
-async fn two_fresh_stores_pick_different_ids_under_a_driver() {
+async fn fresh_drivers_generate_distinct_ids() {
     let folder = tempfile::tempdir().unwrap();
     let mut picked = Vec::new();
     for name in ["one.redb", "two.redb"] {
@@ -32,7 +32,7 @@ async fn two_fresh_stores_pick_different_ids_under_a_driver() {
 }
 
 #[tokio::test]
-async fn after_an_old_copy_is_put_back_nobodys_id_comes_again() {
+async fn no_id_reuse_after_restore() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("leases.redb");
     let copy = folder.path().join("copy");
@@ -53,7 +53,7 @@ async fn after_an_old_copy_is_put_back_nobodys_id_comes_again() {
 
 /// A store then writes a few pages for all grants of a commit, and not one for each.
 #[tokio::test]
-async fn leases_that_are_granted_together_are_neighbours() {
+async fn concurrent_grants_get_adjacent_ids() {
     let leases = driven(MemoryBackend::new(), &Config::default()).await;
     let mut ids = Vec::new();
     for _ in 0..100 {
@@ -64,7 +64,7 @@ async fn leases_that_are_granted_together_are_neighbours() {
 }
 
 #[tokio::test]
-async fn the_same_salt_gives_the_same_ids() {
+async fn same_salt_same_ids() {
     for salt in [0, 7, u64::MAX] {
         let config = Config::default().with_id_salt(salt);
         let store = MemoryBackend::new().with_id_salt(salt);

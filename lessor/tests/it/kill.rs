@@ -13,7 +13,7 @@ use lessor::driver::Handle;
 use lessor::{Config, Item, LeaseId, LeaseOrder};
 
 #[test]
-fn every_acknowledged_grant_survives_a_kill() {
+fn acknowledged_grants_survive_kill() {
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("leases.redb");
     let mut promised = Promised::default();
@@ -28,7 +28,7 @@ fn every_acknowledged_grant_survives_a_kill() {
 
 /// Not a test but the child: does nothing unless the parent has started it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn child_that_grants_until_it_is_killed() {
+async fn child_grants_until_killed() {
     #[expect(clippy::disallowed_methods, reason = "how the parent tells its child that it is one")]
     let Some(store) = std::env::var_os(STORE) else { return };
     let leases = lessor::open(store, Config::default()).await.unwrap();
@@ -63,7 +63,7 @@ fn say(what: std::fmt::Arguments<'_>) {
 
 fn spawn_child(store: &Path) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "kill::child_that_grants_until_it_is_killed", "--nocapture"])
+        .args(["--exact", "kill::child_grants_until_killed", "--nocapture"])
         .env(STORE, store)
         .stdout(Stdio::piped())
         .spawn()

@@ -11,7 +11,7 @@ use lessor::{
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::crash_planted::Planted;
+use super::crash_bugs::Planted;
 use super::history::{Answer, Asked, History, is_picked};
 
 #[derive(Debug)]

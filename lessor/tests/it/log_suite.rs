@@ -11,7 +11,7 @@ use lessor::{
 const PACE: Duration = Duration::from_millis(1);
 
 #[tokio::test(start_paused = true)]
-async fn the_log_of_a_member_that_is_alone_keeps_the_contract() {
+async fn local_log_contract() {
     for seed in 0..20 {
         let logs = vec![(MemberId(1), LocalLog::new())];
         let judge = log_suite(&TokioRuntime::new(), logs, PACE, seed).await.unwrap();
@@ -52,7 +52,7 @@ impl Log for Deaf {
 }
 
 #[tokio::test(start_paused = true)]
-async fn canary_a_log_that_commits_nothing_is_found() {
+async fn canary_log_never_commits() {
     let logs = vec![(MemberId(1), Deaf::default())];
     let breach = log_suite(&TokioRuntime::new(), logs, PACE, 1).await.unwrap_err();
     assert!(matches!(breach, LogViolation::Stuck { .. }), "{breach}");
@@ -93,7 +93,7 @@ fn led() -> LogChecker {
 }
 
 #[test]
-fn canary_each_rule_that_is_broken_is_found() {
+fn canary_each_broken_rule() {
     let breach = |member, events: &[LogEvent]| {
         let mut judge = led();
         let (last, before) = events.split_last().unwrap();
@@ -130,7 +130,7 @@ fn canary_each_rule_that_is_broken_is_found() {
 }
 
 #[test]
-fn canary_a_leader_that_is_told_a_wrong_barrier_is_found() {
+fn canary_wrong_barrier() {
     for (barrier, is_right) in [(1, false), (2, true), (3, false)] {
         let mut judge = led();
         judge.handle_event(TWO, &leads(2, barrier)).unwrap();
@@ -144,7 +144,7 @@ fn canary_a_leader_that_is_told_a_wrong_barrier_is_found() {
 }
 
 #[test]
-fn canary_an_answer_that_is_older_than_its_question_is_found() {
+fn canary_stale_read_index() {
     let ask = |answer| {
         let mut judge = led();
         judge.confirm(ONE, Confirmation(1));
@@ -168,7 +168,7 @@ fn canary_an_answer_that_is_older_than_its_question_is_found() {
 }
 
 #[test]
-fn a_member_that_starts_again_or_gets_a_whole_state_goes_on_behind_it() {
+fn resume_after_restart_or_snapshot() {
     let mut judge = led();
     judge.start(ONE, LogIndex(1));
     judge.handle_event(ONE, &committed(2, 1, Some(proposal(1, 1)))).unwrap();

@@ -2,15 +2,17 @@
 
 mod aborted;
 mod allocations;
+mod chunking;
 mod concurrency;
 mod conformance;
+mod crash_bugs;
 mod crash_driver;
 mod crash_machine;
-mod crash_planted;
 mod creation;
 mod disk;
 mod docs;
 mod driver;
+mod failed_deletion;
 mod flight_recorder;
 mod group;
 mod hang;
@@ -22,17 +24,15 @@ mod laws;
 mod ledger;
 mod log_suite;
 mod member;
+mod member_bugs;
 mod member_machine;
-mod member_planted;
 mod metrics;
-mod pieces;
 mod random;
 mod redb_backend;
 mod released;
 mod runtimes;
 mod seed;
 mod spawnable;
-mod undeleted;
 mod values;
 mod watch;
 

@@ -13,7 +13,7 @@ use lessor_spec::Specification;
 
 /// Issue 14: the time of a lease cost a copy of all its items.
 #[test]
-fn a_lease_is_read_without_its_items_and_they_page_by_page() {
+fn time_to_live_and_item_pages() {
     let mut host = Host::with_lease(7, 10);
     let items: Vec<Item> = (0..10).map(|number| Item::from(format!("{number}"))).collect();
     host.ask(Request::Attach { id: id(7), items: items.clone() });
@@ -48,7 +48,7 @@ fn a_lease_is_read_without_its_items_and_they_page_by_page() {
 
 /// Issue 14: a page of very many leases held up everything else.
 #[test]
-fn a_page_waits_until_the_leases_are_in_its_order_and_holds_nobody_up() {
+fn page_awaits_index_without_blocking() {
     let record = |number| LeaseRecord { id: id(number), ttl: Ttl::from_secs(60), remaining: None };
     let leases: Vec<_> = (1..=2_500).map(record).collect();
     let snapshot = Snapshot { leases, items: Vec::new() };
@@ -85,7 +85,7 @@ fn a_page_waits_until_the_leases_are_in_its_order_and_holds_nobody_up() {
 
 /// Found by random groups: it waited until something else happened.
 #[test]
-fn a_page_by_expiry_comes_though_its_member_is_promoted_again() {
+fn expiry_page_survives_repromotion() {
     let record = |number| LeaseRecord { id: id(number), ttl: Ttl::from_secs(60), remaining: None };
     let snapshot = Snapshot { leases: vec![record(1), record(2)], items: Vec::new() };
     let stored = StateAt { applied: LogIndex(9), snapshot, ..StateAt::default() };
@@ -104,7 +104,7 @@ fn a_page_by_expiry_comes_though_its_member_is_promoted_again() {
 // Promotion
 
 #[test]
-fn a_leader_is_not_promoted_before_the_barrier_is_applied() {
+fn promotion_awaits_barrier() {
     let mut host = Host::new();
     host.member.handle_role(host.now, leader(1, 2));
     host.commit(vec![entry(1, 0, None)]);
@@ -115,7 +115,7 @@ fn a_leader_is_not_promoted_before_the_barrier_is_applied() {
 
 /// Found by random groups: a checkpoint of the first reign could land behind a renew of the second.
 #[test]
-fn a_term_that_was_left_is_not_led_again() {
+fn abandoned_term_is_not_resumed() {
     let mut host = Host::primary();
     host.member.handle_role(host.now, Role::Follower { leader: None });
     host.member.handle_role(host.now, leader(1, 0));
@@ -126,7 +126,7 @@ fn a_term_that_was_left_is_not_led_again() {
 
 /// D18: found by a law. The request had less time than one before it, and was looked at after that.
 #[test]
-fn a_request_has_its_whole_time_though_the_clock_goes_back() {
+fn request_timeout_with_backward_clock() {
     let mut host = Host::primary();
     host.member.handle_timeout(Instant::from_secs(10));
     host.member.request(Instant::from_secs(7), Ticket(1), grant(7, 10));
@@ -135,7 +135,7 @@ fn a_request_has_its_whole_time_though_the_clock_goes_back() {
 }
 
 #[test]
-fn a_follower_answers_that_it_is_not_primary_and_who_is() {
+fn follower_returns_leader_hint() {
     let mut host = Host::new();
     let leader = Some(MemberId(3));
     host.member.handle_role(host.now, Role::Follower { leader });
@@ -149,7 +149,7 @@ fn a_follower_answers_that_it_is_not_primary_and_who_is() {
 // Proposals and their answers
 
 #[test]
-fn an_answer_comes_behind_the_commit_of_what_it_speaks_of() {
+fn response_awaits_commit() {
     let mut host = Host::primary();
     host.ask(grant(7, 10));
     let proposal = host.proposals().remove(0);
@@ -163,7 +163,7 @@ fn an_answer_comes_behind_the_commit_of_what_it_speaks_of() {
 }
 
 #[test]
-fn commits_share_a_transaction_until_one_is_taken() {
+fn commits_coalesce_until_polled() {
     let mut host = Host::primary();
     for number in 1..=3 {
         host.ask(grant(number, 10));
@@ -183,7 +183,7 @@ fn commits_share_a_transaction_until_one_is_taken() {
 }
 
 #[test]
-fn commits_share_a_transaction_though_what_came_before_was_not_taken() {
+fn commits_coalesce_behind_unpolled_outputs() {
     let mut host = Host::primary();
     host.ask(grant(1, 10));
     host.ask(grant(2, 10));
@@ -198,7 +198,7 @@ fn commits_share_a_transaction_though_what_came_before_was_not_taken() {
 }
 
 #[test]
-fn an_entry_is_applied_once() {
+fn entry_is_applied_once() {
     let mut host = Host::primary();
     host.ask(grant(7, 10));
     let proposal = host.proposals().remove(0);
@@ -212,7 +212,7 @@ fn an_entry_is_applied_once() {
 
 /// etcd #12528, #15247: what a deposed primary decided changes nothing in another's term.
 #[test]
-fn an_entry_of_another_term_than_its_proposal_is_not_applied() {
+fn fenced_entry_is_skipped() {
     let mut host = Host::new();
     let command = Command::Grant { id: id(7), ttl: Ttl::from_secs(10) };
     let proposal = Proposal { term: Term(1), sequence: 1, command };
@@ -222,7 +222,7 @@ fn an_entry_of_another_term_than_its_proposal_is_not_applied() {
 }
 
 #[test]
-fn a_proposal_that_a_later_one_has_overtaken_is_of_unknown_fate() {
+fn overtaken_proposal_has_unknown_outcome() {
     let mut host = Host::primary();
     host.ask(grant(1, 10));
     host.ask(grant(2, 10));
@@ -234,7 +234,7 @@ fn a_proposal_that_a_later_one_has_overtaken_is_of_unknown_fate() {
 
 /// Another member's numbers say nothing of one's own.
 #[test]
-fn an_entry_of_an_earlier_reign_settles_no_proposal_of_this_one() {
+fn old_term_entry_settles_no_proposal() {
     let mut host = Host::new();
     host.member.handle_role(host.now, leader(2, 0));
     host.ask(grant(1, 10));
@@ -247,7 +247,7 @@ fn an_entry_of_an_earlier_reign_settles_no_proposal_of_this_one() {
 }
 
 #[test]
-fn what_was_proposed_is_of_unknown_fate_when_leadership_is_lost_or_time_is_up() {
+fn unknown_outcome_on_step_down_or_timeout() {
     let mut host = Host::primary();
     host.ask(grant(1, 10));
     host.sleep(7);
@@ -259,7 +259,7 @@ fn what_was_proposed_is_of_unknown_fate_when_leadership_is_lost_or_time_is_up() 
 }
 
 #[test]
-fn a_refusal_is_answered_when_it_is_applied() {
+fn rejection_is_returned_on_apply() {
     let mut host = Host::primary();
     host.ask(Request::Revoke { id: id(7) });
     let proposal = host.proposals().remove(0);
@@ -268,7 +268,7 @@ fn a_refusal_is_answered_when_it_is_applied() {
 }
 
 #[test]
-fn the_minimum_ttl_is_raised_where_a_grant_is_proposed_and_nowhere_else() {
+fn min_ttl_applies_only_at_proposal() {
     let mut host = Host::primary();
     host.ask(Request::Grant { id: Some(id(7)), ttl: Ttl::MIN });
     let raised = host.proposals().remove(0).command;
@@ -280,7 +280,7 @@ fn the_minimum_ttl_is_raised_where_a_grant_is_proposed_and_nowhere_else() {
 }
 
 #[test]
-fn ids_that_nobody_chose_differ() {
+fn generated_ids_are_unique() {
     let mut host = Host::primary();
     for _ in 0..100 {
         host.ask(Request::Grant { id: None, ttl: Ttl::from_secs(10) });
@@ -300,7 +300,7 @@ fn ids_that_nobody_chose_differ() {
 
 /// Else a revoke of the old lease that comes twice would end the new one.
 #[test]
-fn a_grant_of_an_id_in_use_is_answered_without_a_proposal_once_leadership_is_confirmed() {
+fn duplicate_grant_needs_no_proposal() {
     let mut host = Host::with_lease(7, 10);
     host.ask(grant(7, 20));
     assert_eq!(host.proposals(), []);
@@ -311,7 +311,7 @@ fn a_grant_of_an_id_in_use_is_answered_without_a_proposal_once_leadership_is_con
 // Renews and reads
 
 #[test]
-fn a_renew_waits_for_the_confirmation_and_then_for_the_log() {
+fn renew_awaits_read_index_and_apply() {
     let mut host = Host::with_lease(7, 10);
     host.ask(Request::Renew { id: id(7) });
     let asked = host.confirmations();
@@ -324,7 +324,7 @@ fn a_renew_waits_for_the_confirmation_and_then_for_the_log() {
 }
 
 #[test]
-fn requests_that_come_together_share_a_question() {
+fn concurrent_requests_share_read_index() {
     let mut host = Host::with_lease(7, 10);
     for _ in 0..10 {
         host.ask(Request::Lookup { id: id(7) });
@@ -338,7 +338,7 @@ fn requests_that_come_together_share_a_question() {
 }
 
 #[test]
-fn a_confirmation_that_fails_demotes_at_once() {
+fn failed_read_index_demotes() {
     let mut host = Host::with_lease(7, 10);
     host.ask(Request::Renew { id: id(7) });
     let asked = host.confirmations();
@@ -349,7 +349,7 @@ fn a_confirmation_that_fails_demotes_at_once() {
 
 /// Found by random scenarios: where only the latest counted, questions could come faster than answers.
 #[test]
-fn an_answer_counts_though_another_question_was_asked_since() {
+fn superseded_read_index_still_counts() {
     let mut host = Host::with_lease(7, 1_000);
     host.ask(Request::Lookup { id: id(7) });
     let first = host.confirmations()[0];
@@ -367,7 +367,7 @@ fn an_answer_counts_though_another_question_was_asked_since() {
 }
 
 #[test]
-fn an_answer_to_a_question_of_an_earlier_reign_counts_for_nothing() {
+fn old_term_read_index_is_ignored() {
     let mut host = Host::with_lease(7, 10);
     host.ask(Request::Renew { id: id(7) });
     let old = host.confirmations()[0];
@@ -383,7 +383,7 @@ fn an_answer_to_a_question_of_an_earlier_reign_counts_for_nothing() {
 
 /// S1c: the answer waits until the checkpoint is taken back, durably.
 #[test]
-fn a_renew_of_a_checkpointed_lease_is_answered_behind_the_commit_of_its_unset() {
+fn renew_awaits_durable_checkpoint_reset() {
     let mut host = Host::with_lease(7, 1_000);
     let checkpoint = lessor::Checkpoint { id: id(7), remaining: Some(Ttl::from_secs(500)) };
     let command = Command::Checkpoint { checkpoints: vec![checkpoint] };
@@ -402,7 +402,7 @@ fn a_renew_of_a_checkpointed_lease_is_answered_behind_the_commit_of_its_unset() 
 // Expired leases
 
 #[test]
-fn an_expired_batch_is_revoked_after_a_confirmation() {
+fn expiry_revokes_after_read_index() {
     let mut host = Host::with_lease(7, 10);
     host.sleep(10);
     let outputs = host.take();
@@ -415,7 +415,7 @@ fn an_expired_batch_is_revoked_after_a_confirmation() {
 
 /// Found by random scenarios: a log that confirms later than the request timeout kept expired leases for ever.
 #[test]
-fn a_late_confirmation_lets_an_expired_lease_leave_once() {
+fn late_read_index_revokes_once() {
     let mut host = Host::with_lease(7, 10);
     host.sleep(10);
     let [first] = host.confirmations()[..] else { panic!("one question") };
@@ -432,7 +432,7 @@ fn a_late_confirmation_lets_an_expired_lease_leave_once() {
 
 /// Found by random scenarios: with a slow log, the revoke of an expired lease ended the one that was granted anew.
 #[test]
-fn a_revoke_waits_for_a_grant_of_the_same_id_that_is_on_its_way() {
+fn revoke_awaits_in_flight_grant() {
     let mut host = Host::primary();
     host.ask(grant(7, 2));
     host.ask(Request::Revoke { id: id(7) });
@@ -460,7 +460,7 @@ fn a_revoke_waits_for_a_grant_of_the_same_id_that_is_on_its_way() {
 
 /// Found by random scenarios: the id may be that of another lease by the time of the confirmation.
 #[test]
-fn a_lease_that_was_granted_anew_meanwhile_is_spared() {
+fn regranted_lease_is_not_revoked() {
     let mut host = Host::with_lease(7, 10);
     host.sleep(10);
     host.take();
@@ -476,7 +476,7 @@ fn a_lease_that_was_granted_anew_meanwhile_is_spared() {
 
 /// Found by the specification: a renew that came too late kept the lease until the retry.
 #[test]
-fn a_lease_that_was_kept_for_a_renew_leaves_when_that_is_given_up_whoever_came_late() {
+fn retained_lease_expires_after_cancelled_renew() {
     let mut host = Host::with_lease(7, 10);
     let expires =
         |host: &mut Host| host.take().iter().any(|output| matches!(output, Output::Expired(_)));
@@ -493,7 +493,7 @@ fn a_lease_that_was_kept_for_a_renew_leaves_when_that_is_given_up_whoever_came_l
 // The rest
 
 #[test]
-fn stop_answers_everything_once_and_everything_later_as_stopped() {
+fn stop_responds_to_all_requests() {
     let mut host = Host::with_lease(7, 10);
     host.ask(Request::Revoke { id: id(7) });
     host.ask(Request::Renew { id: id(7) });
@@ -507,7 +507,7 @@ fn stop_answers_everything_once_and_everything_later_as_stopped() {
 }
 
 #[test]
-fn an_installed_state_replaces_everything_in_one_transaction() {
+fn snapshot_installs_in_one_transaction() {
     let mut host = Host::with_lease(7, 10);
     let record = LeaseRecord { id: id(8), ttl: Ttl::from_secs(5), remaining: None };
     let items = vec![(Item::from("a"), id(8))];
@@ -531,7 +531,7 @@ fn an_installed_state_replaces_everything_in_one_transaction() {
 
 /// Members that differ in role, settings and deliveries: same indexes, same digests, same stores.
 #[test]
-fn members_that_apply_the_same_log_are_equal_however_it_was_delivered() {
+fn state_is_independent_of_delivery() {
     let slow = Config::default().with_min_ttl(Ttl::from_secs(60)).with_hash_key(7);
     let commands = (1..=400_u64).map(|step| {
         let id = id(i64::try_from(step * 7 % 23).unwrap() + 1);
@@ -573,7 +573,7 @@ fn members_that_apply_the_same_log_are_equal_however_it_was_delivered() {
 }
 
 #[test]
-fn an_empty_item_is_not_attached() {
+fn attach_rejects_empty_item() {
     let mut host = Host::with_lease(7, 60);
     let attach =
         |keys: [&str; 2]| Request::Attach { id: id(7), items: keys.map(Item::from).into() };
@@ -595,7 +595,7 @@ fn an_empty_item_is_not_attached() {
 // Claims and wishes
 
 #[test]
-fn a_claim_is_answered_with_its_index_or_with_who_holds_the_item() {
+fn claim_returns_index_or_holder() {
     let mut host = Host::with_lease(7, 60);
     host.ask(grant(8, 60));
     for number in [7, 8, 7] {
@@ -611,7 +611,7 @@ fn a_claim_is_answered_with_its_index_or_with_who_holds_the_item() {
 
 /// The first asking is of unknown fate, and was done; then nothing of it is left.
 #[test]
-fn a_wish_that_is_made_again_finds_its_lease() {
+fn grant_once_is_idempotent() {
     let mut host = Host::primary();
     let wish = RequestId(7);
     let ask = |host: &mut Host, secs| {
@@ -787,7 +787,7 @@ fn id(number: i64) -> LeaseId {
 
 /// The host was busy, and comes for the answer after its time.
 #[test]
-fn an_answer_that_could_leave_stays_when_its_time_is_up() {
+fn ready_response_survives_timeout() {
     let (config, state) = (Config::default(), StateAt::default());
     let mut specification = Specification::new(&config, &state);
     let mut member = Member::new(&config, &state).unwrap();
@@ -805,7 +805,7 @@ fn an_answer_that_could_leave_stays_when_its_time_is_up() {
 }
 
 #[test]
-fn lost_checkpoints_and_resets_do_not_delay_a_later_renew() {
+fn lost_checkpoints_delay_no_renew() {
     let mut host = Host::with_lease(7, 3_600);
     let interval = Config::default().checkpoint_interval.as_secs();
     // The log loses a checkpoint, the resets of a renew, and the next checkpoint.
@@ -826,7 +826,7 @@ fn lost_checkpoints_and_resets_do_not_delay_a_later_renew() {
 }
 
 #[test]
-fn a_saturated_clock_does_not_lose_a_timeout() {
+fn saturated_clock_keeps_timeout() {
     let mut host = Host::with(&Config::default().with_request_timeout(Duration::ZERO));
     host.now = Instant::MAX;
     host.ask(Request::Promote);

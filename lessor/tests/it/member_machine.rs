@@ -13,11 +13,11 @@ use proptest::test_runner::Config as RunnerConfig;
 use proptest_state_machine::{ReferenceStateMachine, StateMachineTest};
 
 use super::group::{Group, Step};
-use super::member_planted::Planted;
+use super::member_bugs::Planted;
 use super::seed::{explore, failures};
 
 #[test]
-fn a_group_does_what_the_specification_says() {
+fn cluster_matches_specification() {
     let seen = Rc::new(RefCell::new(BTreeMap::new()));
     explore(CASES, &Bench::sequential_strategy(STEPS), |(mut bench, steps, counter)| {
         bench.seen = Rc::clone(&seen);
@@ -32,7 +32,7 @@ fn a_group_does_what_the_specification_says() {
 }
 
 #[test]
-fn every_planted_bug_is_found_by_the_clause_against_it() {
+fn injected_bugs_violate_their_clause() {
     for (planted, clause) in Planted::BUGS {
         let strategy = Bench::sequential_strategy(STEPS);
         // Without the counter, which is of use for shrinking only.

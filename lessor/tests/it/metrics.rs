@@ -15,7 +15,7 @@ use metrics::{
 use tokio::time::sleep;
 
 #[test]
-fn leases_are_counted_from_their_grant_to_their_end() {
+fn lease_lifecycle_counters() {
     let seen = Seen::default();
     seen.run(async |engine| {
         for (number, ttl) in [(1, 60), (2, 60), (3, 2)] {
@@ -47,7 +47,7 @@ fn leases_are_counted_from_their_grant_to_their_end() {
 
 /// A slow disk shows in how long commits take, and in what gathers meanwhile.
 #[test]
-fn commits_are_timed_and_what_waits_is_counted() {
+fn commit_latency_and_queue_depth() {
     let seen = Seen::default();
     seen.run_on(
         SlowDisk { stall: 3 * SECOND, ..SlowDisk::default() },
@@ -74,7 +74,7 @@ fn commits_are_timed_and_what_waits_is_counted() {
 }
 
 #[test]
-fn a_subscriber_that_takes_nothing_shows_and_so_do_the_renews_that_wait_for_it() {
+fn stalled_subscriber_and_blocked_renews() {
     let seen = Seen::default();
     seen.run(async |engine| {
         let _slow = engine.expired().await.unwrap();
@@ -97,7 +97,7 @@ fn a_subscriber_that_takes_nothing_shows_and_so_do_the_renews_that_wait_for_it()
 }
 
 #[test]
-fn what_cannot_be_deleted_shows() {
+fn failed_deletions_are_counted() {
     let seen = Seen::default();
     seen.run_on(SlowDisk::default(), Stubborn(MemoryBackend::new()), async |engine| {
         engine.grant(Some(id(1)), 60 * SECOND).await.unwrap();
@@ -107,7 +107,7 @@ fn what_cannot_be_deleted_shows() {
 
 /// Counters add up over the engines of a process, and so do gauges.
 #[test]
-fn two_engines_share_their_metrics() {
+fn two_engines_share_metrics() {
     let seen = Seen::default();
     seen.run(async |one| {
         let other = open(SlowDisk::default(), MemoryBackend::new()).await;
@@ -126,7 +126,7 @@ fn two_engines_share_their_metrics() {
 
 /// A name that is not in the table, or the other way round, helps nobody.
 #[test]
-fn every_metric_is_described_and_in_the_table_of_the_manual() {
+fn all_metrics_are_documented() {
     let seen = Seen::default();
     seen.run(async |_| {});
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/EMBEDDING.md");

@@ -19,7 +19,7 @@ use proptest::test_runner::TestCaseResult;
 use super::seed::{explore, failures};
 
 #[test]
-fn random_calls_do_what_the_slow_model_says() {
+fn random_calls_match_model() {
     let seen = RefCell::new(Seen::default());
     explore(CASES, &case(), |case| {
         let mut harness = Harness::new(&case, Planted::Nothing);
@@ -41,7 +41,7 @@ fn random_calls_do_what_the_slow_model_says() {
 }
 
 #[test]
-fn every_planted_bug_is_found_by_the_rule_against_it() {
+fn injected_bugs_are_detected() {
     for (planted, rule) in Planted::BUGS {
         let cases = case();
         let mut failures = failures(CASES, &cases, |case| {
@@ -54,7 +54,7 @@ fn every_planted_bug_is_found_by_the_rule_against_it() {
 }
 
 #[test]
-fn a_log_that_is_split_anywhere_by_a_snapshot_folds_to_the_same_state() {
+fn snapshot_at_any_index_converges() {
     let logs = (rate(), vec(command(), 0..40));
     explore(CASES, &logs, |(rate, log)| {
         let whole = fold(Lessor::new(&Config::default()), &log);

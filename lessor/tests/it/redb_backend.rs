@@ -20,18 +20,18 @@ use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 use tempfile::TempDir;
 
-use super::crash_planted::Planted;
+use super::crash_bugs::Planted;
 use super::disk::{Disk as _, Platter};
 
 #[test]
-fn a_new_store_is_empty_and_leaves_nothing_beside_it() {
+fn new_store_is_empty() {
     let store = Store::new();
     assert_eq!(held(&mut store.open()), Stored::default());
     assert_eq!(store.names(), ["leases.redb"]);
 }
 
 #[test]
-fn what_was_committed_is_there_after_a_drop_and_a_reopen() {
+fn commits_survive_reopen() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -52,7 +52,7 @@ fn what_was_committed_is_there_after_a_drop_and_a_reopen() {
 }
 
 #[test]
-fn leases_and_their_checkpoints_are_there_for_a_lessor_after_a_restart() {
+fn checkpoints_survive_restart() {
     let store = Store::new();
     let mut lessor = Lessor::new(&Config::default());
     let checkpoint = Checkpoint { id: id(2), remaining: Some(Ttl::from_secs(20)) };
@@ -92,7 +92,7 @@ fn leases_and_their_checkpoints_are_there_for_a_lessor_after_a_restart() {
 
 /// The first load is what was read to open the store, unless there was a commit since.
 #[test]
-fn a_load_behind_a_commit_is_what_it_made() {
+fn load_after_commit() {
     let store = Store::new();
     let mut model = Model::default();
     store.open().commit(model.step([put(1, 10, None)])).unwrap();
@@ -107,7 +107,7 @@ fn a_load_behind_a_commit_is_what_it_made() {
 }
 
 #[test]
-fn a_reset_replaces_everything_that_was_stored() {
+fn reset_replaces_all_rows() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -121,7 +121,7 @@ fn a_reset_replaces_everything_that_was_stored() {
 }
 
 #[test]
-fn the_changes_of_a_transaction_are_done_in_their_order() {
+fn changes_apply_in_order() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -143,7 +143,7 @@ fn the_changes_of_a_transaction_are_done_in_their_order() {
 }
 
 #[test]
-fn a_transaction_that_does_not_follow_is_refused_and_nothing_is_lost() {
+fn out_of_order_transaction_rejected() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -160,7 +160,7 @@ fn a_transaction_that_does_not_follow_is_refused_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_store_keeps_the_salt_that_was_drawn_when_it_was_created() {
+fn salt_is_persistent() {
     let store = Store::new();
     let mut model = Model::default();
     let drawn = store.open().load().unwrap().id_salt;
@@ -173,7 +173,7 @@ fn a_store_keeps_the_salt_that_was_drawn_when_it_was_created() {
 }
 
 #[test]
-fn a_store_of_an_earlier_version_gets_its_salt_with_its_next_commit() {
+fn old_store_gets_salt_on_commit() {
     let store = Store::filled().0;
     store.with_redb(|database| {
         let write = database.begin_write().unwrap();
@@ -192,7 +192,7 @@ fn a_store_of_an_earlier_version_gets_its_salt_with_its_next_commit() {
 }
 
 #[test]
-fn storage_of_a_host_has_no_salt_until_the_host_gives_it_one() {
+fn custom_storage_starts_without_salt() {
     let disk = FlakyDisk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
@@ -206,14 +206,14 @@ fn storage_of_a_host_has_no_salt_until_the_host_gives_it_one() {
 }
 
 #[test]
-fn a_text_file_is_no_store() {
+fn open_text_file() {
     let store = Store::new();
     fs::write(&store.path, "dear diary\n").unwrap();
     store.refused(|error| matches!(error, BackendError::Foreign { .. }));
 }
 
 #[test]
-fn an_empty_file_is_no_store() {
+fn open_empty_file() {
     let store = Store::new();
     fs::write(&store.path, "").unwrap();
     let refused = store.refused(|error| matches!(error, BackendError::Foreign { .. }));
@@ -221,7 +221,7 @@ fn an_empty_file_is_no_store() {
 }
 
 #[test]
-fn a_redb_file_of_somebody_else_is_no_store() {
+fn open_foreign_redb_file() {
     let store = Store::new();
     store.with_redb(|database| insert(database, HOSTS, "theirs", 1));
     let refused = store.refused(|error| matches!(error, BackendError::Foreign { .. }));
@@ -229,14 +229,14 @@ fn a_redb_file_of_somebody_else_is_no_store() {
 }
 
 #[test]
-fn a_newer_format_is_refused_with_both_numbers() {
+fn open_newer_format() {
     let store = Store::filled().0;
     store.with_redb(|database| insert(database, META, "format", 2));
     store.refused(|error| matches!(error, BackendError::Newer { found: 2, supported: 1, .. }));
 }
 
 #[test]
-fn a_newer_format_of_redb_is_no_damage() {
+fn newer_redb_format_is_not_corruption() {
     let store = Store::filled().0;
     let mut bytes = fs::read(&store.path).unwrap();
     (bytes[64], bytes[192]) = (4, 4);
@@ -245,7 +245,7 @@ fn a_newer_format_of_redb_is_no_damage() {
 }
 
 #[test]
-fn a_store_without_a_format_or_another_key_is_damaged() {
+fn missing_metadata_is_corruption() {
     for key in ["format", "applied", "digest"] {
         let store = Store::filled().0;
         store.with_redb(|database| {
@@ -259,14 +259,14 @@ fn a_store_without_a_format_or_another_key_is_damaged() {
 }
 
 #[test]
-fn a_format_of_zero_is_damaged() {
+fn format_zero_is_corruption() {
     let store = Store::filled().0;
     store.with_redb(|database| insert(database, META, "format", 0));
     store.refused(is_damaged);
 }
 
 #[test]
-fn a_changed_row_is_found_through_the_digest() {
+fn digest_detects_changed_row() {
     let store = Store::filled().0;
     store.with_redb(|database| insert_lease(database, 1, 10_001, u64::MAX));
     let refused = store.refused(is_damaged);
@@ -274,7 +274,7 @@ fn a_changed_row_is_found_through_the_digest() {
 }
 
 #[test]
-fn a_changed_log_index_is_no_damage_that_the_rows_could_show() {
+fn changed_log_index_is_undetectable() {
     // Canary of the test above: what the digest does not cover is trusted.
     let (store, stored) = Store::filled();
     store.with_redb(|database| insert(database, META, "applied", 99));
@@ -282,7 +282,7 @@ fn a_changed_log_index_is_no_damage_that_the_rows_could_show() {
 }
 
 #[test]
-fn a_row_out_of_its_range_is_named() {
+fn out_of_range_row_is_reported() {
     let max = Ttl::MAX.as_millis();
     for (id, ttl, remaining) in
         [(0, 1, u64::MAX), (5, 0, u64::MAX), (5, max + 1, u64::MAX), (5, 9, 10), (5, 9, 0)]
@@ -295,7 +295,7 @@ fn a_row_out_of_its_range_is_named() {
 }
 
 #[test]
-fn an_item_whose_lease_is_missing_is_named() {
+fn orphaned_item_is_reported() {
     let store = Store::filled().0;
     store.with_redb(|database| insert(database, ITEMS, "lost".as_bytes(), 404));
     let refused = store.refused(is_damaged);
@@ -303,7 +303,7 @@ fn an_item_whose_lease_is_missing_is_named() {
 }
 
 #[test]
-fn a_missing_table_is_damage() {
+fn missing_table_is_corruption() {
     let store = Store::filled().0;
     store.with_redb(|database| {
         let write = database.begin_write().unwrap();
@@ -315,7 +315,7 @@ fn a_missing_table_is_damage() {
 }
 
 #[test]
-fn a_store_that_was_cut_off_is_refused_at_any_length() {
+fn truncated_store_rejected() {
     let (store, stored) = Store::filled();
     let bytes = fs::read(&store.path).unwrap();
     let pages = (0..bytes.len()).step_by(28 * 1_024);
@@ -325,7 +325,7 @@ fn a_store_that_was_cut_off_is_refused_at_any_length() {
 }
 
 #[test]
-fn a_flipped_byte_is_refused_or_harmless() {
+fn flipped_byte_rejected_or_harmless() {
     let (store, stored) = Store::filled();
     let mut bytes = fs::read(&store.path).unwrap();
     let used: Vec<usize> = (0..bytes.len())
@@ -344,7 +344,7 @@ fn a_flipped_byte_is_refused_or_harmless() {
 }
 
 #[test]
-fn a_store_that_a_crash_left_open_loses_no_commit_and_none_to_damage() {
+fn unclean_shutdown_loses_no_commit() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -371,7 +371,7 @@ fn a_store_that_a_crash_left_open_loses_no_commit_and_none_to_damage() {
 }
 
 #[test]
-fn a_store_that_is_open_is_locked() {
+fn open_store_is_locked() {
     let store = Store::new();
     let backend = store.open();
     let refused = RedbBackend::open(&store.path).unwrap_err();
@@ -385,7 +385,7 @@ fn a_store_that_is_open_is_locked() {
 }
 
 #[test]
-fn a_locked_file_is_locked_whatever_is_in_it() {
+fn lock_is_checked_before_content() {
     let store = Store::new();
     store.with_redb(|database| {
         insert(database, HOSTS, "theirs", 1);
@@ -395,7 +395,7 @@ fn a_locked_file_is_locked_whatever_is_in_it() {
 }
 
 #[test]
-fn a_folder_is_no_file() {
+fn open_directory() {
     let store = Store::new();
     let refused = RedbBackend::open(store.folder.path()).unwrap_err();
     assert!(matches!(refused, BackendError::Io { doing: "open", .. }), "{refused}");
@@ -403,14 +403,14 @@ fn a_folder_is_no_file() {
 }
 
 #[test]
-fn a_device_is_no_store() {
+fn open_device() {
     let refused = RedbBackend::open("/dev/null").unwrap_err();
     assert!(matches!(refused, BackendError::Foreign { .. }), "{refused}");
     println!("{refused}");
 }
 
 #[test]
-fn a_missing_folder_is_named() {
+fn missing_directory_is_reported() {
     let store = Store::new();
     let refused = RedbBackend::open(store.folder.path().join("no/leases.redb")).unwrap_err();
     assert!(matches!(refused, BackendError::Io { doing: "create", .. }), "{refused}");
@@ -419,7 +419,7 @@ fn a_missing_folder_is_named() {
 }
 
 #[test]
-fn a_path_without_a_name_creates_nothing() {
+fn path_without_file_name() {
     let refused = RedbBackend::open("").unwrap_err();
     assert!(matches!(refused, BackendError::Io { doing: "create", .. }), "{refused}");
     assert!(!Path::new(".new").exists());
@@ -427,7 +427,7 @@ fn a_path_without_a_name_creates_nothing() {
 }
 
 #[test]
-fn a_folder_that_takes_no_files_is_reported() {
+fn unwritable_directory_is_reported() {
     // Root may write to any folder on a disk, but nobody creates files here.
     let folder = Path::new("/sys");
     if !folder.exists() {
@@ -440,7 +440,7 @@ fn a_folder_that_takes_no_files_is_reported() {
 }
 
 #[test]
-fn a_dangling_link_is_not_overwritten() {
+fn dangling_symlink_is_not_overwritten() {
     let store = Store::new();
     std::os::unix::fs::symlink("nowhere", &store.path).unwrap();
     let refused = RedbBackend::open(&store.path).unwrap_err();
@@ -451,7 +451,7 @@ fn a_dangling_link_is_not_overwritten() {
 }
 
 #[test]
-fn what_a_creation_left_over_is_removed_and_nothing_else() {
+fn stale_temporary_files_are_removed() {
     let store = Store::new();
     let kept = ["leases.redb.new.1.0.bak", "leases.redb.old", "other.redb.new"];
     for name in kept.into_iter().chain(["leases.redb.new", "leases.redb.new.1.0"]) {
@@ -464,7 +464,7 @@ fn what_a_creation_left_over_is_removed_and_nothing_else() {
 }
 
 #[test]
-fn a_creation_that_is_under_way_is_left_alone() {
+fn concurrent_creation_is_undisturbed() {
     let store = Store::new();
     let new = store.folder.path().join("leases.redb.new.1.0");
     let other = Database::create(&new).unwrap();
@@ -475,7 +475,7 @@ fn a_creation_that_is_under_way_is_left_alone() {
 
 /// What was acknowledged while somebody took the store away would be gone at the next opening.
 #[test]
-fn a_store_that_is_taken_away_while_it_is_open_fails_the_next_commit() {
+fn unlinked_store_fails_next_commit() {
     type Fault = fn(&Store);
     let faults: [(&str, Fault); 5] = [
         ("removed", |store| fs::remove_file(&store.path).unwrap()),
@@ -510,7 +510,7 @@ fn a_store_that_is_taken_away_while_it_is_open_fails_the_next_commit() {
 
 /// The transaction of a host that runs meanwhile does not hide what was written to the file either.
 #[test]
-fn a_store_that_was_put_back_in_place_is_noticed_behind_a_transaction_of_the_host() {
+fn rollback_detected_after_host_transaction() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -527,7 +527,7 @@ fn a_store_that_was_put_back_in_place_is_noticed_behind_a_transaction_of_the_hos
 }
 
 #[test]
-fn a_savepoint_that_the_host_restores_fails_the_next_commit() {
+fn restored_savepoint_fails_next_commit() {
     for disk in [None, Some(FlakyDisk::default())] {
         let store = Store::new();
         let mut model = Model::default();
@@ -556,7 +556,7 @@ fn a_savepoint_that_the_host_restores_fails_the_next_commit() {
 
 /// Transactions of the host are none of that.
 #[test]
-fn a_host_that_writes_to_its_own_tables_disturbs_no_commit() {
+fn host_writes_disturb_no_commit() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -568,7 +568,7 @@ fn a_host_that_writes_to_its_own_tables_disturbs_no_commit() {
 }
 
 #[test]
-fn the_hosts_rows_go_in_the_transaction_that_removes_the_lease() {
+fn host_rows_deleted_atomically_with_lease() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open().range_deleter(|write, delete| {
@@ -593,7 +593,7 @@ fn the_hosts_rows_go_in_the_transaction_that_removes_the_lease() {
 }
 
 #[test]
-fn the_host_may_keep_tables_of_its_own_in_the_file() {
+fn host_tables_share_file() {
     let store = Store::new();
     let mut model = Model::default();
     let mut backend = store.open();
@@ -608,7 +608,7 @@ fn the_host_may_keep_tables_of_its_own_in_the_file() {
 
 /// As behind a log in the same file.
 #[test]
-fn what_the_host_is_to_sync_is_durable_with_its_next_transaction() {
+fn host_transaction_syncs_deferred_commits() {
     let disk = Platter::new(Planted::default());
     let mut model = Model::default();
     let mut backend = disk.mount().synced_by_host();
@@ -620,7 +620,7 @@ fn what_the_host_is_to_sync_is_durable_with_its_next_transaction() {
 }
 
 #[test]
-fn after_a_failed_commit_everything_fails_until_the_store_is_opened_again() {
+fn failed_commit_poisons_store() {
     let disk = FlakyDisk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
@@ -646,7 +646,7 @@ fn after_a_failed_commit_everything_fails_until_the_store_is_opened_again() {
 }
 
 #[test]
-fn storage_of_a_host_is_created_once_and_opened_again() {
+fn custom_storage_create_and_reopen() {
     let disk = FlakyDisk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
@@ -657,7 +657,7 @@ fn storage_of_a_host_is_created_once_and_opened_again() {
 }
 
 #[test]
-fn storage_in_which_a_creation_was_cut_short_is_created_anew() {
+fn interrupted_creation_is_redone() {
     // The length is set, the header is not yet written, or it is but for the magic number.
     let lengthened = FlakyDisk::default();
     lengthened.set_len(1_000_000).unwrap();
@@ -673,7 +673,7 @@ fn storage_in_which_a_creation_was_cut_short_is_created_anew() {
 }
 
 #[test]
-fn storage_that_holds_something_else_is_refused_and_untouched() {
+fn foreign_storage_rejected_and_untouched() {
     let text = FlakyDisk::default();
     text.set_len(5_000).unwrap();
     text.write(0, b"dear diary").unwrap();
@@ -701,7 +701,7 @@ fn storage_that_holds_something_else_is_refused_and_untouched() {
 }
 
 #[test]
-fn tampered_rows_in_storage_of_a_host_are_found_by_the_load() {
+fn custom_storage_detects_tampered_rows() {
     let disk = FlakyDisk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
@@ -943,7 +943,7 @@ pub(crate) fn hosts_rows(database: &Database) -> Vec<String> {
 }
 
 #[test]
-fn a_store_with_a_log_in_it_is_only_opened_with_that() {
+fn store_with_log_requires_log() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("leases.redb");
     let open = || RedbBackend::open(&path).unwrap();

@@ -26,7 +26,7 @@ fn assert_opens_whole(fixture: &[u8], expected: &Stored) {
 }
 
 #[test]
-fn a_store_of_format_1_opens_whole() {
+fn open_format_1_store() {
     let checkpoint = Some(Ttl::from_millis(3_597_999));
     let expected = Stored {
         applied: LogIndex(9),
@@ -44,7 +44,7 @@ fn a_store_of_format_1_opens_whole() {
 }
 
 #[test]
-fn a_store_of_e71565a_opens_whole() {
+fn open_e71565a_store() {
     let lease = |number, ttl, remaining: Option<u64>| LeaseRecord {
         id: id(number),
         ttl,

@@ -65,7 +65,7 @@ impl Owner {
 const TURNS: usize = 40;
 
 #[test]
-fn shutdown_at_any_step_of_a_lock_or_campaign_leaves_no_item() {
+fn shutdown_during_acquire_leaves_no_item() {
     for (is_contended, is_campaign) in [(false, false), (false, true), (true, false), (true, true)]
     {
         let owner = Owner::new();
@@ -89,7 +89,7 @@ fn shutdown_at_any_step_of_a_lock_or_campaign_leaves_no_item() {
 }
 
 #[test]
-fn a_guard_outlives_the_runtime_that_acquired_it() {
+fn guard_outlives_acquiring_runtime() {
     let owner = Owner::new();
     let mutex = Mutex::new(&owner.session, "a").unwrap();
     let guard = owner.run_elsewhere(TURNS, async move { mutex.lock().await }).unwrap().unwrap();
@@ -100,7 +100,7 @@ fn a_guard_outlives_the_runtime_that_acquired_it() {
 }
 
 #[test]
-fn a_session_ends_with_the_runtime_that_opened_it() {
+fn session_ends_with_its_runtime() {
     let owner = Owner::new();
     let leases = owner.leases.clone();
     let open = async move { Session::new(&leases, Ttl::from_secs(86_400)).await };
@@ -110,7 +110,7 @@ fn a_session_ends_with_the_runtime_that_opened_it() {
 }
 
 #[test]
-fn a_pinned_executor_falls_back_to_the_runtime_of_its_caller() {
+fn pinned_executor_falls_back_to_caller() {
     let owner = Owner::new();
     let pinned = runtime().block_on(async { owner.leases.executor().pinned() });
     let run = async || {

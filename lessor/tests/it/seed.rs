@@ -116,7 +116,7 @@ fn test<J>() -> &'static str {
 const SHRINKS: u32 = 1_000_000;
 
 #[test]
-fn a_seed_reproduces_a_failure_and_its_shrunk_case() {
+fn seed_reproduces_shrunk_failure() {
     let numbers = vec(0_u32..1_000, 0..20);
     let judge = |numbers: Vec<u32>| {
         prop_assert!(numbers.iter().all(|number| *number < 900), "too big a number");
@@ -133,14 +133,14 @@ fn a_seed_reproduces_a_failure_and_its_shrunk_case() {
     assert!(said.contains("too big a number"), "{said}");
     let command = format!(
         "LESSOR_TEST_SEED={seed} cargo test -p lessor --test it \
-         seed::a_seed_reproduces_a_failure_and_its_shrunk_case\n"
+         seed::seed_reproduces_shrunk_failure\n"
     );
     assert!(said.contains(&command), "{said}");
     assert_eq!(fails(seed).unwrap().to_string(), said);
 }
 
 #[test]
-fn each_seed_draws_a_case_of_its_own() {
+fn seeds_generate_distinct_cases() {
     let drawn = std::cell::RefCell::new(Vec::new());
     for seed in [1, 2, 1, u64::MAX] {
         let judge = |number| {

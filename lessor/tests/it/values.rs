@@ -26,7 +26,7 @@ proptest! {
     })]
 
     #[test]
-    fn what_is_displayed_reads_back(number in any::<i64>(), bits in 0_u32..64) {
+    fn display_round_trips(number in any::<i64>(), bits in 0_u32..64) {
         let millis = number.cast_unsigned() >> bits;
         let ttl = Ttl::from_millis(millis);
         prop_assert_eq!(ttl.to_string().parse(), Ok(ttl));
@@ -38,7 +38,7 @@ proptest! {
 
     /// Whether they are short enough to be kept in place, or too long.
     #[test]
-    fn items_are_ordered_and_hashed_as_their_keys(
+    fn items_order_and_hash_as_keys(
         shared in 0..24_usize,
         one in prop::collection::vec(0_u8..4, 0..6),
         other in prop::collection::vec(0_u8..4, 0..6),
@@ -54,7 +54,7 @@ proptest! {
 
     /// What is escaped in one way could be taken for another key.
     #[test]
-    fn different_keys_read_differently(keys in prop::collection::btree_set(key(), 0..40)) {
+    fn distinct_keys_display_differently(keys in prop::collection::btree_set(key(), 0..40)) {
         let shown: BTreeSet<_> = keys.iter().map(|key| Item::new(key).to_string()).collect();
         prop_assert_eq!(shown.len(), keys.len());
         prop_assert!(shown.iter().all(|text| !text.chars().any(char::is_control)));
@@ -62,7 +62,7 @@ proptest! {
 }
 
 #[test]
-fn ids_and_ttls_are_read_from_text() {
+fn parse_ids_and_ttls() {
     assert_eq!("-7".parse(), Ok(LeaseId::new(-7).unwrap()));
     assert_eq!("10s".parse(), Ok(Ttl::from_secs(10)));
     assert_eq!("1.5s".parse(), Ok(Ttl::from_millis(1_500)));
@@ -93,7 +93,7 @@ fn ids_and_ttls_are_read_from_text() {
 }
 
 #[test]
-fn keys_are_shown_as_text() {
+fn keys_display_as_text() {
     let shown = |key: &[u8]| Item::new(key).to_string();
     assert_eq!(shown("dienst/größe/鍵/ключ".as_bytes()), "dienst/größe/鍵/ключ");
     assert_eq!(shown("e\u{301} in two characters".as_bytes()), "e\u{301} in two characters");
@@ -106,7 +106,7 @@ fn keys_are_shown_as_text() {
 }
 
 #[test]
-fn a_map_by_items_can_be_asked_for_a_key() {
+fn item_map_lookup_by_key() {
     let map = BTreeMap::from([(Item::from("a"), 1), (Item::from("b"), 2)]);
     assert_eq!(map.get(&b"b"[..]), Some(&2));
     let behind = (Bound::Excluded(&b"a"[..]), Bound::Unbounded);
@@ -114,7 +114,7 @@ fn a_map_by_items_can_be_asked_for_a_key() {
 }
 
 #[test]
-fn tickets_commands_and_requests_are_said_in_words() {
+fn display_tickets_commands_and_requests() {
     let (id, ttl) = (id(7), Ttl::from_secs(10));
     let items = || vec![Item::from("a"), Item::from("ö")];
     let checkpoints = [Some(Ttl::from_millis(500)), None];
@@ -177,7 +177,7 @@ fn tickets_commands_and_requests_are_said_in_words() {
 }
 
 #[test]
-fn moments_are_reckoned_with_and_end_at_both_ends_of_time() {
+fn instant_arithmetic_saturates() {
     let (moment, span) = (Instant::from_secs(10), Duration::from_secs(3));
     assert_eq!(moment + span, Instant::from_secs(13));
     assert_eq!(moment - span, Instant::from_secs(7));
@@ -192,7 +192,7 @@ fn moments_are_reckoned_with_and_end_at_both_ends_of_time() {
 }
 
 #[test]
-fn a_config_is_a_map_of_any_of_its_fields() {
+fn config_from_partial_map() {
     let read = serde_json::from_str::<Config>;
     assert_eq!(read("{}").unwrap(), Config::default());
     let some = r#"{ "min_ttl": 250, "checkpoint_interval": 18446744073709551615, "queue": 1,
@@ -211,7 +211,7 @@ fn a_config_is_a_map_of_any_of_its_fields() {
 }
 
 #[test]
-fn a_config_survives_the_way_through_text_rounded_up_to_the_millisecond() {
+fn config_round_trips_in_milliseconds() {
     let config = Config::default()
         .with_retry_interval(Duration::from_micros(1_001))
         .with_extend(Duration::ZERO)
@@ -223,7 +223,7 @@ fn a_config_survives_the_way_through_text_rounded_up_to_the_millisecond() {
 }
 
 #[test]
-fn errors_of_calls_can_be_compared() {
+fn errors_are_comparable() {
     let failed = || CallError::Failed(Arc::new(DriverError::Backend(full())));
     let full = failed();
     assert_eq!(full, full.clone());
@@ -235,7 +235,7 @@ fn errors_of_calls_can_be_compared() {
 }
 
 #[test]
-fn a_lessor_and_its_fork_go_on_alike_and_apart() {
+fn lessor_fork_is_independent() {
     let mut lessor = Lessor::new(&Config::default());
     let now = Instant::from_secs(1);
     lessor.promote(now, Duration::ZERO);
@@ -263,7 +263,7 @@ fn a_lessor_and_its_fork_go_on_alike_and_apart() {
 }
 
 #[test]
-fn a_member_and_its_fork_go_on_alike_and_apart() {
+fn member_fork_is_independent() {
     let mut member = Member::new(&Config::default(), &StateAt::default()).unwrap();
     let now = Instant::from_secs(1);
     member.handle_role(now, Role::Leader { term: Term(1), barrier: LogIndex(0) });

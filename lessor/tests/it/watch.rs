@@ -6,7 +6,7 @@ use lessor::{Item, RequestError, Ttl};
 use crate::concurrency::engine;
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_has_the_holders_then_every_change_to_its_items() {
+async fn watch_yields_holders_then_changes() {
     let leases = engine().await;
     let one = leases.grant(None, Ttl::from_secs(60)).await.unwrap().id;
     let two = leases.grant(None, Ttl::from_secs(5)).await.unwrap().id;
@@ -33,7 +33,7 @@ async fn a_watch_has_the_holders_then_every_change_to_its_items() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_watcher_blocks_nothing_and_resynchronises() {
+async fn slow_watcher_resynchronises() {
     let leases = engine().await;
     let id = leases.grant(None, Ttl::from_secs(60)).await.unwrap().id;
     let mut watch = leases.watch_prefix("").await.unwrap();

@@ -53,14 +53,14 @@ fn failure_of(
 }
 
 #[test]
-fn a_failure_is_named_shrunk_saved_and_replayed_first() {
+fn failure_is_shrunk_saved_and_replayed() {
     let directory = tempfile::Builder::new().prefix("it's ").tempdir().unwrap();
     let failure = ledger(directory.path(), false).try_run().unwrap_err();
     assert_eq!(failure.invariant(), Some("tokens never fall"), "{failure}");
     assert!(Scenario::load(failure.scenario().unwrap()).unwrap().steps.len() <= 2, "{failure}");
     assert!(failure.timeline().unwrap().exists());
     for part in
-        ["writing token=#", r"it'\''s ", "cargo test", "--exact application::a_failure_is_named"]
+        ["writing token=#", r"it'\''s ", "cargo test", "--exact application::failure_is_shrunk"]
     {
         assert!(failure.to_string().contains(part), "{part}: {failure}");
     }
@@ -71,7 +71,7 @@ fn a_failure_is_named_shrunk_saved_and_replayed_first() {
 
 /// Only writes raise the fence, so a stale one must land between the successor's read and its first write.
 #[test]
-fn a_stale_write_hits_the_successors_first_window() {
+fn stale_write_hits_successor() {
     let directory = tempfile::tempdir().unwrap();
     let simulation =
         Simulation::new(Vec::<(LogIndex, usize)>::new).clients(["a", "b"], async |client| {
@@ -99,7 +99,7 @@ fn a_stale_write_hits_the_successors_first_window() {
 }
 
 #[test]
-fn faults_of_a_client_leave_the_others_alone() {
+fn client_faults_are_isolated() {
     // Whether the client restarts, loses its session, and misses ticks.
     for (action, expected) in
         [("pause", (1, 1, true)), ("kill", (2, 0, true)), ("cut-off", (1, 1, false))]
@@ -133,7 +133,7 @@ fn faults_of_a_client_leave_the_others_alone() {
 }
 
 #[test]
-fn nondeterminism_is_reported_with_the_first_differing_event() {
+fn nondeterminism_reports_first_difference() {
     static RUNS: AtomicU64 = AtomicU64::new(0);
     let text = failure_of(async |_| {
         tracing::info!(run = RUNS.fetch_add(1, Ordering::Relaxed));
@@ -143,7 +143,7 @@ fn nondeterminism_is_reported_with_the_first_differing_event() {
 }
 
 #[test]
-fn mistakes_in_a_test_get_a_remedy() {
+fn misuse_errors_suggest_remedy() {
     let text = failure_of(async |_| Err("bad setting".into()));
     assert!(text.contains("prove nothing") && text.contains("bad setting"), "{text}");
     let text = failure_of(async |_| {

@@ -42,7 +42,7 @@ fn schema_2_round_trips() {
 }
 
 #[test]
-fn a_campaign_merges() {
+fn campaign_merges() {
     // The second has a liveness failure.
     for (release, exit_code) in [(A143D00, 0), (E71565A, 3)] {
         let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
@@ -51,7 +51,7 @@ fn a_campaign_merges() {
 }
 
 #[test]
-fn a_bundle_replays() {
+fn bundle_replays() {
     for release in RELEASES {
         let mut archive =
             zip::ZipArchive::new(File::open(release.fixture("bundle.zip")).unwrap()).unwrap();
@@ -75,7 +75,7 @@ fn a_bundle_replays() {
 }
 
 #[test]
-fn a_flight_recording_decodes() {
+fn flight_recording_decodes() {
     for release in RELEASES {
         let expected = release.text("flight.jsonl").lines().map(parse).collect();
         assert_includes(&flight_records(release).into(), &expected, "flight");
@@ -84,7 +84,7 @@ fn a_flight_recording_decodes() {
 
 /// Later files start from a saved member. Only its outputs show whether its private state was restored.
 #[test]
-fn a_flight_recording_replays_from_each_file() {
+fn flight_recording_replays_from_each_file() {
     for release in RELEASES {
         let files = FlightRecorder::files(release.fixture("flight")).unwrap();
         let mut compared = 0;
@@ -98,7 +98,7 @@ fn a_flight_recording_replays_from_each_file() {
 }
 
 #[test]
-fn an_events_file_is_drawn() {
+fn events_file_renders() {
     for release in RELEASES {
         let events = release.text("events.jsonl");
         assert_eq!(events_in(&picture(&events)), events);
@@ -109,7 +109,7 @@ fn an_events_file_is_drawn() {
 }
 
 #[test]
-fn an_events_file_with_clients_is_drawn() {
+fn events_file_with_clients_renders() {
     let mut released = String::new();
     let file = File::open(E71565A.fixture("events-2.jsonl.gz")).unwrap();
     flate2::read::GzDecoder::new(file).read_to_string(&mut released).unwrap();

@@ -33,7 +33,7 @@ fn observed(report: &Report) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn a_host_with_a_handle_observes_or_hides_all_that_the_built_in_host_observes() {
+fn handle_host_matches_built_in_coverage() {
     for tap in [true, false] {
         let testbed = Testbed::new().host("own", HandleHost { tap });
         let mut all = BTreeSet::new();
@@ -67,7 +67,7 @@ fn custom_parts_need_not_reach_host_commands() {
 }
 
 #[test]
-fn a_host_without_the_tap_raises_no_false_alarm() {
+fn untapped_host_raises_no_false_alarm() {
     let testbed = Testbed::new().host("own", HandleHost { tap: false });
     for text in [
         include_str!("../../../scenarios/alone-loses-no-promise.toml"),

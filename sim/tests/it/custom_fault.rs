@@ -62,7 +62,7 @@ fn scenario(inject: &str) -> Scenario {
 }
 
 #[test]
-fn a_fault_reacts_to_an_event_and_survives_shrinking() {
+fn triggered_fault_survives_shrinking() {
     let scenario = scenario("fault = 'kill-on-expiry', leases = 1, for = '20s'");
     let report = testbed().replay(&scenario);
     let lines = report.trace.lines();
@@ -79,7 +79,7 @@ fn a_fault_reacts_to_an_event_and_survives_shrinking() {
 }
 
 #[test]
-fn a_fault_acts_only_while_it_lasts_and_must_have_an_effect() {
+fn fault_duration_and_vacuity() {
     let replay = |inject| testbed().replay(&scenario(inject));
     assert_eq!(replay("fault = 'mute'").unmet.len(), 1);
     assert_eq!(replay("fault = 'mute', for = '2s'").verdict(), Verdict::Clean);
@@ -87,7 +87,7 @@ fn a_fault_acts_only_while_it_lasts_and_must_have_an_effect() {
 }
 
 #[test]
-fn seeds_use_a_registered_fault_and_are_otherwise_unchanged() {
+fn seeds_use_registered_fault() {
     let mut generated = testbed().scenario(3);
     assert_eq!(Scenario::parse("seed-3", &generated.to_toml()).unwrap(), generated);
     let own =
@@ -97,7 +97,7 @@ fn seeds_use_a_registered_fault_and_are_otherwise_unchanged() {
 }
 
 #[test]
-fn unknown_names_and_parameters_are_rejected_with_their_line() {
+fn unknown_fault_or_parameter_rejected() {
     for (inject, hint) in [
         ("fault = 'mut'", "mute"),
         ("fault = 'kill-on-expiry', lease = 1", "leases"),

@@ -139,7 +139,7 @@ fn mistake(lines: &[Value]) -> Option<String> {
 const SETTLED: u64 = 10_000_000_000;
 
 #[test]
-fn every_event_has_its_cause_before_it_and_every_id_its_beginning_and_end() {
+fn events_are_causally_ordered() {
     let (mut read, mut mistakes) = (0, Vec::new());
     for seed in 0..seeds() {
         let scenario = lessor_sim::generate::generate(seed);
@@ -155,7 +155,7 @@ fn every_event_has_its_cause_before_it_and_every_id_its_beginning_and_end() {
 }
 
 #[test]
-fn a_message_has_the_cause_that_its_sender_answers() {
+fn message_cause_matches_sender() {
     let scenario = include_str!("../../../scenarios/stale-primary.toml");
     let scenario = Scenario::parse("stale-primary.toml", scenario).expect("it is well-formed");
     let lines = events(&scenario);
@@ -189,7 +189,7 @@ fn documented() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
 }
 
 #[test]
-fn every_kind_and_each_of_its_fields_is_documented() {
+fn all_event_fields_are_documented() {
     let documented = documented();
     let common = ["n", "t", "k", "m", "c", "line", "w"];
     let mut kinds = BTreeSet::new();
@@ -211,7 +211,7 @@ fn every_kind_and_each_of_its_fields_is_documented() {
 }
 
 #[test]
-fn canary_a_file_that_is_not_in_order_is_found() {
+fn canary_misordered_events() {
     let scenario = include_str!("../../../scenarios/stale-primary.toml");
     let scenario = Scenario::parse("stale-primary.toml", scenario).expect("it is well-formed");
     let lines = events(&scenario);
@@ -295,7 +295,7 @@ fn with_lies_until(duration: &str, until: Option<Duration>) -> Report {
 
 /// It is judged at the end of the run, when nothing else was found.
 #[test]
-fn a_deviation_is_told_where_it_was() {
+fn deviation_is_reported_in_place() {
     let report = with_lies("8s");
     let [violation] = &report.violations[..] else { panic!("{:?}", report.violations) };
     assert_eq!((violation.property, violation.at.as_secs()), (Property::SPEC, 5), "{violation}");
@@ -313,7 +313,7 @@ fn a_deviation_is_told_where_it_was() {
 }
 
 #[test]
-fn a_run_that_is_stopped_tells_its_deviation() {
+fn stopped_run_reports_deviation() {
     let stopped = |secs| with_lies_until("30s", Some(Duration::from_secs(secs)));
     let properties = |report: &Report| -> Vec<_> {
         report.violations.iter().map(|violation| violation.property).collect()
@@ -323,7 +323,7 @@ fn a_run_that_is_stopped_tells_its_deviation() {
 }
 
 #[test]
-fn a_violation_is_told_with_the_deviation_that_came_before() {
+fn violation_includes_earlier_deviation() {
     // The renew that the host hides keeps the lease far beyond its first deadline.
     let text = "schema = 2\nhost = 'liar'\nduration = '300s'\n\
                 [[step]]\nat = '1s'\ngrant = { lease = 7, ttl = '200s' }\n\

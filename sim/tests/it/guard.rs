@@ -2,7 +2,7 @@
 
 #[test]
 #[expect(clippy::assertions_on_constants, reason = "it is about how it was built")]
-fn the_simulator_is_built() {
+fn simulator_is_built() {
     assert!(
         cfg!(madsim),
         "built without --cfg madsim, so that no simulation was tested: an exported RUSTFLAGS replaces \

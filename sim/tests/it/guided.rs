@@ -7,7 +7,7 @@ use lessor_sim::record::reach::Reach;
 use lessor_sim::scenario::Scenario;
 
 #[test]
-fn what_cannot_be_reached_is_not() {
+fn impossible_coverage_is_never_reached() {
     let mut reach = Reach::default();
     for seed in 0..30 {
         let found = Testbed::new().replay(&generate(seed)).reach;
@@ -20,7 +20,7 @@ fn what_cannot_be_reached_is_not() {
 }
 
 #[test]
-fn what_brings_something_new_is_kept_and_changed() {
+fn novel_scenarios_are_kept_and_mutated() {
     let testbed = Testbed::new();
     let mut corpus = Corpus::default();
     assert!(corpus.mutated(7).is_none());

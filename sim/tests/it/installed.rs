@@ -36,7 +36,7 @@ fn hints(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn without_arguments_it_simulates_in_an_empty_directory() {
+fn default_run_in_empty_directory() {
     let installed = Installed::new();
     let text = installed.sim("", 0);
     assert!(text.contains("clean: 12 scenarios: 12 clean"), "{text}");
@@ -54,7 +54,7 @@ fn help_names_the_program() {
 }
 
 #[test]
-fn printed_commands_reproduce_whatever_the_file_is_called() {
+fn printed_commands_quote_file_names() {
     let failing = "schema = 1\nduration = \"2s\"\n[[expect]]\nat = \"1s\"\nleases = 99\n";
     for (name, quoted) in
         [("it's $a b.toml", r#""it's \$a b.toml""#), ("-x.toml", "./-x.toml"), ("17", "./17")]
@@ -77,7 +77,7 @@ fn printed_commands_reproduce_whatever_the_file_is_called() {
 }
 
 #[test]
-fn merge_prints_commands_for_the_log_of_the_campaign() {
+fn merge_commands_name_campaign_log() {
     let installed = Installed::new();
     installed.sim("fuzz --seeds 1 --log local --json shard.json", 0);
     let path = installed.0.path().join("shard.json");
@@ -89,7 +89,7 @@ fn merge_prints_commands_for_the_log_of_the_campaign() {
 }
 
 #[test]
-fn replay_log_takes_a_level_or_a_log() {
+fn replay_log_accepts_level_or_log() {
     let installed = Installed::new();
     let grant = "schema = 1\nduration = \"2s\"\n[[step]]\nat = \"1s\"\ngrant = { ttl = \"9s\" }\n";
     fs::write(installed.0.path().join("grant.toml"), grant).unwrap();

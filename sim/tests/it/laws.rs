@@ -17,22 +17,22 @@ use self::edited::{Bytes, Edited};
 mod edited;
 
 #[test]
-fn a_generated_scenario_is_read_as_it_was_written() {
+fn generated_scenario_round_trips() {
     holds(GENERATED, |seed| round_trip(Scenario::to_toml, seed));
 }
 
 #[test]
-fn a_file_that_was_edited_is_read_as_it_was_written_or_met_with_a_line() {
+fn mutated_file_parses_or_names_line() {
     holds(EDITS, |edited| edit(parse, Scenario::to_toml, edited));
 }
 
 #[test]
-fn a_file_of_any_bytes_is_met_with_a_line() {
+fn random_bytes_error_names_line() {
     holds(FILES, |bytes| load(Scenario::load, bytes));
 }
 
 #[test]
-fn a_writer_that_drops_a_field_and_a_reader_that_names_no_line_are_refuted() {
+fn canary_lossy_writer_and_vague_parser() {
     let another = "was read as another";
     refuted(GENERATED, another, |seed| round_trip(without_story, seed));
     refuted(GENERATED, another, |seed| round_trip(without_drifts, seed));

@@ -3,43 +3,43 @@
 mod application;
 #[cfg(madsim)]
 mod audit;
-mod bank;
+mod bug_baselines;
 #[cfg(madsim)]
-mod command_line;
+mod cli;
+#[cfg(madsim)]
+mod cli_usability;
 #[cfg(madsim)]
 mod compatibility;
+#[cfg(madsim)]
+mod custom_checker;
 #[cfg(madsim)]
 mod custom_coverage;
 #[cfg(madsim)]
 mod custom_fault;
 #[cfg(madsim)]
-mod events;
+mod custom_host;
 #[cfg(madsim)]
-mod first_hour;
+mod custom_log;
+#[cfg(madsim)]
+mod custom_store;
+#[cfg(madsim)]
+mod events;
 mod guard;
 #[cfg(madsim)]
 mod guided;
 #[cfg(madsim)]
 mod installed;
 mod laws;
-#[cfg(madsim)]
-mod own_checker;
-#[cfg(madsim)]
-mod own_host;
-#[cfg(madsim)]
-mod own_log;
-#[cfg(madsim)]
-mod own_store;
-#[cfg(madsim)]
-mod picture;
+mod layering;
 #[cfg(madsim)]
 mod recipes;
 #[cfg(madsim)]
 mod recording;
-mod rooms;
 #[cfg(madsim)]
 mod scenarios;
 #[cfg(madsim)]
 mod shrink;
+#[cfg(madsim)]
+mod timeline;
 #[cfg(madsim)]
 mod why;

@@ -127,7 +127,7 @@ fn says_something_else(report: &Report) -> bool {
 
 /// Whole or from any of its files on, which begin in the middle of whatever the member does.
 #[test]
-fn every_recording_is_said_again() {
+fn recordings_replay_identically() {
     let (mut outputs, mut whole) = (0, 0);
     for seed in 0..SEEDS {
         let scenario = generate(seed);
@@ -182,7 +182,7 @@ fn a_recording() -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn a_recording_is_judged_and_drawn() {
+fn recording_is_checked_and_rendered() {
     let recording = Recording::new("recording".to_owned(), a_recording()).unwrap();
     let events = Some(Detail { all: true, ..Detail::default() });
     let options = Options { events, ..Options::default() };
@@ -234,7 +234,7 @@ fn rewritten(
 
 /// The member was told of another ttl than the recording says.
 #[test]
-fn canary_an_output_that_is_not_said_again_is_found() {
+fn canary_diverging_output() {
     let mut files = a_recording();
     let mut forged = 0;
     files[0].1 = rewritten(&files[0].1, None, |input| {
@@ -253,7 +253,7 @@ fn canary_an_output_that_is_not_said_again_is_found() {
 
 /// What is missing may be what would excuse the rest, so nothing of it is judged but that it is said again.
 #[test]
-fn after_a_gap_only_what_is_said_again_is_judged() {
+fn only_replay_is_checked_after_gap() {
     let mut files = a_recording();
     files[1].1 = rewritten(&files[1].1, None, |_| {});
     let (whole, _) = replay(&files);
@@ -267,7 +267,7 @@ fn after_a_gap_only_what_is_said_again_is_judged() {
 
 /// The second process opens an empty store.
 #[test]
-fn canary_a_store_that_has_lost_what_was_durable_is_found() {
+fn canary_lost_durable_state() {
     let mut files = a_recording();
     let first = files[0].clone();
     files[1] = first;
@@ -277,7 +277,7 @@ fn canary_a_store_that_has_lost_what_was_durable_is_found() {
 }
 
 #[test]
-fn what_is_no_recording_is_refused_and_one_that_was_cut_short_is_read_up_to_there() {
+fn invalid_and_truncated_recordings() {
     let new = |files: &[(String, Vec<u8>)]| Recording::new("recording".to_owned(), files.to_vec());
     let none = new(&[("notes.rec".to_owned(), b"notes".to_vec())]).unwrap_err();
     assert!(none.starts_with("notes.rec is no recording"), "{none}");

@@ -39,7 +39,7 @@ fn snapshot(scenario: &Scenario, report: &Report) -> String {
 }
 
 #[test]
-fn every_scenario_is_clean_and_leaves_the_trace_of_its_snapshot() {
+fn scenarios_pass_and_match_snapshots() {
     let mut differ = Vec::new();
     for (scenario, report) in &*REPLAYS {
         let findings: Vec<_> = report.findings().collect();
@@ -61,7 +61,7 @@ fn every_scenario_is_clean_and_leaves_the_trace_of_its_snapshot() {
 }
 
 #[test]
-fn every_snapshot_has_its_scenario_and_every_scenario_its_story() {
+fn no_orphan_snapshot_or_missing_story() {
     let names: BTreeSet<_> = scenarios().iter().map(|path| load(path).name).collect();
     let snapshots = root().join("snapshots").read_dir().expect("the folder is there");
     let snapshots: BTreeSet<_> = snapshots
@@ -75,7 +75,7 @@ fn every_snapshot_has_its_scenario_and_every_scenario_its_story() {
 }
 
 #[test]
-fn every_scenario_round_trips_through_a_file() {
+fn scenarios_round_trip() {
     assert!(!scenarios().is_empty());
     for path in scenarios() {
         let first = load(&path);
@@ -85,7 +85,7 @@ fn every_scenario_round_trips_through_a_file() {
 
 /// What campaigns have found, shrunk, with the fix beside it.
 #[test]
-fn nothing_that_was_found_comes_back() {
+fn regression_scenarios_pass() {
     let entries = root().join("scenarios/found").read_dir().expect("the folder is there");
     let paths = entries.map(|entry| entry.expect("it can be read").path());
     let paths: Vec<_> =
@@ -101,7 +101,7 @@ fn nothing_that_was_found_comes_back() {
 }
 
 #[test]
-fn every_property_is_judged() {
+fn every_property_is_checked() {
     let mut judged = Judgements::default();
     for (_, report) in &*REPLAYS {
         judged.add(&report.judged);
@@ -121,7 +121,7 @@ fn every_property_is_judged() {
 const GENERATED: u64 = 100;
 
 #[test]
-fn a_replay_is_the_same_again_and_another_under_another_seed() {
+fn replay_depends_only_on_seed() {
     let mut scenario = load(&root().join("scenarios/torn-write-recovery.toml"));
     let hash = |scenario: &Scenario| Testbed::new().replay(scenario).trace.hash();
     let first = hash(&scenario);
@@ -131,7 +131,7 @@ fn a_replay_is_the_same_again_and_another_under_another_seed() {
 }
 
 #[test]
-fn a_comment_changes_no_trace() {
+fn comments_do_not_affect_trace() {
     let text = include_str!("../../../scenarios/lock-by-claim.toml");
     let commented = text.replace("[[step]]", "# Something happens.\n\n[[step]]");
     let hash = |text: &str| {
@@ -144,7 +144,7 @@ fn a_comment_changes_no_trace() {
 
 /// What docs/SIMULATION.md shows as a scenario is one, and clean.
 #[test]
-fn the_scenario_of_the_documentation_is_clean() {
+fn documented_scenario_passes() {
     let text = std::fs::read_to_string(root().join("docs/SIMULATION.md")).expect("it is there");
     let (_, behind) = text.split_once("## A scenario\n\n```toml\n").expect("it has an example");
     let (example, _) = behind.split_once("```").expect("the example ends");
@@ -153,7 +153,7 @@ fn the_scenario_of_the_documentation_is_clean() {
 
 /// Nothing observable may depend on the key of the index, which a real host draws by chance.
 #[test]
-fn the_key_of_the_index_changes_no_trace() {
+fn hash_key_does_not_affect_trace() {
     let mut scenario = load(&root().join("scenarios/promote-spreads-pileup.toml"));
     let hash = |scenario: &Scenario| Testbed::new().replay(scenario).trace.hash();
     let first = hash(&scenario);
@@ -163,7 +163,7 @@ fn the_key_of_the_index_changes_no_trace() {
 
 /// The scenarios hold under other seeds too, not just under the one that they were written with.
 #[test]
-fn every_scenario_is_clean_under_other_seeds() {
+fn scenarios_pass_with_other_seeds() {
     for path in scenarios() {
         let mut scenario = load(&path);
         if !scenario.herds.is_empty() {
@@ -189,7 +189,7 @@ const HEAD: &str = "schema = 1\nmembers = 1\nduration = \"20s\"\n\
     [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"5s\", answer = \"ok\" }\n";
 
 #[test]
-fn canary_an_expectation_that_is_not_met_is_found() {
+fn canary_unmet_expectation() {
     let (verdict, findings) =
         verdict_of(&format!("{HEAD}[[expect]]\nat = \"10s\"\nlease = 7\npresent = true\n"));
     assert_eq!(verdict, Verdict::Safety);
@@ -197,14 +197,14 @@ fn canary_an_expectation_that_is_not_met_is_found() {
 }
 
 #[test]
-fn canary_an_answer_that_is_not_given_is_found() {
+fn canary_missing_response() {
     let (verdict, findings) = verdict_of(&HEAD.replace("\"ok\"", "\"exists\""));
     assert_eq!(verdict, Verdict::Safety);
     assert_eq!(findings, ["line 4: grant lease 7, ttl 5s was answered ok, expected exists"]);
 }
 
 #[test]
-fn canary_a_fault_that_meets_nothing_makes_a_scenario_vacuous() {
+fn canary_ineffective_fault_is_vacuous() {
     let late = "[[step]]\nat = \"19s\"\ncrash = { member = 1, when = \"before-commit\" }\n";
     let (verdict, findings) = verdict_of(&format!("{HEAD}{late}"));
     assert_eq!(verdict, Verdict::Vacuous);
@@ -216,7 +216,7 @@ fn canary_a_fault_that_meets_nothing_makes_a_scenario_vacuous() {
 /// With patience for one second and a confirmation that takes two, no request that must be confirmed is ever done.
 /// A revoke waits for as long as it takes.
 #[test]
-fn what_has_expired_leaves_however_slow_the_log_is() {
+fn expiry_completes_on_slow_log() {
     let text = "schema = 1\nmembers = 3\nduration = \"40s\"\n\
         [config]\nrequest_timeout = \"1s\"\n[log]\nconfirm_delay = \"2s\"\n\
         [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"5s\" }\n\

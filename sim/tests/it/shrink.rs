@@ -30,7 +30,7 @@ fn reload(scenario: &Scenario) -> Scenario {
 
 /// A search can be stopped at any time, so each intermediate result must load as well.
 #[test]
-fn every_shrunk_scenario_loads_and_reproduces() {
+fn shrunk_scenarios_load_and_reproduce() {
     let faults = |scenario: &Scenario| -> Vec<_> {
         let kinds = scenario.steps.iter().filter_map(|step| match &step.action {
             Action::Fault(fault) => Some(Fault::kind(fault)),
@@ -58,7 +58,7 @@ fn every_shrunk_scenario_loads_and_reproduces() {
 }
 
 #[test]
-fn every_mutated_scenario_loads() {
+fn mutated_scenarios_load() {
     for log in ["modelled", "raft", "local"] {
         let mut corpus = Corpus::default();
         for scenario in (0..6).map(|seed| generated(seed, log)) {
@@ -74,13 +74,13 @@ fn every_mutated_scenario_loads() {
 }
 
 #[test]
-fn a_story_with_control_characters_loads() {
+fn story_with_control_characters_loads() {
     let scenario = Scenario { story: "key a\0b".to_owned(), ..generated(0, "modelled") };
     assert_eq!(reload(&scenario).story, "key a\u{fffd}b");
 }
 
 #[test]
-fn the_first_change_cuts_what_follows_the_failure() {
+fn first_step_truncates_after_failure() {
     let text = "schema = 1\nduration = \"1h\"\n\
         [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"9s\" }\n\
         [[expect]]\nat = \"2s\"\nleases = 0\n\
@@ -114,7 +114,7 @@ impl Host for BusyHost {
 }
 
 #[test]
-fn cancellation_stops_a_busy_host() {
+fn cancellation_stops_busy_host() {
     let host = BusyHost::default();
     let scenario =
         Scenario::parse("busy.toml", "schema = 1\nhost = \"busy\"\nduration = \"1h\"").unwrap();

@@ -12,7 +12,7 @@ use lessor_sim::record::trace::Trace;
 use lessor_sim::scenario::Scenario;
 
 #[test]
-fn what_decides_a_failure_is_found_and_the_same_each_time() {
+fn deciding_moment_is_deterministic() {
     let testbed = Testbed::new().backend("forgetful", |_| Ok(MemoryBackend::default()));
     let text = "schema = 1\nstore = \"forgetful\"\nduration = \"30s\"\n\
         [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"20s\" }\n\
@@ -33,7 +33,7 @@ fn what_decides_a_failure_is_found_and_the_same_each_time() {
 }
 
 #[test]
-fn a_future_is_the_run_until_it_forks_and_another_one_then() {
+fn continuation_diverges_at_fork() {
     let (testbed, scenario) = (Testbed::new(), generate(5));
     let at = scenario.duration / 2;
     let fork = |seed| {
@@ -53,7 +53,7 @@ fn a_future_is_the_run_until_it_forks_and_another_one_then() {
 }
 
 #[test]
-fn a_moment_that_is_cancelled_is_not_reported() {
+fn cancelled_moment_is_not_reported() {
     let text =
         "schema = 1\nstore = \"memory\"\nduration = \"2s\"\n[[expect]]\nat = \"1s\"\nleases = 9\n";
     let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use lessor_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 
 #[tokio::test(start_paused = true)]
-async fn a_delayed_keep_alive_does_not_overstate_the_time_left() {
+async fn delayed_keep_alive_ttl() {
     let node = crate::runtimes::node().await;
     for stalls in [1, 9] {
         let mut renew = pin!(node.keep_alive(LeaseKeepAliveRequest { id: 1 }));

@@ -46,7 +46,7 @@ async fn keys(node: &Node) -> i64 {
 }
 
 #[test]
-fn shutdown_at_any_step_of_a_lock_call_leaves_no_key() {
+fn shutdown_during_lock_leaves_no_key() {
     let own = runtime();
     let node = own.block_on(node());
     for turns in 1..5 {
@@ -63,7 +63,7 @@ fn shutdown_at_any_step_of_a_lock_call_leaves_no_key() {
 }
 
 #[test]
-fn a_lock_call_can_be_dropped_outside_of_any_runtime() {
+fn drop_lock_call_outside_runtime() {
     let own = runtime();
     let node = own.block_on(node());
     let mut call = Box::pin(node.lock(lock(2)));

@@ -35,7 +35,7 @@ const DURATION: Duration = Duration::from_secs(24);
 const FAULTY: Duration = Duration::from_secs(DURATION.as_secs() * 2 / 3);
 
 #[test]
-fn the_key_space_keeps_its_properties() {
+fn key_space_properties() {
     let mut simulation = Simulation::new(State::default)
         .store(with_tables, |state, member, inner| ObservedStore::new(inner, member, &state.model))
         .clients(["writer-1", "writer-2"], async |it| writer::run(&Client::new(it)).await)

@@ -87,7 +87,7 @@ async fn grant(handle: &Handle) -> LeaseId {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_shows_the_leader_and_members_that_do_not_respond() {
+async fn status_with_unreachable_member() {
     let site = Site::new(3);
     let handles = [site.open(1, 3).await, site.open(2, 3).await, site.open(3, 3).await];
     grant(&handles[0]).await;
@@ -111,7 +111,7 @@ async fn status_shows_the_leader_and_members_that_do_not_respond() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_replaces_the_leader() {
+async fn replace_leader() {
     let site = Site::new(2);
     assert!(site.run("member add 2 ALL", 1).await.contains("no member responds"));
     let first = site.open(1, 1).await;
@@ -138,7 +138,7 @@ async fn an_operator_replaces_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_follows_its_member_through_a_replacement() {
+async fn replacement_keeps_member_name() {
     let mut site = Site::new(2);
     let [a, b] = [0, 1].map(|at| site.members[at].1.clone());
     let named = format!("a=http://{a},b=http://{b}");
@@ -176,7 +176,7 @@ async fn a_name_follows_its_member_through_a_replacement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fencing_tokens_keep_rising_across_restores() {
+async fn fencing_tokens_increase_across_restores() {
     let site = Site::new(2);
     let path = |name| site.directory.path().join(name);
     let mut leases = site.open(1, 1).await;
@@ -229,7 +229,7 @@ async fn fencing_tokens_keep_rising_across_restores() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compact_shrinks_a_stopped_store_and_keeps_its_leases() {
+async fn compact_stopped_store() {
     let site = Site::new(1);
     site.run("compact 1.redb", 2).await;
     let leases = site.open(1, 1).await;

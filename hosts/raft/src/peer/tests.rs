@@ -327,7 +327,7 @@ impl World {
 }
 
 #[test]
-fn a_group_has_one_history_while_members_come_and_go() {
+fn single_history_under_membership_churn() {
     let (mut changes, mut sizes) = (0, BTreeMap::new());
     for seed in 0..100 {
         let mut world = World::new(seed);
@@ -351,7 +351,7 @@ fn a_group_has_one_history_while_members_come_and_go() {
 
 /// What it has acknowledged is only on the leader then. Without this, it and one that was away would go on without that.
 #[test]
-fn who_comes_back_with_an_empty_disk_is_not_listened_to() {
+fn wiped_member_is_ignored() {
     for seed in 0..50 {
         let mut world = World::new(seed);
         world.heal();
@@ -381,7 +381,7 @@ fn who_comes_back_with_an_empty_disk_is_not_listened_to() {
 }
 
 #[test]
-fn founders_with_another_list_and_members_of_another_group_are_refused() {
+fn mismatched_bootstrap_or_cluster_rejected() {
     let mut world = World::new(1);
     world.heal();
     let mut other = World::new(2);
@@ -404,7 +404,7 @@ fn founders_with_another_list_and_members_of_another_group_are_refused() {
 const FOUNDERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 
 #[test]
-fn what_is_proposed_while_nobody_takes_over_is_committed_after_that() {
+fn proposal_survives_failed_transfer() {
     let mut world = World::new(1);
     world.heal();
     let (leader, members) = world.group();
@@ -447,7 +447,7 @@ impl World {
 }
 
 #[test]
-fn leader_steps_down_one_timeout_after_last_quorum() {
+fn leader_steps_down_without_quorum() {
     for phase in 0..10 {
         let (mut world, leader, _) = World::settled(1);
         world.run(phase);
@@ -460,7 +460,7 @@ fn leader_steps_down_one_timeout_after_last_quorum() {
 }
 
 #[test]
-fn a_leader_whose_fsync_hangs_is_replaced_within_two_election_timeouts() {
+fn hung_fsync_leader_is_replaced() {
     let (mut world, leader, _) = World::settled(1);
     world.machine(leader).fsync = u64::MAX;
     world.propose(leader);
@@ -471,7 +471,7 @@ fn a_leader_whose_fsync_hangs_is_replaced_within_two_election_timeouts() {
 }
 
 #[test]
-fn a_leader_whose_fsync_hangs_is_replaced_soon_after_a_quorum_returns() {
+fn hung_leader_replaced_after_quorum_returns() {
     let (mut world, leader, follower) = World::settled(1);
     world.cut_off = Some(follower);
     world.machine(leader).fsync = u64::MAX;
@@ -484,7 +484,7 @@ fn a_leader_whose_fsync_hangs_is_replaced_soon_after_a_quorum_returns() {
 }
 
 #[test]
-fn an_idle_leader_whose_disk_hangs_under_a_snapshot_is_replaced() {
+fn idle_leader_hung_in_snapshot() {
     let (mut world, leader, follower) = World::with_lagging_follower();
     world.machine(leader).fsync = u64::MAX;
     world.run(40);
@@ -492,7 +492,7 @@ fn an_idle_leader_whose_disk_hangs_under_a_snapshot_is_replaced() {
 }
 
 #[test]
-fn a_leader_that_is_somewhat_slower_than_its_quorum_stops_probing() {
+fn slightly_slow_leader_stops_probing() {
     let (mut world, leader, _) = World::settled(1);
     for member in 1..=3 {
         world.machine(member).fsync = if member == leader { 35 } else { 20 };
@@ -505,7 +505,7 @@ fn a_leader_that_is_somewhat_slower_than_its_quorum_stops_probing() {
 }
 
 #[test]
-fn a_group_of_slow_disks_keeps_its_leader_and_can_elect_one() {
+fn slow_disks_keep_and_elect_leader() {
     for seed in 0..20 {
         let (mut world, leader, _) = World::settled(seed);
         let term = world.judge.leads(MemberId(leader));
@@ -524,7 +524,7 @@ fn a_group_of_slow_disks_keeps_its_leader_and_can_elect_one() {
 }
 
 #[test]
-fn a_crash_at_any_step_of_an_installation_is_recovered() {
+fn crash_during_snapshot_install() {
     for steps in 0..4 {
         let (mut world, leader, follower) = World::with_lagging_follower();
         // It runs jobs but saves nothing, so it stops before the first durable step.
@@ -553,7 +553,7 @@ fn a_crash_at_any_step_of_an_installation_is_recovered() {
 }
 
 #[test]
-fn a_corrupt_chunk_is_sent_again() {
+fn corrupt_chunk_is_resent() {
     let (mut world, leader, follower) = World::with_lagging_follower();
     world.corruptions = 3;
     world.run(30);
@@ -562,7 +562,7 @@ fn a_corrupt_chunk_is_sent_again() {
 }
 
 #[test]
-fn a_stalled_follower_gets_no_more_than_a_window() {
+fn stalled_follower_is_flow_controlled() {
     let (mut world, leader, follower) = World::settled(1);
     world.machine(follower).fsync = u64::MAX;
     for _ in 0..100 {
@@ -578,7 +578,7 @@ fn a_stalled_follower_gets_no_more_than_a_window() {
 
 /// In an idle group, a member with a hung disk responds and is not behind.
 #[test]
-fn a_hung_follower_is_neither_a_quorum_nor_a_successor() {
+fn hung_follower_does_not_count() {
     for offset in [0, 1] {
         let (mut world, leader, _) = World::settled(1);
         let hung = (leader + offset) % 3 + 1;
@@ -600,7 +600,7 @@ fn a_hung_follower_is_neither_a_quorum_nor_a_successor() {
 }
 
 #[test]
-fn a_learner_that_never_got_a_snapshot_learns_of_its_removal() {
+fn stateless_learner_learns_of_removal() {
     let (mut world, leader, _) = World::settled(1);
     world.start(4, Vec::new());
     world.cut_off = Some(4);

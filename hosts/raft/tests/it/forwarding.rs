@@ -41,7 +41,7 @@ async fn grant(handle: &Handle, id: LeaseId, ttl: Ttl) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_member_serves_as_the_leader_does() {
+async fn followers_forward_all_requests() {
     let group = founded().await;
     let handles: Vec<&Handle> = group.handles.iter().flatten().collect();
     for (handle, id) in handles.iter().zip([7, 8, 9]) {
@@ -65,7 +65,7 @@ async fn every_member_serves_as_the_leader_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guard_at_another_member_outlives_the_leader() {
+async fn follower_keep_alive_survives_failover() {
     let mut group = founded().await;
     grant(group.handles[0].as_ref().unwrap(), lease(7), Ttl::from_secs(6)).await;
     let first = leader(&group).await;
@@ -117,7 +117,7 @@ impl HostTables for Slow {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_takes_too_long_is_given_up_at_both_members() {
+async fn timeout_cancels_forwarded_request() {
     let (mut group, _unblock) = (Group::prepare(3), Unblock);
     let config = |group: &Group, member| {
         let mut config = group.config(member);
@@ -154,7 +154,7 @@ async fn a_request_that_takes_too_long_is_given_up_at_both_members() {
 
 /// After four thousand of them the leader read nothing more of what this member asked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renews_that_wait_for_a_revoke_hold_up_no_other() {
+async fn blocked_renews_delay_no_others() {
     let leases = lessor::Config::default().with_revoke_rate(NonZeroU32::MIN);
     let group = founded_with(leases.with_request_timeout(DAY.as_duration())).await;
     let other = group.handles[(leader(&group).await + 1) % 3].clone().unwrap();
@@ -179,7 +179,7 @@ async fn renews_that_wait_for_a_revoke_hold_up_no_other() {
 
 /// A member that was asked again and again did not find the time to elect itself.
 #[tokio::test]
-async fn a_client_that_asks_again_at_once_is_served() {
+async fn back_to_back_requests() {
     let group = Group::found(1).await;
     let handle = group.handles[0].as_ref().unwrap();
     within("a grant", async { while handle.grant(None, DAY).await.is_err() {} }).await;

@@ -1,13 +1,13 @@
 //! Groups of members over TCP on loopback, in one process and in many.
 
+mod authentication;
 mod forwarding;
 mod group;
-mod members;
+mod log_contract;
+mod membership;
 mod processes;
 mod released;
 mod spawnable;
-mod strangers;
-mod suite;
 mod timing;
 #[cfg(feature = "tls")]
 mod tls;

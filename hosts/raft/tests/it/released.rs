@@ -16,7 +16,7 @@ fn unpack(fixture: &str, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_released_group_applies_the_rest_of_its_log() {
+async fn released_cluster_replays_log() {
     let mut group = Group::prepare(3);
     for member in 1..=3 {
         unpack(&format!("a143d00/member-{member}"), &group.store(member));
@@ -33,7 +33,7 @@ async fn a_released_group_applies_the_rest_of_its_log() {
 }
 
 #[test]
-fn the_stores_and_the_backup_of_e71565a_are_restored_whole() {
+fn restore_e71565a_stores_and_backup() {
     let prepare = |store: RedbBackend| store.host_tables(Values);
     for (name, has_last) in
         [("member-1", true), ("member-3", false), ("member-4", true), ("backup", false)]

@@ -60,7 +60,7 @@ fn secured(group: &Group, member: u64, security: Security) -> Config {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_with_certificates_of_the_group_agree_and_others_are_not_heard() {
+async fn mutual_tls_rejects_untrusted_peers() {
     let (ours, theirs, mut group) = (Authority::new(), Authority::new(), Group::prepare(3));
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) };
     group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
@@ -80,7 +80,7 @@ async fn members_with_certificates_of_the_group_agree_and_others_are_not_heard()
 }
 
 #[test]
-fn a_file_that_is_no_certificate_is_refused_with_its_name() {
+fn invalid_certificate_file() {
     let authority = Authority::new();
     authority.sign("127.0.0.1");
     fs::write(authority.file("member.pem"), "dear diary").unwrap();
@@ -99,7 +99,7 @@ fn a_file_that_is_no_certificate_is_refused_with_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn administration_needs_a_certificate_and_tls_1_3() {
+async fn admin_requires_certificate_and_tls_1_3() {
     let (ours, mut group) = (Authority::new(), Group::prepare(1));
     group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
     let (member, address) = &group.addresses[0];

@@ -7,17 +7,17 @@ use super::any::{Any, Draw, any, few};
 use super::{Outcome, ensure, equal, holds, refuted};
 
 #[test]
-fn commands_on_other_leases_and_items_may_come_in_any_order() {
+fn independent_commands_commute() {
     holds(CASES, |pair| commutes(digest, pair));
 }
 
 #[test]
-fn digests_are_equal_if_and_only_if_states_are() {
+fn equal_digests_iff_equal_states() {
     holds(CASES, |ends| tells_states_apart(digest, ends));
 }
 
 #[test]
-fn a_digest_of_the_history_or_of_half_the_state_is_refuted() {
+fn canary_wrong_digest() {
     refuted(CASES, "the digest depends on the order", |pair| commutes(of_the_history, pair));
     refuted(CASES, "one state has two digests", |ends| tells_states_apart(of_the_history, ends));
     let two_states = "two states have one digest";

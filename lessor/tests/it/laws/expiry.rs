@@ -13,12 +13,12 @@ use super::any::{Any, Draw, HOSTILE_IDS, any, below, few, pick};
 use super::{Outcome, ensure, equal, holds, refuted};
 
 #[test]
-fn a_promotion_spreads_a_pileup_by_delays_that_keep_the_order() {
+fn smoothing_preserves_order() {
     holds(CASES, |pile| smoothing(promoted, pile));
 }
 
 #[test]
-fn a_smoothing_that_hurries_overtakes_or_leaves_a_full_second_is_refuted() {
+fn canary_wrong_smoothing() {
     let full = "are due in the second from";
     refuted(CASES, full, |pile| smoothing(as_they_pile_up, pile));
     refuted(CASES, full, |pile| smoothing(second_by_second, pile));
@@ -29,18 +29,18 @@ fn a_smoothing_that_hurries_overtakes_or_leaves_a_full_second_is_refuted() {
 }
 
 #[test]
-fn leases_expire_by_deadline_and_then_by_id() {
+fn expiry_order_is_deadline_then_id() {
     holds(CASES, |grants| order(granted, grants));
 }
 
 #[test]
-fn the_order_in_which_leases_came_decides_nothing() {
+fn grant_order_is_irrelevant() {
     holds(CASES, |grants| arrival(granted, grants));
     holds(CASES, |grants| arrival(recovered, grants));
 }
 
 #[test]
-fn an_order_by_arrival_or_of_unsigned_ids_is_refuted() {
+fn canary_wrong_expiry_order() {
     let order_differs = "another order of expiry";
     refuted(CASES, order_differs, |grants| order(ties_by_arrival, grants));
     refuted(CASES, order_differs, |grants| order(ties_by_unsigned_id, grants));

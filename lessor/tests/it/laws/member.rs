@@ -14,14 +14,14 @@ use super::split::snapshot;
 use super::{Outcome, equal, holds, refuted};
 
 #[test]
-fn a_member_that_is_replayed_shows_the_same() {
+fn member_replay_is_deterministic() {
     holds(CASES, |life| replays(by_methods, by_methods, life));
     holds(CASES, |life| replays(by_methods, as_data, life));
     holds(CASES, |life| replays(as_data, as_text, life));
 }
 
 #[test]
-fn a_replay_of_a_member_that_differs_in_one_output_is_refuted() {
+fn canary_diverging_member_replay() {
     let differs = "what is seen of";
     refuted(CASES, differs, |life| replays(by_methods, with_an_answer_after_a_commit, life));
     refuted(CASES, differs, |life| replays(by_methods, with_late_wakes, life));

@@ -10,7 +10,7 @@ use super::any::Any;
 use super::{Outcome, ensure, holds, refuted};
 
 #[test]
-fn every_record_is_read_as_it_was_written() {
+fn records_round_trip() {
     holds(CASES, |Any(record): &Any<Input>| round_trip(text, record));
     holds(CASES, |Any(record): &Any<Command>| round_trip(text, record));
     holds(CASES, |Any(record): &Any<Effect>| round_trip(text, record));
@@ -21,7 +21,7 @@ fn every_record_is_read_as_it_was_written() {
 }
 
 #[test]
-fn a_wire_that_loses_a_field_or_a_digit_is_refuted() {
+fn canary_lossy_encoding() {
     let another = "was read as";
     refuted(CASES, another, |Any(record): &Any<Command>| round_trip(without_remaining, record));
     refuted(CASES, another, |Any(record): &Any<Snapshot>| round_trip(without_remaining, record));
@@ -34,7 +34,7 @@ fn a_wire_that_loses_a_field_or_a_digit_is_refuted() {
 }
 
 #[test]
-fn edited_text_is_refused_or_is_a_record_like_any_other() {
+fn mutated_text_parses_or_fails() {
     holds(CASES, |(Any(record), edits): &(Any<Input>, Edits)| edited(read, record, edits));
     holds(CASES, |(Any(record), edits): &(Any<Command>, Edits)| edited(read, record, edits));
     holds(CASES, |(Any(record), edits): &(Any<Effect>, Edits)| edited(read, record, edits));
@@ -45,7 +45,7 @@ fn edited_text_is_refused_or_is_a_record_like_any_other() {
 }
 
 #[test]
-fn a_reader_that_panics_on_what_it_reads_or_refuses_is_refuted() {
+fn canary_panicking_parser() {
     refuted(CASES, "not to be read", |(Any(record), edits): &(Any<Input>, Edits)| {
         edited(|bytes| Ok(read(bytes).expect("not to be read")), record, edits)
     });

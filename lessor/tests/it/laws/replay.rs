@@ -10,29 +10,29 @@ use super::any::{Any, Draw, any, below, one_of};
 use super::{Outcome, equal, holds, refuted};
 
 #[test]
-fn a_record_that_is_replayed_shows_the_same() {
+fn replay_is_deterministic() {
     holds(CASES, |life| replays(by_methods, by_methods, life));
     holds(CASES, |life| replays(by_methods, as_data, life));
     holds(CASES, |life| replays(as_data, as_text, life));
 }
 
 #[test]
-fn the_key_of_the_index_shows_nowhere() {
+fn hash_key_is_unobservable() {
     holds(CASES, |life| replays(as_data, under_another_key, life));
 }
 
 #[test]
-fn a_clock_that_goes_back_stands_still() {
+fn backward_clock_is_clamped() {
     holds(CASES, |life| goes_one_way(by_methods, life));
 }
 
 #[test]
-fn a_timeout_that_comes_early_changes_nothing() {
+fn early_timeout_is_no_op() {
     holds(CASES, |life| early_is_harmless(by_methods, life));
 }
 
 #[test]
-fn a_replay_that_differs_in_one_effect_or_moment_is_refuted() {
+fn canary_diverging_replay() {
     let differs = "what is seen of";
     refuted(CASES, differs, |life| replays(by_methods, with_two_effects_swapped, life));
     refuted(CASES, differs, |life| replays(by_methods, with_the_last_answer_lost, life));

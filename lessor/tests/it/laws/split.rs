@@ -12,14 +12,14 @@ use super::any::Any;
 use super::{Outcome, equal, holds, refuted};
 
 #[test]
-fn a_member_goes_on_from_its_state_at_any_index_of_the_log() {
+fn restart_at_any_log_index() {
     holds(CASES, |log| split(restarted, log));
     holds(CASES, |log| split(reopened, log));
     holds(CASES, |log| split(installed, log));
 }
 
 #[test]
-fn a_restart_that_forgets_something_is_refuted() {
+fn canary_lossy_restart() {
     let another = "goes on to another state";
     refuted(CASES, another, |log| split(restarted_without_items, log));
     refuted(CASES, another, |log| split(restarted_without_checkpoints, log));

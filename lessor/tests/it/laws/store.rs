@@ -15,22 +15,22 @@ use crate::host_commands::Texts;
 use crate::redb_backend::{FlakyDisk, Store};
 
 #[test]
-fn redb_stores_what_memory_stores() {
+fn redb_matches_memory() {
     holds(CASES, |commits| same_as_memory(std::convert::identity, commits));
 }
 
 #[test]
-fn bytes_that_nobody_stored_are_no_store_and_stay_as_they_are() {
+fn random_bytes_rejected_and_untouched() {
     holds(CASES, |bytes| is_refused(|path| RedbBackend::open(path), bytes));
 }
 
 #[test]
-fn a_store_with_other_bytes_in_it_is_refused_or_unharmed() {
+fn corruption_is_rejected_or_harmless() {
     holds(CASES, |damage| is_refused_or_unharmed(|path| RedbBackend::open(path), damage));
 }
 
 #[test]
-fn a_store_that_loses_something_or_believes_anything_is_refuted() {
+fn canary_lossy_or_unchecked_store() {
     let other = "is not what memory holds";
     refuted(CASES, other, |commits| same_as_memory(without_checkpoints, commits));
     refuted(CASES, other, |commits| same_as_memory(in_reverse, commits));

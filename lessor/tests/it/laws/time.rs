@@ -11,33 +11,33 @@ use super::any::{Any, below};
 use super::{Outcome, ensure, equal, holds, refuted};
 
 #[test]
-fn a_sum_of_a_moment_and_a_span_ends_at_the_end_of_time() {
+fn instant_addition_saturates() {
     holds(CASES, |moments| sums(REAL, moments));
 }
 
 #[test]
-fn a_ttl_is_the_span_that_was_asked_for_rounded_up_to_the_millisecond() {
+fn ttl_rounds_up_to_millisecond() {
     holds(CASES, |asked| rounding(Ttl::from, asked));
 }
 
 #[test]
-fn a_ttl_survives_the_way_through_a_span() {
+fn ttl_round_trips_through_duration() {
     holds(CASES, |ttl| ttl_as_span(Ttl::as_duration, ttl));
     holds(CASES, |ttl| ttl_as_span(Duration::from, ttl));
 }
 
 #[test]
-fn what_is_stored_of_a_grant_is_no_less_than_what_was_asked_for() {
+fn stored_ttl_covers_requested_ttl() {
     holds(CASES, |asked| stored(Ttl::from, asked));
 }
 
 #[test]
-fn a_checkpoint_notes_no_less_than_what_is_left() {
+fn checkpoint_covers_remaining_time() {
     holds(CASES, |look| noted(std::convert::identity, look));
 }
 
 #[test]
-fn arithmetic_that_wraps_or_rounds_another_way_is_refuted() {
+fn canary_wrong_arithmetic() {
     let wrapping = "a sum is not that of the numbers";
     refuted(CASES, wrapping, |moments| sums(Arithmetic { add: add_wrapping, ..REAL }, moments));
     let signless = "a moment is not before a later one";

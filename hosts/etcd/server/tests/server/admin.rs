@@ -30,7 +30,7 @@ async fn add(server: &Server, address: &str) -> Result<MemberAddResponse, Code> 
 }
 
 #[tokio::test]
-async fn without_the_flag_no_client_administers() {
+async fn admin_api_requires_flag() {
     let server = Server::start("").await;
     for path in [
         "cluster/member/add",
@@ -48,7 +48,7 @@ async fn without_the_flag_no_client_administers() {
 }
 
 #[tokio::test]
-async fn a_member_that_lost_its_disk_returns_under_its_name() {
+async fn rejoin_after_disk_loss() {
     let (mut servers, peers) = three("--enable-admin-api").await;
     put(&servers[0], "a", "1", 0).await;
     assert_eq!(add(&servers[0], "nowhere").await, Err(Code::InvalidArgument));
@@ -113,7 +113,7 @@ async fn move_leader(server: &Server, target_id: u64) -> bool {
 }
 
 #[tokio::test]
-async fn the_leader_moves_and_members_have_one_hash() {
+async fn move_leader_and_hash_kv() {
     let (servers, _) = three("--enable-admin-api").await;
     let old = leader(&servers[0]).await;
     let new = (old + 1) % 3;
@@ -146,7 +146,7 @@ async fn the_leader_moves_and_members_have_one_hash() {
 }
 
 #[tokio::test]
-async fn a_defragmented_store_is_smaller_and_its_snapshot_restores() {
+async fn defragment_and_restore_snapshot() {
     let server = Server::start("--enable-admin-api").await;
     let lease = served(async || server.client.grant(86_400).await).await.unwrap();
     for _ in 0..40 {

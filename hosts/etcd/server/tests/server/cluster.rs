@@ -57,7 +57,7 @@ pub(crate) async fn listed(server: &Server) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn leases_and_watches_outlive_the_leader_and_no_quorum_is_unavailable() {
+async fn leader_failover_and_quorum_loss() {
     let (mut servers, _) = three("").await;
     let first = leader(&servers[0]).await;
     let mut old = servers.remove(first);
@@ -84,7 +84,7 @@ async fn leases_and_watches_outlive_the_leader_and_no_quorum_is_unavailable() {
 }
 
 #[tokio::test]
-async fn members_are_replaced_and_restored() {
+async fn replace_and_restore_members() {
     let (mut servers, mut peers) = three("").await;
     put(&servers[0], "a", "1", 0).await;
     put(&servers[0], "a", "2", 0).await;
@@ -155,7 +155,7 @@ pub(crate) async fn assert_revisions_rise(server: &Server, last: i64) {
 }
 
 #[tokio::test]
-async fn the_last_member_serves_its_own_writes() {
+async fn last_member_reads_own_writes() {
     let (mut servers, _) = three("").await;
     let last = servers.remove((leader(&servers[0]).await + 1) % 3);
     for key in 0..50 {
@@ -178,7 +178,7 @@ async fn the_last_member_serves_its_own_writes() {
 }
 
 #[tokio::test]
-async fn a_member_with_another_token_exits_and_names_both() {
+async fn cluster_token_mismatch_exits() {
     let (mut servers, peers) = three("--initial-cluster-token right").await;
     servers[2].signal("TERM").await;
     *servers[2].arguments.last_mut().unwrap() = "wrong".to_owned();
@@ -197,7 +197,7 @@ async fn a_member_with_another_token_exits_and_names_both() {
 }
 
 #[tokio::test]
-async fn a_quiet_watch_resumes_after_automatic_compaction_and_a_restart() {
+async fn idle_watch_resumes_after_compaction() {
     let mut server = Server::start("--auto-compaction-retention 200ms").await;
     for key in ["quiet", "a", "b", "a"] {
         put(&server, key, "", 0).await;

@@ -3,7 +3,7 @@
 use crate::process::{Server, command, free_address, served, within};
 
 #[tokio::test]
-async fn bad_settings_are_refused_by_name_and_create_nothing() {
+async fn invalid_settings_create_nothing() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(directory.path().join("old/member/snap")).unwrap();
     std::fs::write(
@@ -59,7 +59,7 @@ async fn bad_settings_are_refused_by_name_and_create_nothing() {
 }
 
 #[tokio::test]
-async fn flags_are_read_as_etcd_reads_them() {
+async fn flag_parsing_matches_etcd() {
     let peer = free_address();
     let mut server = Server::new(
         "http",
@@ -96,7 +96,7 @@ async fn flags_are_read_as_etcd_reads_them() {
 }
 
 #[tokio::test]
-async fn a_configuration_file_replaces_flags_and_variables() {
+async fn config_file_overrides_flags() {
     let mut server = Server::new("http", "--name flag --config-file etcd.yml --enable-admin-api");
     let (client, peer) = (&server.address, free_address());
     let text = format!(

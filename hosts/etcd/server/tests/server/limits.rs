@@ -41,7 +41,7 @@ async fn beside_a_lease(server: &Server, abuse: impl Future<Output = ()>) {
 }
 
 #[tokio::test]
-async fn malformed_and_oversized_requests_are_refused() {
+async fn malformed_and_oversized_requests() {
     let server = Server::start("").await;
     beside_a_lease(&server, async {
         let deep = format!(
@@ -79,7 +79,7 @@ async fn malformed_and_oversized_requests_are_refused() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_never_reads_is_compacted_and_delays_no_write() {
+async fn stalled_watcher_is_compacted() {
     let server = Server::start("--quota-backend-bytes 16777216").await;
     let (_requests, mut events) =
         watch(&Client::new(&format!("http://{}", server.address)), prefix("a")).await.unwrap();
@@ -94,7 +94,7 @@ async fn a_watcher_that_never_reads_is_compacted_and_delays_no_write() {
 }
 
 #[tokio::test]
-async fn unread_responses_cost_only_their_own_connection() {
+async fn backpressure_is_per_connection() {
     let server = Server::start("").await;
     let [stalled, other] = [(); 2].map(|()| Client::new(&format!("http://{}", server.address)));
     for key in ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7", "b"] {
@@ -129,7 +129,7 @@ async fn unread_responses_cost_only_their_own_connection() {
 }
 
 #[tokio::test]
-async fn a_revoke_of_100_000_keys_is_one_revision() {
+async fn large_revoke_is_one_revision() {
     let server = Server::start("").await;
     let (client, id) = (&server.client, server.client.grant(86_400).await.unwrap());
     let put = |key: u32| {
@@ -174,7 +174,7 @@ async fn a_revoke_of_100_000_keys_is_one_revision() {
 }
 
 #[tokio::test]
-async fn beyond_the_quota_renews_and_deletes_work() {
+async fn renew_and_delete_over_quota() {
     let server = Server::start("--quota-backend-bytes 1048576").await;
     beside_a_lease(&server, async {
         server.client.put("a", vec![0; 900_000], 0).await.unwrap();
@@ -189,7 +189,7 @@ async fn beyond_the_quota_renews_and_deletes_work() {
 }
 
 #[tokio::test]
-async fn streams_and_connections_beyond_their_limits_are_refused() {
+async fn stream_and_connection_limits() {
     let server = Server::start("--max-streams 4 --max-connections 3").await;
     beside_a_lease(&server, async {
         let watches =
@@ -210,7 +210,7 @@ async fn streams_and_connections_beyond_their_limits_are_refused() {
 
 /// etcd's Go client sends the renews that are due back to back, each in a frame of its own.
 #[tokio::test]
-async fn a_burst_of_renews_keeps_its_connection() {
+async fn renew_burst_keeps_connection() {
     let server = Server::start("").await;
     let renew = LeaseKeepAliveRequest { id: server.client.grant(86_400).await.unwrap() };
     let stream = server

@@ -17,7 +17,7 @@ use crate::cluster::three;
 use crate::process::{Server, eventually, free_address, served, within};
 
 #[tokio::test]
-async fn systemd_is_told_when_the_member_is_ready() {
+async fn systemd_readiness_notification() {
     let mut server = Server::new(
         "http",
         &format!("--listen-peer-urls http://{} --data-dir a/b", free_address()),
@@ -36,7 +36,7 @@ async fn systemd_is_told_when_the_member_is_ready() {
 }
 
 #[tokio::test]
-async fn gzip_health_checks_and_credentials_work() {
+async fn gzip_health_and_credentials() {
     let server = Server::start("").await;
     let channel =
         Channel::from_shared(format!("http://{}", server.address)).unwrap().connect_lazy();
@@ -75,7 +75,7 @@ async fn gzip_health_checks_and_credentials_work() {
 }
 
 #[tokio::test]
-async fn a_waiter_leaves_at_its_deadline() {
+async fn waiter_leaves_at_deadline() {
     let server = Server::start("").await;
     let lock = LockRequest { name: "l".into(), lease: 0 };
     server.client.call::<_, LockResponse>("v3lockpb.Lock/Lock", lock).await.unwrap();
@@ -90,7 +90,7 @@ async fn a_waiter_leaves_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn an_invalid_authority_is_logged_with_its_remedy() {
+async fn invalid_authority_is_logged() {
     let server = Server::start("").await;
     let authority = b"127.0.0.1:1,127.0.0.1:2";
     // HPACK: POST, http and / from the static table, and the authority as a literal.
@@ -109,7 +109,7 @@ async fn an_invalid_authority_is_logged_with_its_remedy() {
 }
 
 #[tokio::test]
-async fn metrics_have_the_names_of_etcd_and_no_hidden_lease() {
+async fn metrics_match_etcd() {
     let (servers, _) = three("").await;
     let server = &servers[0];
     server.client.put("a", "", 7).await.unwrap_err();

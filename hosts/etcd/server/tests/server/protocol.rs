@@ -39,7 +39,7 @@ pub(crate) async fn next<T>(responses: &mut Streaming<T>) -> T {
 }
 
 #[tokio::test]
-async fn a_key_survives_a_kill_and_ends_with_its_lease() {
+async fn leased_key_survives_kill() {
     let mut server = Server::start("").await;
     // On a slow machine the lease may expire before the put.
     let lease = timing::eventually("a leased key", async || {
@@ -66,7 +66,7 @@ async fn a_key_survives_a_kill_and_ends_with_its_lease() {
 
 /// The fixture put `a` twice and `b` under lease 7, deleted `a`, and compacted at 3. It was then killed.
 #[tokio::test]
-async fn a_store_of_format_1_opens() {
+async fn open_format_1_store() {
     let mut server =
         Server::new("http", &format!("--listen-peer-urls http://{} --data-dir .", free_address()));
     let mut fixture =
@@ -87,7 +87,7 @@ async fn a_store_of_format_1_opens() {
 }
 
 #[tokio::test]
-async fn the_gateway_speaks_as_etcd_does() {
+async fn gateway_matches_etcd() {
     let monitor = free_address();
     let server = Server::start(&format!("--listen-metrics-urls http://{monitor}")).await;
     let (status, granted) =
@@ -132,7 +132,7 @@ async fn the_gateway_speaks_as_etcd_does() {
 }
 
 #[tokio::test]
-async fn a_lock_goes_to_the_next_waiter_that_has_not_left() {
+async fn lock_skips_cancelled_waiter() {
     let server = Server::start("").await;
     let mut waiters = Vec::new();
     for queued in 1..=3 {
@@ -153,7 +153,7 @@ async fn a_lock_goes_to_the_next_waiter_that_has_not_left() {
 }
 
 #[tokio::test]
-async fn an_observer_sees_each_leader_and_value() {
+async fn observe_leaders_and_values() {
     let server = Server::start("").await;
     let client = &server.client;
     let (_requests, mut leaders) = client
@@ -193,7 +193,7 @@ async fn an_observer_sees_each_leader_and_value() {
 }
 
 #[tokio::test]
-async fn a_stopping_member_takes_its_waiters_out_of_their_queue() {
+async fn shutdown_dequeues_waiters() {
     let mut server = Server::start("").await;
     let lock = |client: Client| async move {
         client

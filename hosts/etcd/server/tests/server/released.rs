@@ -17,7 +17,7 @@ use crate::process::{Server, free_address, served};
 use crate::protocol::{next, prefix, watch};
 
 #[tokio::test]
-async fn the_data_directory_of_a_killed_server_opens_whole() {
+async fn open_killed_server_data() {
     let mut server = server();
     unpack("e71565a/data/lessor.redb.gz", &server.directory.path().join("lessor.redb"));
     server.spawn().ready().await;
@@ -32,7 +32,7 @@ async fn the_data_directory_of_a_killed_server_opens_whole() {
 }
 
 #[tokio::test]
-async fn a_backup_is_restored_whole() {
+async fn restore_released_backup() {
     let mut server = server();
     let [backup, store] = ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
     unpack("e71565a/backup.redb.gz", &backup);
@@ -46,7 +46,7 @@ async fn a_backup_is_restored_whole() {
 /// The fixture put `a` under lease 7, put and deleted `gone`, put `b`, and was compacted automatically at 5. It then put
 /// `c`, deleted `b` and `c` together, and was killed.
 #[tokio::test]
-async fn a_store_of_format_2_opens() {
+async fn open_format_2_store() {
     let mut server = server();
     unpack("store-2.redb.gz", &server.directory.path().join("lessor.redb"));
     server.spawn().ready().await;

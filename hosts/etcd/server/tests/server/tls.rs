@@ -89,7 +89,7 @@ async fn start(credentials: &Credentials) -> (Server, String) {
 }
 
 #[tokio::test]
-async fn only_a_client_with_a_certificate_of_the_authority_is_served() {
+async fn client_certificate_required() {
     let [trusted, foreign] = ["trusted", "foreign"].map(|name| Credentials::new(name, |_| {}));
     let (server, _) = start(&trusted).await;
     assert_eq!(trusted.request(&server, trusted.own()).await, Some(200));
@@ -105,7 +105,7 @@ async fn only_a_client_with_a_certificate_of_the_authority_is_served() {
 }
 
 #[tokio::test]
-async fn renewed_certificates_are_used_and_bad_ones_are_not() {
+async fn certificate_reload() {
     let [old, new] = ["old", "new"].map(|name| Credentials::new(name, |_| {}));
     let (server, peer) = start(&old).await;
     let path = |name| server.directory.path().join(name);

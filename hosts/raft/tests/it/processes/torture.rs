@@ -53,7 +53,7 @@ const FAULTS: [Fault; 14] = [
 const GUARDS: Op = Op::Guard(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_faults_break_no_promise() {
+async fn guarantees_hold_under_random_faults() {
     let rounds = number("TORTURE_ROUNDS").unwrap_or(20);
     let seed = number("TORTURE_SEED")
         .unwrap_or_else(|| SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());

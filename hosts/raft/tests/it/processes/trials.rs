@@ -52,7 +52,7 @@ fn files(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_steps_down_when_its_fsync_hangs() {
+async fn leader_steps_down_on_hung_fsync() {
     let cluster = guarded(true).await;
     cluster.run(1, Op::Fsync(u64::MAX)).await;
     let start = Instant::now();
@@ -63,7 +63,7 @@ async fn the_leader_steps_down_when_its_fsync_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renews_and_leadership_wait_for_no_disk() {
+async fn slow_fsync_keeps_renews_and_leader() {
     let cluster = guarded(true).await;
     let (renew, term) = (renewal(&cluster).await, cluster.status(1).await.term);
     cluster.run(1, Op::Load(100)).await;
@@ -95,7 +95,7 @@ async fn renews_and_leadership_wait_for_no_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_catches_up_over_a_slow_link() {
+async fn catch_up_over_slow_link() {
     let cluster = guarded(false).await;
     cluster.run(2, Op::Guard(size(200, 3_300))).await;
     cluster.kill(3).await;
@@ -117,7 +117,7 @@ async fn a_follower_catches_up_over_a_slow_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_joins_under_load_with_one_snapshot() {
+async fn join_under_load_with_one_snapshot() {
     let cluster = guarded(false).await;
     assert_eq!(cluster.run(1, Op::Fill(size(100_000, 1_000_000))).await, 0);
     let joiner = cluster.launch_joiner().await;
@@ -133,7 +133,7 @@ async fn a_member_joins_under_load_with_one_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn host_data_is_streamed_to_a_new_member() {
+async fn host_data_streams_to_joiner() {
     let cluster = guarded(false).await;
     let (count, size) = (size(260, 3_230), 65_000);
     assert_eq!(cluster.run(1, Op::Put { count, size, keys: count }).await, 0);
@@ -153,7 +153,7 @@ async fn host_data_is_streamed_to_a_new_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_without_state_does_not_vote() {
+async fn stateless_learner_does_not_vote() {
     let cluster = Cluster::start(released(), true).await;
     cluster.run(1, Op::Put { count: 10, size: 1_000_000, keys: 10 }).await;
     let joiner = cluster.launch_joiner().await;
@@ -179,7 +179,7 @@ async fn a_learner_without_state_does_not_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopping_leader_hands_over_and_ends_no_remote_call() {
+async fn graceful_stop_transfers_leadership() {
     let cluster = guarded(true).await;
     let (renew, term) = (renewal(&cluster).await, cluster.status(1).await.term);
     // Keeps it in its shutdown for a while.
@@ -204,7 +204,7 @@ async fn a_stopping_leader_hands_over_and_ends_no_remote_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn demote_returns_when_a_successor_leads() {
+async fn demote_waits_for_successor() {
     let cluster = Cluster::start(released(), false).await;
     let mut slowest = Duration::ZERO;
     for _ in 0..size(4, 24) {
@@ -228,7 +228,7 @@ async fn demote_returns_when_a_successor_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forwarded_call_is_released_when_the_leader_changes() {
+async fn leader_change_releases_forwarded_call() {
     let cluster = guarded(false).await;
     cluster.network.set(1, Link::BlackHole);
     let (start, call) = (Instant::now(), cluster.try_call::<Outcome>(2, Op::Request(GRANT)));
@@ -249,7 +249,7 @@ async fn a_forwarded_call_is_released_when_the_leader_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_returns_at_a_new_address() {
+async fn restart_at_new_address() {
     let cluster = Cluster::start(released(), false).await;
     // First it can send but not be reached, so it is no quorum with the leader.
     cluster.kill(3).await;
@@ -275,7 +275,7 @@ async fn a_member_returns_at_a_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn overwriting_a_key_does_not_grow_the_store() {
+async fn overwrites_do_not_grow_store() {
     let cluster = guarded(false).await;
     for count in [size(900, 2_000), size(0, 18_000)] {
         assert_eq!(cluster.run(1, Op::Put { count, size: 250_000, keys: 1 }).await, 0);
@@ -290,7 +290,7 @@ async fn overwriting_a_key_does_not_grow_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_oversized_request_never_reaches_the_log() {
+async fn oversized_request_is_not_proposed() {
     let cluster = guarded(false).await;
     let (before, start) = (memory(&cluster), Instant::now());
     assert_eq!(cluster.run(2, Op::Put { count: 1, size: 64 << 20, keys: 1 }).await, 1);
@@ -306,7 +306,7 @@ async fn an_oversized_request_never_reaches_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_serves_a_renew_and_a_grant_together() {
+async fn concurrent_renew_and_grant_at_follower() {
     let cluster = Cluster::start(released(), false).await;
     let (renew, start) = (renewal(&cluster).await, Instant::now());
     for _ in 0..50 {

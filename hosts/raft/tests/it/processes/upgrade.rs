@@ -9,7 +9,7 @@ use super::workload::Workload;
 use crate::timing::assert_timely;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_upgrades_one_member_at_a_time() {
+async fn rolling_upgrade() {
     let cluster = Arc::new(Cluster::start(released(), false).await);
     let workload = Workload::start(&cluster);
     recover(&cluster, &[1, 2, 3]).await;

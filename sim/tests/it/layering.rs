@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 #[test]
-fn each_room_imports_only_rooms_above_it() {
+fn imports_follow_layer_order() {
     let rooms = rooms();
     let found = files();
     let mut wrong = Vec::new();
@@ -23,7 +23,7 @@ fn each_room_imports_only_rooms_above_it() {
 }
 
 #[test]
-fn canary_an_import_from_below_is_found() {
+fn canary_layering_violation() {
     let rooms = rooms();
     for (path, text, objection) in [
         ("model/state.rs", "use crate::world::World;", Some("model/state.rs:1 imports `world`")),

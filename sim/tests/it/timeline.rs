@@ -100,7 +100,7 @@ fn tried(browser: &Path, page: &str, size: &str, link: &str) -> String {
 }
 
 #[test]
-fn the_picture_works_in_a_browser() {
+fn timeline_passes_browser_self_test() {
     let Some(browser) = browser() else { return };
     let with_lies = |duration| with_lies(duration).events.expect("they were asked for");
     let pages = [
@@ -148,7 +148,7 @@ fn timed(browser: &Path, page: &str) -> String {
 }
 
 #[test]
-fn a_long_run_in_full_has_16_bytes_an_event() {
+fn long_run_bytes_per_event() {
     let text = "schema = 1\nmembers = 3\nduration = \"60s\"\n\
                 [[herd]]\nname = \"many\"\nfirst_lease = 1000\nleases = 150\nttl = \"5s\"\n\
                 start = \"1s\"\nover = \"5s\"\nrenew_every = \"1s\"\n";
@@ -168,7 +168,7 @@ fn a_long_run_in_full_has_16_bytes_an_event() {
 }
 
 #[test]
-fn canary_a_broken_picture_says_so() {
+fn canary_broken_timeline() {
     let Some(browser) = browser() else { return };
     let page = picture(&forgetful());
     let spoilt = [
@@ -190,7 +190,7 @@ fn canary_a_broken_picture_says_so() {
 }
 
 #[test]
-fn a_picture_asks_nobody_for_anything_and_is_the_same_each_time() {
+fn timeline_is_self_contained_and_deterministic() {
     let page = picture(&forgetful());
     assert_eq!(page, picture(&forgetful()));
     assert!(page.contains(

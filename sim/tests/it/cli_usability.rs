@@ -67,7 +67,7 @@ const WRONG: &str = "schema = 1\nduration = \"9s\"\n[[expect]]\nat = \"5s\"\npri
 // Silence
 
 #[test]
-fn cargo_shows_its_progress_and_the_tool_says_at_once_what_it_does() {
+fn progress_is_shown_immediately() {
     let config = fs::read_to_string(root().join(".cargo/config.toml")).expect("it is there");
     let alias = config.lines().find(|line| line.starts_with("sim = ")).expect("there is an alias");
     assert!(!alias.contains("--quiet"), "{alias}");
@@ -94,7 +94,7 @@ fn cargo_shows_its_progress_and_the_tool_says_at_once_what_it_does() {
 // Verdicts
 
 #[test]
-fn a_seed_and_its_own_file_have_one_verdict_though_its_faults_meet_nothing() {
+fn seed_and_file_share_verdict() {
     let (_, text, _) = sim(&["replay", "17", "--scenario"]);
     assert!(text.contains("\nmay_miss = true\n"), "{text}");
     let (_folder, path) = file("seed-17.toml", &text);
@@ -112,7 +112,7 @@ fn a_seed_and_its_own_file_have_one_verdict_though_its_faults_meet_nothing() {
 }
 
 #[test]
-fn a_replay_that_is_stopped_is_not_called_clean() {
+fn stopped_replay_is_not_clean() {
     let arguments = ["replay", "scenarios/renew-waits-for-revoke.toml", "--until", "4s"];
     let (code, text, _) = sim(&arguments);
     assert_eq!(code, 0);
@@ -130,7 +130,7 @@ fn a_replay_that_is_stopped_is_not_called_clean() {
 // Shards
 
 #[test]
-fn a_merge_without_all_shards_of_one_campaign_is_refused() {
+fn merge_rejects_incomplete_shards() {
     let folder = tempfile::tempdir().expect("a folder");
     let shard = |name: &str, arguments: &[&str]| {
         let file = folder.path().join(name).display().to_string();
@@ -158,7 +158,7 @@ fn a_merge_without_all_shards_of_one_campaign_is_refused() {
 }
 
 #[test]
-fn seeds_end_with_the_last_one_there_is() {
+fn seed_range_ends_at_max() {
     let last = u64::MAX.to_string();
     for verb in ["fuzz", "determinism"] {
         let (code, _, errors) = sim(&[verb, "--start", &last, "--seeds", "2"]);
@@ -173,7 +173,7 @@ fn seeds_end_with_the_last_one_there_is() {
 // Results
 
 #[test]
-fn a_result_that_cannot_be_written_is_refused_before_the_work() {
+fn unwritable_result_fails_early() {
     let nowhere = "/proc/no/such/folder.json";
     let cases: [&[&str]; 5] = [
         &["run", CLEAN, "--json", nowhere],
@@ -192,7 +192,7 @@ fn a_result_that_cannot_be_written_is_refused_before_the_work() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-fn a_result_that_a_full_disk_does_not_take_is_printed_and_the_failure_kept() {
+fn full_disk_prints_result() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     for (file, expected) in [(wrong.as_str(), 1), (CLEAN, 2)] {
         let (code, text, errors) = sim(&["run", file, "--json", "/dev/full"]);
@@ -210,7 +210,7 @@ fn a_result_that_a_full_disk_does_not_take_is_printed_and_the_failure_kept() {
 }
 
 #[test]
-fn a_result_makes_its_folder_and_nothing_is_left_of_one_that_never_was() {
+fn result_directory_creation_and_cleanup() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (_folder, wrong) = file("wrong.toml", WRONG);
@@ -229,7 +229,7 @@ fn a_result_makes_its_folder_and_nothing_is_left_of_one_that_never_was() {
 
 /// Without the grant the second expectation would not be met, which is another failure.
 #[test]
-fn a_short_scenario_fails_at_the_same_expectation() {
+fn shrinking_preserves_failed_expectation() {
     let (_folder, wrong) = file(
         "wrong.toml",
         "schema = 1\nduration = \"5s\"\n\
@@ -248,7 +248,7 @@ fn a_short_scenario_fails_at_the_same_expectation() {
 
 /// The lines that are shown end with what was not expected.
 #[test]
-fn an_expectation_that_is_not_met_is_shown_with_what_led_to_it() {
+fn failed_expectation_shows_context() {
     let (_folder, wrong) = file(
         "wrong.toml",
         "schema = 1\nduration = \"60s\"\n\
@@ -270,7 +270,7 @@ const LONG: &str = "schema = 1\nstore = \"journal\"\nduration = \"10d\"\n[[herd]
     leases = 20000\nfirst_lease = 1\nttl = \"5s\"\nstart = \"1s\"\nrenew_every = \"1s\"\n";
 
 #[test]
-fn ctrl_c_says_what_it_waits_for_and_a_second_one_ends_at_once() {
+fn second_ctrl_c_exits_immediately() {
     let (_folder, long) = file("long.toml", LONG);
     let mut child = command(&["run", &long]).stderr(Stdio::piped()).spawn().expect("it runs");
     let id = child.id().to_string();
@@ -296,7 +296,7 @@ fn ctrl_c_says_what_it_waits_for_and_a_second_one_ends_at_once() {
 // Failures
 
 #[test]
-fn a_failure_is_told_when_it_is_found_and_the_summary_ends_with_the_verdict() {
+fn failures_are_reported_immediately() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     let (code, text, errors) = sim(&["run", CLEAN, &wrong]);
     assert_eq!(code, 1);
@@ -312,7 +312,7 @@ fn a_failure_is_told_when_it_is_found_and_the_summary_ends_with_the_verdict() {
 }
 
 #[test]
-fn a_failure_ends_with_a_few_commands_and_the_verdict() {
+fn failure_ends_with_commands_and_verdict() {
     let (folder, wrong) = file("wrong.toml", WRONG);
     let short = folder.path().join("short.toml").display().to_string();
     for arguments in
@@ -342,7 +342,7 @@ const HERD: &str = "schema = 1\nstore = \"journal\"\nduration = \"20s\"\n[[herd]
     leases = 200\nfirst_lease = 900\nttl = \"5s\"\nstart = \"1s\"\nrenew_every = \"1s\"\nuntil = \"9s\"\n";
 
 #[test]
-fn one_lease_of_a_herd_can_be_followed_and_so_can_a_member_down_to_its_disk() {
+fn filter_by_lease_or_member() {
     let (_folder, herd) = file("herd.toml", HERD);
     let hash = |arguments: &[&str]| {
         let (_, text, _) = sim(&[&["replay", &herd, "--json", "-"], arguments].concat());
@@ -377,7 +377,7 @@ fn one_lease_of_a_herd_can_be_followed_and_so_can_a_member_down_to_its_disk() {
 }
 
 #[test]
-fn nothing_that_is_shown_is_rusts_own_notation() {
+fn output_has_no_debug_formatting() {
     for seed in ["3", "17", "24"] {
         let (_, text, _) = sim(&["replay", seed, "--all"]);
         let odd = |line: &&str| {
@@ -391,7 +391,7 @@ fn nothing_that_is_shown_is_rusts_own_notation() {
 }
 
 #[test]
-fn diff_shows_an_event_that_a_trace_only_counts() {
+fn diff_shows_summarized_event() {
     let (_folder, herd) = file("herd.toml", HERD);
     let (_other, other) =
         file("herd.toml", &HERD.replace("first_lease = 900", "first_lease = 901"));
@@ -402,7 +402,7 @@ fn diff_shows_an_event_that_a_trace_only_counts() {
 }
 
 #[test]
-fn items_are_shown_as_text() {
+fn items_display_as_text() {
     let text = "schema = 1\nduration = \"9s\"\n[[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"5s\" }\n\
         [[step]]\nat = \"2s\"\nattach = { lease = 7, items = [\"straße/日本\"] }\n";
     let (_folder, path) = file("items.toml", text);
@@ -413,7 +413,7 @@ fn items_are_shown_as_text() {
 // Wrong names
 
 #[test]
-fn what_is_no_regular_file_is_refused_and_not_waited_for() {
+fn special_files_rejected_without_blocking() {
     let folder = tempfile::tempdir().expect("a folder");
     let pipe = folder.path().join("pipe.toml");
     assert!(Command::new("mkfifo").arg(&pipe).status().expect("there is a mkfifo").success());
@@ -438,7 +438,7 @@ fn what_is_no_regular_file_is_refused_and_not_waited_for() {
 }
 
 #[test]
-fn links_that_go_in_circles_or_nowhere_are_no_trouble() {
+fn cyclic_and_dangling_symlinks() {
     let (folder, path) = file("only.toml", HERD);
     let inside = |name: &str| folder.path().join(name);
     symlink(folder.path(), inside("again")).expect("it can be made");
@@ -455,7 +455,7 @@ fn links_that_go_in_circles_or_nowhere_are_no_trouble() {
 }
 
 #[test]
-fn a_wrong_seed_is_met_with_what_a_seed_may_be() {
+fn invalid_seed_error_gives_range() {
     for seed in ["0XFF", "1_000", "2^64", "18446744073709551616", "0x"] {
         let (code, _, errors) = sim(&["replay", seed]);
         assert_eq!((code, errors.lines().count()), (2, 1), "{errors}");
@@ -465,7 +465,7 @@ fn a_wrong_seed_is_met_with_what_a_seed_may_be() {
 }
 
 #[test]
-fn seconds_may_go_without_a_unit_for_every_verb() {
+fn durations_default_to_seconds() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     let verbs: [&[&str]; 3] = [
         &["replay", CLEAN, "--until"],
@@ -484,7 +484,7 @@ fn seconds_may_go_without_a_unit_for_every_verb() {
 
 /// Where it was quadratic, this took minutes.
 #[test]
-fn a_scenario_with_many_steps_is_read_in_one_pass() {
+fn large_scenario_parses_in_one_pass() {
     let mut text = "schema = 1\nduration = \"1d\"\n".to_owned();
     for step in 0..40_000 {
         text.push_str(&format!("[[step]]\nat = \"{step}ms\"\nlookup = {{ lease = 7 }}\n"));
@@ -496,7 +496,7 @@ fn a_scenario_with_many_steps_is_read_in_one_pass() {
 // The rest
 
 #[test]
-fn a_bug_that_is_planted_already_is_said_to_be() {
+fn already_injected_bug_is_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let bugs = folder.path().join("scenarios/bugs");
     fs::create_dir_all(&bugs).expect("it can be made");
@@ -525,7 +525,7 @@ fn a_bug_that_is_planted_already_is_said_to_be() {
 }
 
 #[test]
-fn git_finds_the_commit_that_brought_a_failure_with_the_printed_command() {
+fn printed_bisect_command_finds_commit() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     let (_, text, _) = sim(&["run", &wrong, "--verbose"]);
     let run = text.lines().find(|line| line.contains("git bisect run ")).expect("it is printed");
@@ -550,7 +550,7 @@ fn git_finds_the_commit_that_brought_a_failure_with_the_printed_command() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs util-linux's script")]
-fn a_replay_on_a_terminal_goes_through_a_pager() {
+fn terminal_replay_uses_pager() {
     let replay = |more: &str| {
         let program = env!("CARGO_BIN_EXE_lessor-sim");
         let mut terminal = Command::new("script");

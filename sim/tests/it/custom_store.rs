@@ -30,7 +30,7 @@ impl Backend for Forgetful {
 }
 
 #[test]
-fn canary_a_store_that_reads_as_something_else_is_found_before_any_restart() {
+fn canary_wrong_read_before_restart() {
     let testbed = Testbed::new().backend("forgetful", |_| Ok(Forgetful::default()));
     let scenario = "schema = 1\nstore = \"forgetful\"\nduration = \"9s\"\n\
                     [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"60s\" }\n";
@@ -43,7 +43,7 @@ fn canary_a_store_that_reads_as_something_else_is_found_before_any_restart() {
 
 /// A campaign of thousands of seeds would run out of memory.
 #[test]
-fn nothing_is_left_of_a_run() {
+fn run_leaks_nothing() {
     let count = Arc::new(());
     let counted = count.clone();
     let store = move |_| Ok(Forgetful(MemoryBackend::default(), counted.clone()));

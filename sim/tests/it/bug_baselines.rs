@@ -5,7 +5,7 @@ use std::path::Path;
 use lessor_sim::campaign::bank::{Baseline, Bug};
 
 #[test]
-fn every_bug_was_measured_and_is_found_by_a_property_that_its_head_names() {
+fn engine_bugs_have_matching_baselines() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs");
     let bugs = Bug::load_all(&folder).unwrap();
     let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
@@ -20,7 +20,7 @@ fn every_bug_was_measured_and_is_found_by_a_property_that_its_head_names() {
 }
 
 #[test]
-fn every_bug_of_the_raft_host_was_measured() {
+fn raft_bugs_have_baselines() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hosts/raft/bugs");
     let bugs = Bug::load_all(&folder).unwrap();
     let baseline = std::fs::read(folder.join("baseline.json")).unwrap();

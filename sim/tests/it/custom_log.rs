@@ -296,7 +296,7 @@ leases = 0
 "#;
 
 #[test]
-fn a_log_of_ones_own_runs_under_every_judge() {
+fn custom_log_runs_all_checkers() {
     let testbed = testbed(Planted::Nothing);
     let scenario = Scenario::parse("story.toml", STORY).expect("it is one");
     let report = testbed.replay(&scenario);
@@ -312,7 +312,7 @@ fn a_log_of_ones_own_runs_under_every_judge() {
 }
 
 #[test]
-fn seeds_of_one_member_are_clean_on_it() {
+fn single_member_seeds_pass() {
     let testbed = testbed(Planted::Nothing);
     let alone = (0..).map(|seed| testbed.scenario(seed)).filter(|one| one.members == 1);
     for scenario in alone.take(40) {
@@ -323,7 +323,7 @@ fn seeds_of_one_member_are_clean_on_it() {
 }
 
 #[test]
-fn canary_a_log_that_breaks_its_contract_is_found() {
+fn canary_log_contract_violation() {
     let scenario = Scenario::parse("story.toml", STORY).expect("it is one");
     let found = [(Planted::NoSync, "S5"), (Planted::AllLead, "S5"), (Planted::Gap, "S5")];
     for (planted, property) in found {
@@ -333,7 +333,7 @@ fn canary_a_log_that_breaks_its_contract_is_found() {
 }
 
 #[test]
-fn canary_a_log_keeps_electing_after_the_faults() {
+fn canary_endless_elections() {
     let text =
         "schema = 2\nmembers = 3\nduration = '70s'\nlog.name = 'one-leader'\nending.at = '5s'";
     let scenario = Scenario::parse("x.toml", text).expect("it is valid");
@@ -343,7 +343,7 @@ fn canary_a_log_keeps_electing_after_the_faults() {
 }
 
 #[test]
-fn canary_the_audit_names_what_is_pending() {
+fn canary_audit_names_pending_work() {
     // Only member 1 can lead, and it is cut off for good.
     let text = "schema = 2\nmembers = 3\nduration = '6s'\nlog.name = 'one-leader'\n\
                 ending = { at = '5s', core = [2, 3] }";
@@ -355,7 +355,7 @@ fn canary_the_audit_names_what_is_pending() {
 }
 
 #[test]
-fn what_orders_the_modelled_log_about_is_refused_with_a_sentence() {
+fn modelled_log_steps_rejected() {
     let with = |more: &str| {
         let text = format!("{STORY}\n{more}");
         Scenario::parse("story.toml", &text).expect_err("it is refused").to_string()

@@ -18,7 +18,7 @@ fn grant(id: i64) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_survives_the_death_of_the_leader_and_the_dead_catch_up() {
+async fn failover_and_catch_up() {
     let mut group = Group::found(3).await;
     let (first, _) = group.ask(grant(1)).await;
     group.kill(first).await;
@@ -36,7 +36,7 @@ async fn a_lease_survives_the_death_of_the_leader_and_the_dead_catch_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_members_can_stop_and_start_again() {
+async fn full_cluster_restart() {
     let mut group = Group::found(3).await;
     group.ask(grant(1)).await;
     for handle in group.handles.iter_mut().filter_map(Option::take) {
@@ -49,7 +49,7 @@ async fn all_members_can_stop_and_start_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_away_for_long_gets_the_whole_state() {
+async fn lagging_member_gets_snapshot() {
     let mut group = Group::found(3).await;
     let (leader, _) = group.ask(grant(1)).await;
     let away = leader % 3 + 1;
@@ -69,7 +69,7 @@ async fn a_member_that_was_away_for_long_gets_the_whole_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_store_of_a_single_engine_founds_a_group_alone_and_keeps_its_leases() {
+async fn bootstrap_from_standalone_store() {
     let mut group = Group::prepare(3);
     let engine = lessor::open(group.store(1), lessor::Config::default()).await.unwrap();
     engine.grant(Some(lease(1)), DAY).await.unwrap();
@@ -84,7 +84,7 @@ async fn the_store_of_a_single_engine_founds_a_group_alone_and_keeps_its_leases(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn if_a_majority_is_lost_the_store_of_another_founds_a_new_group() {
+async fn recover_from_majority_loss() {
     let mut group = Group::found(3).await;
     let (leader, _) = group.ask(grant(1)).await;
     for member in 1..=3 {
@@ -116,7 +116,7 @@ async fn if_a_majority_is_lost_the_store_of_another_founds_a_new_group() {
 
 /// The last changes are in the log only, until its next write makes those of the leases durable.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_leaves_its_group_with_all_that_was_acknowledged() {
+async fn standalone_store_keeps_acknowledged_writes() {
     let group = Group::found(1).await;
     let copy = group.store(2);
     for id in 1..4 {
@@ -133,7 +133,7 @@ async fn a_store_leaves_its_group_with_all_that_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_whose_disk_is_lost_is_replaced() {
+async fn replace_member_after_disk_loss() {
     let mut group = Group::prepare(4);
     let addresses = group.addresses.clone();
     group.addresses.truncate(3);
@@ -170,7 +170,7 @@ async fn a_member_whose_disk_is_lost_is_replaced() {
 
 /// Who joins counts for a majority when it has caught up. Before, two of three members are enough.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_joins_and_is_not_there_holds_nobody_up() {
+async fn absent_joiner_blocks_nothing() {
     let mut group = Group::found(3).await;
     let (leader, _) = group.ask(grant(1)).await;
     group.kill(leader % 3 + 1).await;
@@ -190,7 +190,7 @@ async fn a_member_that_joins_and_is_not_there_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_would_stop_the_group_is_refused() {
+async fn unsafe_membership_change_rejected() {
     let mut group = Group::found(3).await;
     let not_leader = |leader| Err(GroupError::NotLeader { leader: Some(MemberId(leader)) });
     let away = eventually("a follower that names the leader", async || {
@@ -219,7 +219,7 @@ async fn a_change_that_would_stop_the_group_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_snapshot_is_retried_and_the_leader_keeps_serving() {
+async fn failed_snapshot_is_retried() {
     let mut group = Group::prepare(2);
     for member in [1, 2] {
         let mut config = group.config(member);
@@ -236,7 +236,7 @@ async fn a_failed_snapshot_is_retried_and_the_leader_keeps_serving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_not_a_voter_responds_to_every_call() {
+async fn non_voter_responds_to_calls() {
     async fn call_everything(group: &Group) {
         let (handle, membership) = (group.handles[1].as_ref().unwrap(), group.membership(2));
         for request in [Request::Promote, grant(9), Request::Renew { id: lease(1) }] {
@@ -282,7 +282,7 @@ async fn remove(group: &Group, member: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_removed_while_down_learns_it_and_remembers() {
+async fn member_removed_while_down() {
     let mut group = Group::found(3).await;
     let (leader, _) = group.ask(grant(1)).await;
     let removed = leader % 3 + 1;
@@ -299,7 +299,7 @@ async fn a_member_that_was_removed_while_down_learns_it_and_remembers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn overlapping_changes_each_get_a_result() {
+async fn concurrent_membership_changes() {
     let group = Group::found(3).await;
     group.settle().await;
     let (leader, term) = (group.leader().await, group.term().await);
@@ -322,7 +322,7 @@ async fn overlapping_changes_each_get_a_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_request_limit_is_settable_and_reports_the_size() {
+async fn request_size_limit() {
     let mut group = Group::prepare(1);
     let mut config = group.config(1);
     config.max_request_bytes = 100;
@@ -340,7 +340,7 @@ async fn the_request_limit_is_settable_and_reports_the_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_at_a_follower_does_not_wait_for_a_heartbeat() {
+async fn follower_watch_needs_no_heartbeat() {
     let mut group = Group::found(3).await;
     group.ask(grant(20)).await;
     for member in 1..=3 {

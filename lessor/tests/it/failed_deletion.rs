@@ -17,7 +17,7 @@ use super::redb_backend::{
 };
 
 #[test]
-fn a_lease_whose_items_cannot_be_deleted_ends_and_takes_nobody_along() {
+fn failed_deletion_is_isolated() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("a", 1)])).unwrap();
@@ -49,7 +49,7 @@ fn a_lease_whose_items_cannot_be_deleted_ends_and_takes_nobody_along() {
 }
 
 #[test]
-fn a_deleter_that_panics_is_one_that_fails() {
+fn deleter_panic_counts_as_failure() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("panic", 1)])).unwrap();
@@ -66,7 +66,7 @@ fn a_deleter_that_panics_is_one_that_fails() {
 
 /// What it had done before it failed is done by nobody.
 #[test]
-fn a_deletion_that_fails_half_way_is_undone() {
+fn partial_deletion_is_rolled_back() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
     let mut backend = host.open(&store);
     let items = [put_item("a", 1), put_item("b", 1), put_item("c", 1)];
@@ -85,7 +85,7 @@ fn a_deletion_that_fails_half_way_is_undone() {
 
 /// The key is another's by now, or was, and he has kept it.
 #[test]
-fn what_was_attached_again_is_not_deleted_for_the_lease_that_had_it() {
+fn retry_skips_reattached_item() {
     for detached in [false, true] {
         let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
         let mut backend = host.open(&store);
@@ -110,7 +110,7 @@ fn what_was_attached_again_is_not_deleted_for_the_lease_that_had_it() {
 }
 
 #[test]
-fn a_lease_that_is_granted_anew_has_nothing_of_the_old_one() {
+fn regranted_lease_inherits_nothing() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("a", 1)])).unwrap();
@@ -133,7 +133,7 @@ fn a_lease_that_is_granted_anew_has_nothing_of_the_old_one() {
 }
 
 #[test]
-fn a_deleter_that_is_broken_is_asked_a_few_times_and_each_lease_later() {
+fn broken_deleter_backs_off() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
     let mut backend = host.open(&store);
     let numbers = 1..=40;
@@ -163,7 +163,7 @@ fn a_deleter_that_is_broken_is_asked_a_few_times_and_each_lease_later() {
 }
 
 #[test]
-fn a_whole_state_that_is_installed_leaves_nothing_to_delete() {
+fn snapshot_clears_pending_deletions() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("a", 1)])).unwrap();
@@ -179,7 +179,7 @@ fn a_whole_state_that_is_installed_leaves_nothing_to_delete() {
 
 /// The engine goes on for everybody else, tries again at 1, 3, 7 … s, and after a restart.
 #[tokio::test(start_paused = true)]
-async fn an_engine_lives_with_a_lease_whose_items_cannot_be_deleted() {
+async fn engine_survives_failed_deletion() {
     let (store, host) = (Store::new(), Host::default());
     let engine = host.engine(&store).await;
     for (number, key) in [(1, "a"), (2, "b")] {
@@ -214,7 +214,7 @@ async fn an_engine_lives_with_a_lease_whose_items_cannot_be_deleted() {
 
 /// A commit waits for an attempt that is under way; what needs no disk does not.
 #[tokio::test(start_paused = true)]
-async fn what_is_asked_during_an_attempt_is_done() {
+async fn requests_complete_during_retry() {
     let store = Store::new();
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
     let (let_go, gate) = std::sync::mpsc::channel::<bool>();

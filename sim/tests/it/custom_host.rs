@@ -275,7 +275,7 @@ fn count(report: &Report, property: Property) -> u64 {
 }
 
 #[test]
-fn a_port_without_a_lessor_is_judged_by_its_answers_and_the_log() {
+fn port_is_checked_against_log() {
     let testbed = Testbed::new().host("own", Port { hasty: false });
     let report = replay(&testbed, STORY);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
@@ -291,7 +291,7 @@ fn a_port_without_a_lessor_is_judged_by_its_answers_and_the_log() {
 }
 
 #[test]
-fn canary_a_port_that_answers_before_the_log_is_found() {
+fn canary_response_before_commit() {
     let testbed = Testbed::new().host("own", Port { hasty: true });
     let report = replay(&testbed, STORY);
     assert_eq!(report.violations.first().map(|one| one.property), Some(Property::S14));
@@ -306,7 +306,7 @@ fn canary_a_port_that_answers_before_the_log_is_found() {
 }
 
 #[test]
-fn a_host_may_replicate_by_itself() {
+fn self_replicating_host() {
     let testbed = Testbed::new().host("own", Gossip);
     let story = |isolate| {
         format!(
@@ -323,7 +323,7 @@ fn a_host_may_replicate_by_itself() {
 }
 
 #[test]
-fn of_a_host_without_a_log_only_its_answers_are_expected() {
+fn logless_host_checks_only_responses() {
     let testbed = Testbed::new().host("own", NoLog);
     let until_revoke = STORY.split("[[step]]\nat = \"20s\"").next().expect("there is a beginning");
     let report = replay(&testbed, until_revoke);

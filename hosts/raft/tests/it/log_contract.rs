@@ -51,7 +51,7 @@ fn group(members: u64, seed: u64) -> Vec<(MemberId, RaftLog<TokioRuntime, Channe
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_of_a_group_keeps_the_contract() {
+async fn raft_log_contract() {
     for (members, seed) in [(1, 1), (2, 2), (3, 3), (3, 4), (5, 5)] {
         let logs = group(members, seed);
         let judge = log_suite(&TokioRuntime::new(), logs, TICK, seed).await;

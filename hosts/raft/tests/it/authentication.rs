@@ -21,7 +21,7 @@ async fn say(group: &Group, bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_are_refused_and_the_group_goes_on() {
+async fn unauthenticated_peers_rejected() {
     let group = Group::found(3).await;
     let (leader, _) = group.ask(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
 
@@ -49,7 +49,7 @@ async fn strangers_are_refused_and_the_group_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_of_another_group_or_with_a_wrong_number_cannot_join() {
+async fn join_with_wrong_cluster_or_id() {
     let mut group = Group::prepare(3);
     group.open(1).await.unwrap();
     let mut other = group.config(2);
@@ -73,7 +73,7 @@ async fn a_member_of_another_group_or_with_a_wrong_number_cannot_join() {
 
 /// The store of a member of one group takes the place of that of another.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_another_group_is_refused_and_no_lease_is_lost() {
+async fn foreign_store_rejected() {
     let (mut group, mut other) = (Group::found(3).await, Group::found(3).await);
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
     let (leader, _) = group.ask(grant(1)).await;
@@ -96,7 +96,7 @@ async fn a_store_of_another_group_is_refused_and_no_lease_is_lost() {
 
 /// What only the leader has besides it would be lost with the leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_an_empty_disk_makes_no_majority_with_one_that_was_away() {
+async fn wiped_and_lagging_members_lack_quorum() {
     let mut group = Group::found(3).await;
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
     let (leader, _) = group.ask(grant(1)).await;
@@ -118,7 +118,7 @@ async fn a_member_with_an_empty_disk_makes_no_majority_with_one_that_was_away() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_of_members_that_contradicts_itself_or_the_others_is_refused() {
+async fn inconsistent_member_list_rejected() {
     let mut group = Group::prepare(3);
     let all = group.addresses.clone();
     let mut twice = all.clone();

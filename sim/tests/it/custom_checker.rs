@@ -58,7 +58,7 @@ fn scenario() -> Scenario {
 }
 
 #[test]
-fn a_failure_is_reported_under_its_own_property() {
+fn failure_names_custom_property() {
     let testbed = Testbed::new().with_checker(|_| Silence { faulted: false });
     let report = testbed.replay(&scenario());
     assert_eq!((report.verdict(), &*fingerprint(&report)), (Verdict::Liveness, "A1"));
@@ -73,7 +73,7 @@ fn a_failure_is_reported_under_its_own_property() {
 }
 
 #[test]
-fn a_failure_shrinks() {
+fn failure_shrinks() {
     let testbed = Testbed::new().with_checker(|scenario| Quota(Some(scenario.members.into())));
     let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() };
     let shrunk = shrink(&testbed, &scenario(), "Q1", &budget, |_| {}).scenario;
@@ -81,7 +81,7 @@ fn a_failure_shrinks() {
 }
 
 #[test]
-fn a_campaign_counts_checks_and_hides_a_checker_that_does_not_apply() {
+fn campaign_counts_applicable_checks() {
     let [active, inactive] = [Some(usize::MAX), None].map(|quota| {
         let plan = Plan {
             start: 3,
@@ -104,13 +104,13 @@ fn a_campaign_counts_checks_and_hides_a_checker_that_does_not_apply() {
 
 #[test]
 #[should_panic(expected = "already in use")]
-fn a_duplicate_id_is_rejected() {
+fn duplicate_id_rejected() {
     let _ = Testbed::new().with_checker(|_| Quota(None)).with_checker(|_| Quota(None));
 }
 
 #[test]
 #[should_panic(expected = "invalid property ID")]
-fn an_id_that_is_no_file_name_is_rejected() {
+fn id_must_be_valid_file_name() {
     struct Invalid;
     impl Checker for Invalid {
         const PROPERTY: PropertyDef = PropertyDef::safety("A/1", "invalid");

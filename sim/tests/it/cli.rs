@@ -41,7 +41,7 @@ fn refused(text: &str) -> (i32, String) {
 }
 
 #[test]
-fn a_bad_scenario_is_refused_with_one_sentence_and_code_2() {
+fn invalid_scenario_exits_2() {
     let head = "schema = 1\nmembers = 3\nduration = \"9s\"\n[[step]]\nat = \"1s\"\n";
     let cases = [
         (
@@ -70,14 +70,14 @@ fn a_bad_scenario_is_refused_with_one_sentence_and_code_2() {
 }
 
 #[test]
-fn a_scenario_of_another_schema_cannot_be_judged() {
+fn unsupported_schema_rejected() {
     let (code, message) = refused("schema = 3\n");
     assert_eq!(code, 125);
     assert!(message.contains("schema 3, but this version replays schemas 1 to 2"), "{message}");
 }
 
 #[test]
-fn a_file_that_is_not_there_and_a_folder_without_scenarios_have_their_codes() {
+fn missing_file_and_empty_directory() {
     assert_eq!(code(&sim(&["run", "no/such/file.toml"])), 2);
     assert_eq!(code(&sim(&["replay", "no/such/file.toml"])), 2);
     assert_eq!(code(&sim(&["run", "--no-such-flag"])), 2);
@@ -88,7 +88,7 @@ fn a_file_that_is_not_there_and_a_folder_without_scenarios_have_their_codes() {
 }
 
 #[test]
-fn the_summary_and_the_trace_are_plain_text_where_nobody_looks() {
+fn piped_output_is_plain_text() {
     let file = "scenarios/grant-renew-expire.toml";
     let (summary, trace) = (sim(&["run", file]), sim(&["replay", file]));
     assert_eq!((code(&summary), code(&trace)), (0, 0));
@@ -103,7 +103,7 @@ fn the_summary_and_the_trace_are_plain_text_where_nobody_looks() {
 
 /// A fresh process has other addresses and other keys of std's hash tables.
 #[test]
-fn fresh_processes_give_the_same_hashes_as_json() {
+fn hashes_match_across_processes() {
     let files = ["scenarios/torn-write-recovery.toml", "scenarios/stale-primary.toml"];
     let records = || {
         let output = sim(&["run", files[0], files[1], "--json", "-"]);
@@ -135,7 +135,7 @@ fn timeless(mut tally: serde_json::Value) -> serde_json::Value {
 }
 
 #[test]
-fn the_shards_of_a_campaign_joined_are_the_whole_whatever_the_jobs() {
+fn merged_shards_equal_campaign() {
     let folder = tempfile::tempdir().expect("a folder");
     let files: Vec<_> = (1..=3)
         .map(|shard| {
@@ -158,7 +158,7 @@ fn the_shards_of_a_campaign_joined_are_the_whole_whatever_the_jobs() {
 }
 
 #[test]
-fn a_seed_is_replayed_as_the_file_that_it_prints() {
+fn seed_matches_printed_scenario() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("seed-5.toml");
     let printed = sim(&["replay", "0x5", "--scenario"]);
@@ -170,7 +170,7 @@ fn a_seed_is_replayed_as_the_file_that_it_prints() {
 }
 
 #[test]
-fn a_bundle_is_replayed_and_says_whether_it_is_the_same_run() {
+fn bundle_replay_compares_run() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("x.zip");
     let bundle = path.to_str().expect("a path in UTF-8");
@@ -196,7 +196,7 @@ fn a_bundle_is_replayed_and_says_whether_it_is_the_same_run() {
 }
 
 #[test]
-fn a_replay_shows_a_part_of_the_world_and_of_the_time() {
+fn replay_filters_by_actor_and_time() {
     let file = "scenarios/stale-primary.toml";
     let output = sim(&["replay", file, "--kind", "role", "--from", "5", "--to", "9s"]);
     let text = stdout(&output);
@@ -210,7 +210,7 @@ fn a_replay_shows_a_part_of_the_world_and_of_the_time() {
 
 /// A leader that is cut off leads on, its successor extends the lease, and the renew is never decided.
 #[test]
-fn lanes_show_who_led_and_what_each_lease_had_left() {
+fn lanes_show_leaders_and_ttls() {
     for columns in ["80", "100"] {
         let window = ["--from", "4", "--to", "30", "--columns", columns];
         let replay = ["replay", "scenarios/stale-primary.toml", "--lanes"];
@@ -236,7 +236,7 @@ fn lanes_show_who_led_and_what_each_lease_had_left() {
 }
 
 #[test]
-fn a_campaign_that_makes_no_sense_is_refused() {
+fn invalid_campaign_rejected() {
     for wrong in [["--shard", "0/4"], ["--shard", "5/4"], ["--time", "soon"], ["--start", "x"]] {
         assert_eq!(code(&sim(&["fuzz", wrong[0], wrong[1]])), 2, "{wrong:?}");
     }
@@ -245,7 +245,7 @@ fn a_campaign_that_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn canary_a_program_that_makes_another_trace_is_found() {
+fn canary_differing_trace() {
     let folder = tempfile::tempdir().expect("a folder");
     let other = folder.path().join("other");
     let script = "#!/bin/sh\necho '{\"hash\": \"0\", \"trace\": [\"something else\"]}'\n";
@@ -262,7 +262,7 @@ fn canary_a_program_that_makes_another_trace_is_found() {
 }
 
 #[test]
-fn diff_shows_where_two_runs_part() {
+fn diff_shows_divergence() {
     let same = sim(&["diff", "3", "3"]);
     assert_eq!(code(&same), 0);
     assert!(stdout(&same).starts_with("the same: hash "), "{}", stdout(&same));
@@ -274,7 +274,7 @@ fn diff_shows_where_two_runs_part() {
 }
 
 #[test]
-fn a_replay_can_stop_before_its_end_and_judges_no_end_then() {
+fn partial_replay_skips_final_checks() {
     let whole = stdout(&sim(&["replay", "scenarios/renew-waits-for-revoke.toml"]));
     let begun = sim(&["replay", "scenarios/renew-waits-for-revoke.toml", "--until", "4s"]);
     assert_eq!(code(&begun), 0, "{}", stderr(&begun));
@@ -286,7 +286,7 @@ fn a_replay_can_stop_before_its_end_and_judges_no_end_then() {
 }
 
 #[test]
-fn what_the_members_log_is_shown_with_virtual_time_and_changes_no_trace() {
+fn member_logs_use_virtual_time() {
     let plain = sim(&["replay", "scenarios/stale-primary.toml"]);
     let logged = sim(&["replay", "scenarios/stale-primary.toml", "--tracing", "debug"]);
     assert_eq!(stdout(&plain), stdout(&logged));
@@ -295,7 +295,7 @@ fn what_the_members_log_is_shown_with_virtual_time_and_changes_no_trace() {
 }
 
 #[test]
-fn the_properties_are_listed() {
+fn list_properties() {
     let table = stdout(&sim(&["properties"]));
     assert!(Property::ALL.iter().all(|property| table.contains(property.title())), "{table}");
     let json = stdout(&sim(&["properties", "--json", "-"]));
@@ -311,7 +311,7 @@ fn the_properties_are_listed() {
 }
 
 #[test]
-fn bugs_of_a_folder_of_ones_own_are_planted_in_a_copy_of_its_repository() {
+fn custom_bugs_injected_in_copy() {
     let repository = tempfile::tempdir().expect("a folder");
     let mine = repository.path().join("mine");
     let write = |name: &str, text: &str| {

@@ -9,7 +9,7 @@ use lessor::{
 
 /// Whatever the pieces, what is written and the digest are those of one call; and the rules hold between.
 #[test]
-fn a_command_in_pieces_writes_what_it_writes_at_once() {
+fn chunked_apply_matches_atomic_apply() {
     let commands = [
         Command::Attach { id: id(1), items: items(0..4_500) },
         Command::Attach { id: id(2), items: items(1_500..6_000) },
@@ -45,7 +45,7 @@ fn a_command_in_pieces_writes_what_it_writes_at_once() {
 
 /// A lease is renewed, and another one expires, between the pieces of a revoke; and the role changes.
 #[test]
-fn others_are_served_between_the_pieces() {
+fn requests_are_served_between_chunks() {
     let mut lessor = lessor();
     lessor.apply(NOW, Command::Attach { id: id(1), items: items(0..4_500) }).unwrap();
     lessor.renew(NOW, Ticket(1), id(1));
@@ -80,7 +80,7 @@ fn others_are_served_between_the_pieces() {
 }
 
 #[test]
-fn a_refusal_begins_nothing_and_a_state_that_is_recovered_ends_what_was_begun() {
+fn rejection_and_recovery_clear_partial_apply() {
     let mut lessor = lessor();
     let unknown = Command::Attach { id: id(9), items: items(0..4_500) };
     assert_eq!(lessor.begin(NOW, unknown), Err(Error::LeaseNotFound));
@@ -96,7 +96,7 @@ fn a_refusal_begins_nothing_and_a_state_that_is_recovered_ends_what_was_begun() 
 
 /// Somebody else holds what comes last, so a part of the items is looked at and none is attached.
 #[test]
-fn a_claim_in_pieces_is_refused_as_a_whole() {
+fn chunked_claim_is_atomic() {
     let mut lessor = lessor();
     lessor.apply(NOW, Command::Attach { id: id(2), items: items(4_498..4_499) }).unwrap();
     lessor.apply(NOW, Command::Attach { id: id(1), items: items(4_499..4_500) }).unwrap();
@@ -116,7 +116,7 @@ fn a_claim_in_pieces_is_refused_as_a_whole() {
 /// A renew waits for nothing that bears not on its lease; it waited for the whole command, a second and a
 /// half for a million items. One whose lease is revoked behind it waits and is told so.
 #[test]
-fn a_renew_goes_beside_a_command_that_is_applied_in_part() {
+fn renew_during_partial_apply() {
     let mut member = leader();
     let granted = (1..=3).map(|number| Command::Grant { id: id(number), ttl: Ttl::from_secs(30) });
     commit(&mut member, granted);
@@ -152,7 +152,7 @@ fn a_renew_goes_beside_a_command_that_is_applied_in_part() {
 /// Found by the specification: a renew that was confirmed before such a command came waited for all of it,
 /// and one that came meanwhile did not wait for entries that had not come.
 #[test]
-fn a_renew_that_waits_for_such_a_command_goes_by_when_all_is_known() {
+fn blocked_renew_overtakes_partial_apply() {
     let mut member = leader();
     let granted = (1..=3).map(|number| Command::Grant { id: id(number), ttl: Ttl::from_secs(30) });
     commit(&mut member, granted);
@@ -172,7 +172,7 @@ fn a_renew_that_waits_for_such_a_command_goes_by_when_all_is_known() {
 
 /// A thousand attaches of a thousand items each were one piece, and held everybody up for 10 s.
 #[test]
-fn many_entries_are_no_more_than_a_piece_together() {
+fn entry_batch_fits_one_chunk() {
     let mut member = leader();
     commit(&mut member, [Command::Grant { id: id(1), ttl: Ttl::from_secs(30) }]);
     let attach =
@@ -188,7 +188,7 @@ fn many_entries_are_no_more_than_a_piece_together() {
 }
 
 #[test]
-fn a_renew_overtakes_a_backlog_unless_that_revokes_its_lease() {
+fn renew_overtakes_unrelated_backlog() {
     let mut member = leader();
     commit(
         &mut member,
@@ -209,7 +209,7 @@ fn a_renew_overtakes_a_backlog_unless_that_revokes_its_lease() {
 
 /// Five minutes after a promotion those of all leases may be due.
 #[test]
-fn checkpoints_of_many_leases_come_a_few_at_a_time() {
+fn checkpoints_are_chunked() {
     let mut lessor = Lessor::new(&Config::default());
     lessor.promote(NOW, Duration::ZERO);
     for number in 1..=25_000 {
@@ -229,7 +229,7 @@ fn checkpoints_of_many_leases_come_a_few_at_a_time() {
 
 /// What is half applied when a member stops is no state.
 #[test]
-fn a_member_that_stops_in_the_middle_of_a_command_has_no_state() {
+fn no_snapshot_after_stop_mid_command() {
     let mut member = leader();
     commit(&mut member, [Command::Grant { id: id(1), ttl: Ttl::from_secs(30) }]);
     assert_eq!(member.state().unwrap().applied, LogIndex(1));
