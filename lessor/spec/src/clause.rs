@@ -1,10 +1,10 @@
-//! What the specification says, clause by clause, and how it tells that a member does otherwise.
+//! The clauses of the specification, and the error that reports a violated one.
 
 use std::fmt;
 
 use lessor::LeaseId;
 
-/// Makes the enumeration and its texts from one table.
+/// Generates the enum and its descriptions from one table.
 macro_rules! clauses {
     ($($clause:ident $says:literal)*) => {
         /// A clause of the specification.
@@ -17,10 +17,10 @@ macro_rules! clauses {
         }
 
         impl Clause {
-            /// All of them.
+            /// All clauses.
             pub const ALL: [Self; [$($says),*].len()] = [$(Self::$clause),*];
 
-            /// What it says.
+            /// The rule that the clause states.
             #[must_use]
             pub fn says(self) -> &'static str {
                 match self {
@@ -49,16 +49,16 @@ clauses! {
     Timer "the timer is set for the next deadline"
 }
 
-/// How a member does not do what a clause says.
+/// A member's violation of a clause.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Deviation {
-    /// The clause.
+    /// The violated clause.
     pub clause: Clause,
-    /// What had to come, in words.
+    /// The expected behaviour.
     pub expected: String,
-    /// What came, in words.
+    /// The observed behaviour.
     pub came: String,
-    /// The lease that it is about, if there is one.
+    /// The lease concerned, if any.
     pub lease: Option<LeaseId>,
 }
 
@@ -76,7 +76,7 @@ impl Deviation {
     }
 }
 
-/// One sentence: the clause, what had to come and what came.
+/// Formats as `CLAUSE: expected X, got Y`.
 impl fmt::Display for Deviation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { clause, expected, came, .. } = self;

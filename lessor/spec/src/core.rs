@@ -1,6 +1,6 @@
-//! The core as docs/SEMANTICS.md describes it: plain maps, full scans, deadlines as numbers.
+//! A reference model of the core: plain maps, full scans and integer deadlines.
 //!
-//! It is slow, shares no code with the lessor, and says what every call must answer and emit.
+//! It is slow and shares no code with the lessor. It computes the expected result and effects of every call.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -14,26 +14,26 @@ use serde::Serialize;
 
 use crate::digest::digest;
 
-/// What a [`Lessor`](lessor::Lessor) must be after the same calls. Times are in nanoseconds, what is stored
-/// of a lease is in milliseconds.
+/// The expected state of a [`Lessor`](lessor::Lessor) after the same calls. Times are in nanoseconds; a lease's stored
+/// TTLs are in milliseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Core {
-    /// The most expired leases that leave in a second.
+    /// The maximum number of expired leases emitted per second.
     pub rate: usize,
-    /// After so long an expired lease that was not revoked leaves again.
+    /// The interval after which an expired lease that was not revoked is emitted again.
     pub retry: u64,
     interval: u64,
-    /// The latest moment that it was told.
+    /// The latest time passed in.
     pub now: u64,
     /// Whether it is primary.
     pub primary: bool,
-    /// Whether its host has no room for expired batches.
+    /// Whether the host has paused expired batches (backpressure).
     pub held: bool,
     /// The leases.
     pub leases: BTreeMap<LeaseId, Row>,
     /// The holder of each item.
     pub items: BTreeMap<Item, LeaseId>,
-    /// When each lease left in a batch, as far as it matters for the rate.
+    /// The times of recent expirations, for the rate limit.
     left: Vec<u64>,
 }
 
@@ -42,14 +42,15 @@ pub struct Core {
 pub struct Row {
     ttl: u64,
     remaining: Option<u64>,
-    /// When it expires. This and the rest mean something on a primary only.
+    /// The deadline. This field and the following ones are valid only on a primary.
     pub expiry: u64,
-    /// When it comes again, once it has left in a batch.
+    /// When the expiration is retried, once it has been emitted.
     again: Option<u64>,
     checkpoint: Option<u64>,
-    /// What this primary proposed for it and was not applied yet, in order.
-    road: Vec<Proposed>,
-    /// Who waits, and whether it came in time and so waits for an unset.
+    /// The checkpoints and resets that this primary has proposed and not yet applied, in order.
+    #[serde(rename = "road")]
+    in_flight: Vec<Proposed>,
+    /// Pending renews. The flag marks those that arrived before the deadline, and so wait for a checkpoint reset.
     waiting: Vec<(Ticket, bool)>,
 }
 
@@ -59,23 +60,23 @@ enum Proposed {
     Unset,
 }
 
-/// What a call must answer and emit, beside its writes.
+/// The expected result and effects of a call, apart from its writes.
 #[derive(PartialEq, Eq, Debug, Serialize)]
 pub struct Expected {
-    /// What a command comes to.
+    /// The result of a command.
     pub result: Result<(), Error>,
-    /// What renews are answered.
+    /// The responses to renews.
     pub answers: BTreeMap<Ticket, Result<Ttl, Error>>,
-    /// The expired leases that leave, in order.
+    /// The expired leases to emit, in order.
     pub expired: Vec<LeaseId>,
     /// The checkpoints to propose, by id.
     pub proposals: Vec<(LeaseId, Option<Ttl>)>,
-    /// What the host is to carry out.
+    /// The commands that the host must execute.
     pub of_host: Vec<Box<HostCommand>>,
 }
 
 impl Expected {
-    /// Nothing at all.
+    /// Success without effects.
     #[must_use]
     pub fn nothing() -> Self {
         let (answers, expired, proposals) = (BTreeMap::new(), Vec::new(), Vec::new());
@@ -100,12 +101,12 @@ impl Core {
         }
     }
 
-    /// D18: time does not go back, and does not reach its end.
+    /// Advances the clock. It is monotonic and stays below `u64::MAX` (D18).
     pub(crate) fn pass(&mut self, now: u64) {
         self.now = self.now.max(now.min(u64::MAX - 1));
     }
 
-    /// Makes a call, and says what must come of it.
+    /// Performs a call, and returns its expected result and effects.
     pub fn input(&mut self, now: u64, input: &Input) -> Expected {
         self.pass(now);
         let mut expected = Expected::nothing();
@@ -132,15 +133,15 @@ impl Core {
         expected
     }
 
-    /// Applies an entry of the log; nothing comes of one whose proposal is of another term.
+    /// Applies a log entry. Returns `None` if it is empty or fenced.
     pub(crate) fn entry(&mut self, now: u64, entry: &Entry) -> Option<Expected> {
         let proposal = entry.proposal.as_ref().filter(|proposal| proposal.term == entry.term)?;
         Some(self.input(now, &Input::Apply(proposal.command.clone())))
     }
 
-    /// How many items an entry adds to leases or takes from them, at most. Checkpoints are never cut, and so no more
-    /// than a piece.
-    pub(crate) fn size_of(&self, entry: &Entry, piece: usize) -> usize {
+    /// An upper bound on the items that an entry attaches or detaches. A batch of checkpoints is never split, so it
+    /// counts as at most one chunk.
+    pub(crate) fn size_of(&self, entry: &Entry, chunk: usize) -> usize {
         match entry.proposal.as_ref().map(|proposal| &proposal.command) {
             Some(
                 Command::Attach { items, .. }
@@ -149,7 +150,7 @@ impl Core {
             ) => items.len(),
             Some(Command::Host(command)) => command.items.len(),
             Some(Command::Revoke { id }) => self.items.values().filter(|of| *of == id).count(),
-            Some(Command::Checkpoint { checkpoints }) => checkpoints.len().min(piece),
+            Some(Command::Checkpoint { checkpoints }) => checkpoints.len().min(chunk),
             Some(Command::Grant { .. }) | None => 0,
         }
     }
@@ -210,17 +211,17 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a lease is there and has not expired.
+    /// Whether the lease exists and has not expired.
     #[must_use]
     pub fn lasts(&self, id: LeaseId) -> bool {
         self.leases.get(&id).is_some_and(|row| row.lasts(self.now))
     }
 
-    /// Nothing that was proposed for these leases can be committed after these checkpoints.
+    /// Forgets earlier proposals for these leases, which cannot commit after these checkpoints.
     pub(crate) fn clear_in_flight(&mut self, checkpoints: &[Checkpoint]) {
         for checkpoint in checkpoints {
             if let Some(row) = self.leases.get_mut(&checkpoint.id) {
-                row.road.clear();
+                row.in_flight.clear();
             }
         }
     }
@@ -232,22 +233,22 @@ impl Core {
             return;
         }
         let kind = if checkpoint.remaining.is_some() { Proposed::Left } else { Proposed::Unset };
-        let position = row.road.iter().position(|proposed| *proposed == kind);
+        let position = row.in_flight.iter().position(|proposed| *proposed == kind);
         let behind = match position {
             Some(position) => {
-                row.road.remove(position);
-                row.road.split_off(position)
+                row.in_flight.remove(position);
+                row.in_flight.split_off(position)
             }
             None => Vec::new(),
         };
         if kind == Proposed::Left {
-            row.road.extend(behind);
+            row.in_flight.extend(behind);
         } else if behind.contains(&Proposed::Left) {
-            // A checkpoint that may come behind this unset would cut the promise short.
-            row.road.extend(behind);
+            // A checkpoint that may commit after this reset would shorten the renewed TTL.
+            row.in_flight.extend(behind);
         } else {
-            row.road.retain(|proposed| *proposed == Proposed::Unset);
-            row.road.extend(behind);
+            row.in_flight.retain(|proposed| *proposed == Proposed::Unset);
+            row.in_flight.extend(behind);
             if row.lasts(self.now) && !row.waiting.is_empty() {
                 row.again = None;
                 row.expiry = row.expiry.max(self.now.saturating_add(row.ttl * MILLI));
@@ -259,8 +260,7 @@ impl Core {
         self.schedule(checkpoint.id);
     }
 
-    /// A renew that came when the lease had not expired is in time, and the lease lasts until it is
-    /// answered.
+    /// A renew that arrived before the deadline keeps the lease alive until it gets its response.
     fn renew(&mut self, asked: u64, ticket: Ticket, id: LeaseId, expected: &mut Expected) {
         if !self.primary {
             expected.answers.insert(ticket, Err(Error::NotPrimary));
@@ -270,14 +270,14 @@ impl Core {
             expected.answers.insert(ticket, Err(Error::LeaseNotFound));
             return;
         };
-        let may_be_in_the_log = row.remaining.is_some() || row.road.contains(&Proposed::Left);
+        let may_be_in_the_log = row.remaining.is_some() || row.in_flight.contains(&Proposed::Left);
         if row.expiry <= asked && !row.is_kept() {
             row.waiting.push((ticket, false));
         } else if may_be_in_the_log {
             let first = !row.is_kept();
             row.waiting.push((ticket, true));
             if first {
-                row.road.push(Proposed::Unset);
+                row.in_flight.push(Proposed::Unset);
                 expected.proposals.push((id, None));
                 self.schedule(id);
             }
@@ -304,7 +304,7 @@ impl Core {
                 row.expiry = due;
                 row.again = None;
             } else if row.lasts(self.now) {
-                // One that was due, and is kept for a renew, was to come again.
+                // Cancels the retry of an overdue lease that a pending renew keeps alive.
                 row.again.take_if(|_| row.expiry <= self.now);
                 row.expiry = row.expiry.max(due);
             } else {
@@ -313,8 +313,8 @@ impl Core {
             dues.push((row.expiry, *id));
         }
         if self.leases.len() >= self.rate {
-            // D2 without what it has come to for others: a lease waits as many seconds as there are
-            // targets of leases before it that are due no earlier than so much before it.
+            // Smoothing (D2), computed for each lease independently: for every k, a lease is due at least k seconds
+            // after the original deadline of the lease k × `target` positions before it.
             dues.sort_unstable();
             let target = (self.rate * 3 / 4).max(1);
             for i in (0..dues.len()).rev() {
@@ -338,7 +338,7 @@ impl Core {
         self.primary = false;
         for row in self.leases.values_mut() {
             (row.again, row.checkpoint) = (None, None);
-            row.road.clear();
+            row.in_flight.clear();
             for (ticket, _) in row.waiting.drain(..) {
                 expected.answers.insert(ticket, Err(Error::NotPrimary));
             }
@@ -379,7 +379,7 @@ impl Core {
             row.checkpoint = None;
             if let Some(proposal) = row.proposal(now) {
                 let kind = if proposal.is_some() { Proposed::Left } else { Proposed::Unset };
-                row.road.push(kind);
+                row.in_flight.push(kind);
                 expected.proposals.push((id, proposal));
             }
             self.schedule(id);
@@ -394,7 +394,7 @@ impl Core {
         expected
     }
 
-    /// Recovers from another state than its own.
+    /// Recovers from a snapshot.
     pub fn restore(&mut self, now: u64, snapshot: &Snapshot) -> Expected {
         let expected = self.recover(now);
         self.items = snapshot.items.iter().cloned().collect();
@@ -402,7 +402,7 @@ impl Core {
         expected
     }
 
-    /// D11: at most one checkpoint is scheduled, while the lease lasts and if it has enough left.
+    /// Schedules at most one checkpoint, if the lease is alive and has enough time left (D11).
     fn schedule(&mut self, id: LeaseId) {
         let row = self.leases.get_mut(&id).unwrap();
         let left = row.remaining.unwrap_or(row.ttl) * MILLI;
@@ -415,25 +415,25 @@ impl Core {
         row.checkpoint = after.filter(|_| lasts).map(|after| self.now.saturating_add(after));
     }
 
-    /// How many of a batch may leave at a moment, by the window that slides.
+    /// How many expirations the sliding window still allows at `at`.
     fn room(&self, at: u64) -> usize {
         let recent = self.left.iter().filter(|left| left.saturating_add(self.window()) > at);
         self.limit() - recent.count()
     }
 
-    /// The most leases that leave in a [window](Self::window).
+    /// The maximum number of expirations in a [window](Self::window).
     #[must_use]
     pub fn limit(&self) -> usize {
         (self.rate / 2).max(1)
     }
 
-    /// The span in which no more leave than the limit, wherever it begins.
+    /// The length of the rate limit's sliding window.
     #[must_use]
     pub fn window(&self) -> u64 {
         if self.rate == 1 { SECOND } else { SECOND / 2 }
     }
 
-    /// The first moment from now on at which a timeout has something to emit.
+    /// The next time at which a timeout has an effect.
     #[must_use]
     pub fn next(&self) -> Option<u64> {
         if !self.primary {
@@ -466,7 +466,7 @@ impl Core {
 }
 
 impl Row {
-    /// A lease as it is stored, with no deadline yet.
+    /// A stored lease, without a deadline.
     fn new(record: &LeaseRecord) -> Self {
         Self {
             ttl: record.ttl.as_millis(),
@@ -474,19 +474,19 @@ impl Row {
             expiry: u64::MAX,
             again: None,
             checkpoint: None,
-            road: Vec::new(),
+            in_flight: Vec::new(),
             waiting: Vec::new(),
         }
     }
 
-    /// A renew for which it was kept though it was due has come to nothing: it leaves without a retry.
+    /// Cancels the retry delay of an overdue lease, once the renew that kept it alive is abandoned.
     pub fn let_go(&mut self, now: u64) {
         if self.expiry <= now {
             self.again = None;
         }
     }
 
-    /// Whether a renew that came in time waits here.
+    /// Whether a pending renew arrived before the deadline.
     pub(crate) fn is_kept(&self) -> bool {
         self.waiting.iter().any(|(_, in_time)| *in_time)
     }
@@ -495,7 +495,7 @@ impl Row {
         self.expiry > now || self.is_kept()
     }
 
-    /// What is stored of it.
+    /// The stored record.
     #[must_use]
     pub fn record(&self, id: LeaseId) -> LeaseRecord {
         let remaining = self.remaining.map(Ttl::from_millis);
@@ -506,7 +506,7 @@ impl Row {
         self.again.unwrap_or(self.expiry)
     }
 
-    /// What a scheduled checkpoint has to say at a moment.
+    /// What a scheduled checkpoint proposes at `at`: nothing, a reset, or the remaining time.
     fn proposal(&self, at: u64) -> Option<Option<Ttl>> {
         let left = self.expiry.saturating_sub(at).div_ceil(MILLI);
         if !self.lasts(at) {
@@ -519,13 +519,13 @@ impl Row {
     }
 }
 
-/// A span in nanoseconds; what is too long for that never ends.
+/// Converts to nanoseconds, saturating at `u64::MAX`.
 #[must_use]
 pub fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// In nanoseconds.
+/// One millisecond in nanoseconds.
 pub const MILLI: u64 = 1_000_000;
-/// In nanoseconds.
+/// One second in nanoseconds.
 pub const SECOND: u64 = 1_000_000_000;

@@ -1,5 +1,5 @@
-//! The digest of a state, as stores hold it: the sum of a hash of each lease and of each item. A hash is
-//! a chain of rounds of `SplitMix64`, one for each word.
+//! The state digest that stores hold: the sum of the hashes of all leases and items. Each hash applies one round of
+//! `SplitMix64` per word.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ fn lease(record: LeaseRecord) -> u64 {
 fn item(item: &Item, holder: LeaseId) -> u64 {
     let key = item.key();
     let words = key.chunks(8).map(|bytes| {
-        // The first byte is the lowest.
+        // Little-endian.
         bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
     });
     chain([2, holder.get().cast_unsigned(), key.len() as u64].into_iter().chain(words))

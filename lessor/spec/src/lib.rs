@@ -1,18 +1,25 @@
-//! What a lease engine must do, as docs/SEMANTICS.md says it, in a form that can be run beside one.
+//! An executable specification of the lease engine that docs/SEMANTICS.md describes.
 //!
-//! [`Core`] says what each call of a [`Lessor`](lessor::Lessor) must answer and emit. [`Specification`]
-//! judges a [`Member`](lessor::Member): whatever it decides, says and holds after each input.
+//! [`Core`] models the results and effects of each call to a [`Lessor`](lessor::Lessor). [`Specification`] checks the
+//! outputs, state and timer of a [`Member`](lessor::Member) after each input.
 
+mod check;
 mod clause;
 mod core;
 mod digest;
+mod display;
 #[doc(hidden)]
 pub mod harness;
-mod judge;
-mod serve;
+mod request;
 mod specification;
 mod store;
-pub mod words;
+
+/// Formats responses, changes and outputs for traces and error messages.
+pub mod words {
+    pub use crate::display::{
+        SHOWN, answer, changes, ids_in_words, keys, list, millis, output, proposal,
+    };
+}
 
 pub use self::clause::{Clause, Deviation};
 pub use self::core::{Core, Expected, MILLI, Row, SECOND, nanos};

@@ -1,5 +1,5 @@
-//! A member as docs/SEMANTICS.md and docs/EMBEDDING.md describe it. It is told what the member is told,
-//! and judges what the member says: what must have come by now, what may, and with which content.
+//! The model of a member, after docs/SEMANTICS.md and docs/EMBEDDING.md. It receives the member's inputs, and derives
+//! the outputs that are required or allowed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,60 +14,68 @@ use crate::store::Store;
 
 pub(crate) type Answer = Result<Response, RequestError>;
 
-/// One member, as it must be.
+/// The specification of one member.
 ///
-/// Tell it each input before the member has it, and show it the member afterwards, before the outputs
-/// are taken. Show it each output before it is done, and say when there is none left.
+/// Call [`input`](Self::input) before the member handles an input, and [`handled`](Self::handled) afterwards, before
+/// polling outputs. Call [`output`](Self::output) before executing each output, and [`settled`](Self::settled) when
+/// none is left.
 #[derive(Clone, Debug, Serialize)]
 pub struct Specification {
     #[serde(skip)]
     pub(crate) config: Config,
-    /// What its lessor must be.
+    /// The model of the member's lessor.
     pub(crate) core: Core,
     pub(crate) store: Store,
-    /// The latest moment at which its timer came.
+    /// The time of the latest timeout.
     timer: u64,
-    /// Whether that was the latest input.
+    /// Whether the latest input was a timeout.
     pub(crate) timer_came: bool,
     pub(crate) stopped: bool,
-    /// Who leads in its place, as far as it was told.
+    /// The leader, if it is another member and known.
     pub(crate) leader: Option<MemberId>,
-    pub(crate) reign: Option<Reign>,
-    /// The latest term that it has led and left.
+    #[serde(rename = "reign")]
+    pub(crate) leadership: Option<Leadership>,
+    /// The latest term in which the member stepped down.
     left: Option<u64>,
     pub(crate) applied: u64,
-    /// The digest of the state there.
+    /// The digest at the applied index.
     pub(crate) digest: u64,
-    /// What the log has committed and the member has not applied.
-    pub(crate) coming: VecDeque<Entry>,
-    /// Whether the first of these is applied in part.
-    pub(crate) in_part: bool,
-    /// In how many pieces that was so far.
-    pub(crate) pieces: usize,
-    /// Since when a subscriber has no room, and whether its patience is over.
+    /// Entries that are committed but not yet applied.
+    #[serde(rename = "coming")]
+    pub(crate) unapplied: VecDeque<Entry>,
+    /// Whether the first of them is partially applied.
+    #[serde(rename = "in_part")]
+    pub(crate) mid_command: bool,
+    /// How many chunks of it are applied.
+    #[serde(rename = "pieces")]
+    pub(crate) chunks: usize,
+    /// Backpressure from a subscriber, with its timeout.
     pub(crate) held: Option<Held>,
-    /// Everybody who waits for something, in the order in which they came.
+    /// Pending tasks, in order of arrival.
     pub(crate) tasks: Vec<Task>,
-    pub(crate) questions: Questions,
-    /// Due leases that stay for a renew which came in time.
+    #[serde(rename = "questions")]
+    pub(crate) read_indexes: ReadIndexes,
+    /// Overdue leases that a timely renew keeps alive.
     pub(crate) kept: BTreeSet<LeaseId>,
-    /// At most so many leases are not in the order that a page waits for.
+    /// An upper bound on the leases missing from the index that a page needs.
     pub(crate) unsorted: usize,
-    /// Whether a page waits for that.
+    /// Whether a page waits for that index.
     pub(crate) sorts: bool,
-    /// How often its timer came again at once.
+    /// How many times in a row the timer was due again immediately.
     pub(crate) at_once: usize,
-    /// What was decided, and not told yet.
+    /// Responses that are decided but not yet sent.
     pub(crate) decided: BTreeMap<Ticket, Decided>,
-    pub(crate) must: Must,
-    pub(crate) said: Said,
+    #[serde(rename = "must")]
+    pub(crate) required: Required,
+    #[serde(rename = "said")]
+    pub(crate) queued: Queued,
     /// The last lease whose deadline was compared.
     pub(crate) looked_at: Option<LeaseId>,
-    /// Ids that it has picked.
+    /// The IDs that the member has generated.
     pub(crate) picked: BTreeSet<LeaseId>,
-    /// Leases that it has proposed to grant, by the number of the proposal, until that has come or is lost.
+    /// In-flight grants by sequence number, until they are applied or lost.
     pub(crate) granting: BTreeMap<u64, LeaseId>,
-    /// Those of them that this input has settled.
+    /// The grants that the current input has settled.
     #[serde(skip)]
     pub(crate) granted: Vec<LeaseId>,
     /// The sequence number of its latest proposal without a deadline: a checkpoint, or the revoke of an expired lease.
@@ -75,7 +83,7 @@ pub struct Specification {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Reign {
+pub(crate) struct Leadership {
     pub(crate) term: u64,
     pub(crate) barrier: u64,
 }
@@ -86,73 +94,77 @@ pub(crate) struct Held {
     pub(crate) over: bool,
 }
 
-/// Somebody who waits, or the revokes of what has expired.
+/// A pending request, or the pending revokes of expired leases.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Task {
-    pub(crate) wish: Wish,
-    /// When it came, but never before the last timer.
+    #[serde(rename = "wish")]
+    pub(crate) work: Work,
+    /// The arrival time, but no earlier than the latest timeout.
     pub(crate) asked: u64,
-    /// When its patience ends.
+    /// When it times out.
     pub(crate) until: u64,
     pub(crate) stage: Stage,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) enum Wish {
+pub(crate) enum Work {
     Request { ticket: Ticket, request: Request },
     Revoke(Vec<LeaseId>),
 }
 
-/// What it waits for.
+/// What a task waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub(crate) enum Stage {
-    /// A question whether this member leads that is asked after this one, and its answer.
-    Question { after: u64 },
-    /// Everything that was committed when the member led.
+    /// The response to a ReadIndex with a number above `after`.
+    #[serde(rename = "Question")]
+    ReadIndex { after: u64 },
+    /// The applied index to reach the ReadIndex's commit index.
     Log { committed: u64 },
-    /// The order of the leases that a page shows. It is made in pieces.
+    /// The index that a page needs, which is built in chunks.
     Order,
-    /// The entry of the proposal with this number.
+    /// The entry of the proposal with this sequence number.
     Entry { sequence: u64 },
-    /// That the checkpoint of the lease to renew is taken back.
+    /// The checkpoint reset of the lease to renew.
     Unset,
-    /// The revoke of the lease to renew, for as long as that takes.
+    /// The revoke of the lease to renew, without a timeout.
     Revoke,
     /// A change of the member's role.
     Role,
 }
 
-/// Questions whether the member leads: the latest one, and the latest one with an answer.
+/// The numbers of the latest ReadIndex sent, and of the latest one with a response.
 #[derive(Clone, Copy, Default, Debug, Serialize)]
-pub(crate) struct Questions {
+pub(crate) struct ReadIndexes {
     pub(crate) asked: u64,
     pub(crate) answered: u64,
-    /// Whether the one on its way may be lost.
+    /// Whether the one in flight may be lost.
     pub(crate) lost: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Decided {
     pub(crate) answer: Answer,
-    /// The last entry that it speaks of.
-    pub(crate) speaks_of: u64,
-    /// The same if it speaks of the command that is applied in part, which is left open.
-    pub(crate) or_of: u64,
-    /// Whether its patience ended while that was open.
+    /// The index that must be durable before the response is sent.
+    #[serde(rename = "speaks_of")]
+    pub(crate) depends_on: u64,
+    /// The same, but including a partially applied command, on which the response may or may not depend.
+    #[serde(rename = "or_of")]
+    pub(crate) may_depend_on: u64,
+    /// Whether `Unknown` is allowed too, because the request timed out while that was undecided.
     pub(crate) or_unknown: bool,
     pub(crate) until: u64,
     pub(crate) request: Request,
 }
 
-/// What must come of the latest input.
+/// The outputs that the latest input must cause.
 #[derive(Clone, Default, Debug, Serialize)]
-pub(crate) struct Must {
+pub(crate) struct Required {
     pub(crate) answers: BTreeMap<Ticket, Decided>,
-    /// Pages that come now if the leases are in order.
+    /// Pages that are due now if the index is complete.
     pub(crate) pages: BTreeMap<Ticket, Decided>,
-    pub(crate) proposals: Vec<(Option<Ticket>, Wanted)>,
+    pub(crate) proposals: Vec<(Option<Ticket>, ExpectedCommand)>,
     pub(crate) checkpoints: Vec<(LeaseId, Option<Ttl>)>,
-    /// In how many proposals these go, at most.
+    /// The maximum number of proposals for these checkpoints.
     pub(crate) batches: usize,
     pub(crate) expired: Vec<LeaseId>,
     pub(crate) waits: BTreeSet<Ticket>,
@@ -163,26 +175,27 @@ pub(crate) struct Must {
 
 /// A command that must be proposed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub(crate) enum Wanted {
+pub(crate) enum ExpectedCommand {
     Exactly(Command),
-    /// A grant of an id that the member picks.
+    /// A grant with a generated ID.
     Grant(Ttl),
 }
 
-/// What was said and not taken, or how far it has come.
+/// Outputs that the member has queued and the host has not polled, and the latest proposal number.
 #[derive(Clone, Default, Debug, Serialize)]
-pub(crate) struct Said {
+pub(crate) struct Queued {
     pub(crate) proposal: (u64, u64),
     pub(crate) proposals: VecDeque<Proposal>,
     pub(crate) waits: BTreeSet<Ticket>,
     pub(crate) expired: usize,
     pub(crate) campaigns: usize,
     pub(crate) resigns: usize,
-    pub(crate) questions: usize,
+    #[serde(rename = "questions")]
+    pub(crate) read_indexes: usize,
 }
 
 impl Specification {
-    /// A member that begins with what is stored, as a follower without a leader.
+    /// A member that starts from the stored state, as a follower without a leader.
     #[must_use]
     pub fn new(config: &Config, stored: &StateAt) -> Self {
         let mut core =
@@ -198,23 +211,23 @@ impl Specification {
             timer_came: false,
             stopped: false,
             leader: None,
-            reign: None,
+            leadership: None,
             left: None,
             applied: stored.applied.0,
             digest,
-            coming: VecDeque::new(),
-            in_part: false,
-            pieces: 0,
+            unapplied: VecDeque::new(),
+            mid_command: false,
+            chunks: 0,
             held: None,
             tasks: Vec::new(),
-            questions: Questions::default(),
+            read_indexes: ReadIndexes::default(),
             kept: BTreeSet::new(),
             unsorted: 0,
             sorts: false,
             at_once: 0,
             decided: BTreeMap::new(),
-            must: Must::default(),
-            said: Said::default(),
+            required: Required::default(),
+            queued: Queued::default(),
             looked_at: None,
             picked: BTreeSet::new(),
             granting: BTreeMap::new(),
@@ -223,41 +236,41 @@ impl Specification {
         }
     }
 
-    /// The member is told this.
+    /// Advances the model by an input of the member.
     pub fn input(&mut self, now: Instant, input: &MemberInput) {
-        self.must = Must::default();
+        self.required = Required::default();
         self.timer_came = false;
         self.granted.clear();
         let at = now.as_nanos();
-        // A lessor takes a moment before its latest one as that one.
+        // As in the lessor, the clock never goes back.
         self.core.pass(at);
         match input {
             MemberInput::Request { ticket, request } => self.request(at, *ticket, request),
-            // It is over.
+            // A stopped member applies nothing.
             MemberInput::Committed(_) | MemberInput::GoOn if self.stopped => {}
             MemberInput::Committed(entries) => {
-                self.must.applies = true;
-                let last = self.coming.back().map_or(self.applied, |entry| entry.index.0);
-                self.coming.extend(entries.iter().filter(|entry| entry.index.0 > last).cloned());
+                self.required.applies = true;
+                let last = self.unapplied.back().map_or(self.applied, |entry| entry.index.0);
+                self.unapplied.extend(entries.iter().filter(|entry| entry.index.0 > last).cloned());
             }
-            MemberInput::GoOn => self.must.applies = true,
+            MemberInput::GoOn => self.required.applies = true,
             MemberInput::Role(role) => self.role(*role),
             MemberInput::Confirmed { confirmation, committed } => {
                 self.confirmed(confirmation.0, *committed);
             }
             MemberInput::Installed(state) if !self.stopped && state.applied.0 > self.applied => {
-                self.end_reign();
+                self.step_down();
                 self.core.restore(at, &state.snapshot);
                 self.applied = state.applied.0;
                 self.digest = self.core.digest();
-                self.coming.retain(|entry| entry.index > state.applied);
+                self.unapplied.retain(|entry| entry.index > state.applied);
                 self.store.installed(state);
                 // The store never runs the host commands that it was not handed, so they have no reply.
                 for decided in self.decided.values_mut() {
                     if matches!(decided.answer, Ok(Response::Host { index, .. }) if index.0 > self.store.handed)
                     {
                         decided.answer = Err(RequestError::Unknown);
-                        (decided.speaks_of, decided.or_of) = (0, 0);
+                        (decided.depends_on, decided.may_depend_on) = (0, 0);
                     }
                 }
             }
@@ -267,12 +280,13 @@ impl Specification {
             MemberInput::HoldExpired(hold) => self.hold(*hold),
             MemberInput::Timeout => self.timeout(),
             MemberInput::Stop => {
-                self.end_reign();
+                self.step_down();
                 self.stopped = true;
-                // What it has not applied is left to its next start.
-                self.coming.clear();
+                // Unapplied entries are left to the next start.
+                self.unapplied.clear();
                 for decided in self.decided.values_mut() {
-                    decided.or_unknown |= decided.speaks_of.max(decided.or_of) > self.applied;
+                    decided.or_unknown |=
+                        decided.depends_on.max(decided.may_depend_on) > self.applied;
                 }
                 for task in std::mem::take(&mut self.tasks) {
                     self.answer(&task, Err(RequestError::Stopped));
@@ -281,7 +295,7 @@ impl Specification {
         }
     }
 
-    /// How many renews wait for a revoke, or for a checkpoint to be taken back.
+    /// How many renews wait for a revoke or a checkpoint reset.
     #[must_use]
     pub fn renews_waiting(&self) -> usize {
         let waits = |task: &&Task| matches!(task.stage, Stage::Unset | Stage::Revoke);
@@ -290,16 +304,16 @@ impl Specification {
 
     fn request(&mut self, at: u64, ticket: Ticket, request: &Request) {
         let task = Task {
-            wish: Wish::Request { ticket, request: request.clone() },
+            work: Work::Request { ticket, request: request.clone() },
             asked: at.max(self.timer),
-            until: self.patience(),
+            until: self.request_deadline(),
             stage: Stage::Role,
         };
-        self.ask(task);
+        self.handle_request(task);
     }
 
-    /// Until when who asks now must have an answer.
-    fn patience(&self) -> u64 {
+    /// The deadline of a request that arrives now.
+    fn request_deadline(&self) -> u64 {
         self.core.now.saturating_add(nanos(self.config.request_timeout))
     }
 
@@ -309,33 +323,33 @@ impl Specification {
         }
         match role {
             Role::Leader { term, barrier } => {
-                let leads = self.reign.is_some_and(|reign| reign.term == term.0);
+                let leads = self.leadership.is_some_and(|leadership| leadership.term == term.0);
                 if !leads && self.left.is_none_or(|left| left < term.0) {
-                    self.end_reign();
+                    self.step_down();
                     self.leader = None;
-                    self.reign = Some(Reign { term: term.0, barrier: barrier.0 });
+                    self.leadership = Some(Leadership { term: term.0, barrier: barrier.0 });
                 }
             }
             Role::Follower { leader } => {
                 self.leader = leader;
-                self.end_reign();
+                self.step_down();
             }
         }
     }
 
-    /// The reign is over: nobody who waits for it waits on.
-    pub(crate) fn end_reign(&mut self) {
-        let Some(reign) = self.reign.take() else { return };
-        self.left = Some(reign.term);
-        self.questions.answered = self.questions.asked;
+    /// Ends the leadership, and fails the tasks that depend on it.
+    pub(crate) fn step_down(&mut self) {
+        let Some(leadership) = self.leadership.take() else { return };
+        self.left = Some(leadership.term);
+        self.read_indexes.answered = self.read_indexes.asked;
         self.kept.clear();
         self.granting.clear();
         let expected = self.core.input(self.core.now, &Input::Demote);
-        self.follow(expected);
+        self.record_effects(expected);
         for task in std::mem::take(&mut self.tasks) {
             match task.stage {
                 Stage::Entry { .. } => self.answer(&task, Err(RequestError::Unknown)),
-                Stage::Question { .. }
+                Stage::ReadIndex { .. }
                 | Stage::Log { .. }
                 | Stage::Order
                 | Stage::Unset
@@ -350,20 +364,20 @@ impl Specification {
     }
 
     fn confirmed(&mut self, number: u64, committed: Option<LogIndex>) {
-        let Questions { asked, answered, .. } = self.questions;
-        if self.reign.is_none() || number <= answered || number > asked {
+        let ReadIndexes { asked, answered, .. } = self.read_indexes;
+        if self.leadership.is_none() || number <= answered || number > asked {
             return;
         }
-        let Some(LogIndex(committed)) = committed else { return self.end_reign() };
-        self.questions.answered = number;
-        self.questions.lost &= number < asked;
-        // Who comes later waits for no less than who came before.
+        let Some(LogIndex(committed)) = committed else { return self.step_down() };
+        self.read_indexes.answered = number;
+        self.read_indexes.lost &= number < asked;
+        // A later request never waits for a lower index than an earlier one.
         let earlier = self.tasks.iter().filter_map(|task| {
             if let Stage::Log { committed } = task.stage { Some(committed) } else { None }
         });
         let committed = earlier.fold(committed, u64::max);
         for task in &mut self.tasks {
-            if matches!(task.stage, Stage::Question { after } if after < number) {
+            if matches!(task.stage, Stage::ReadIndex { after } if after < number) {
                 task.stage = Stage::Log { committed };
             }
         }
@@ -371,16 +385,16 @@ impl Specification {
 
     fn forget(&mut self, ticket: Ticket) {
         self.decided.remove(&ticket);
-        self.said.waits.remove(&ticket);
+        self.queued.waits.remove(&ticket);
         let gone = self.tasks.extract_if(.., |task| task.ticket() == Some(ticket));
         for task in gone.collect::<Vec<_>>() {
-            self.give_up(&task);
+            self.cancel_renew(&task);
         }
     }
 
-    /// Nobody waits for this any more: a lease that was kept for it leaves.
-    fn give_up(&mut self, task: &Task) {
-        let Wish::Request { ticket, request: Request::Renew { id } } = &task.wish else { return };
+    /// Cancels a renew, so that it no longer keeps its lease alive.
+    fn cancel_renew(&mut self, task: &Task) {
+        let Work::Request { ticket, request: Request::Renew { id } } = &task.work else { return };
         if matches!(task.stage, Stage::Unset | Stage::Revoke) {
             let forget = Input::ForgetRenew { ticket: *ticket, id: *id };
             self.core.input(self.core.now, &forget);
@@ -388,7 +402,7 @@ impl Specification {
         self.let_go(*id);
     }
 
-    /// A lease is due and was kept: unless another renew of it came in time, it is to leave.
+    /// Lets an overdue lease expire, unless another timely renew is pending.
     fn let_go(&mut self, id: LeaseId) {
         if !self.is_renewed(id) && self.kept.remove(&id) {
             let now = self.core.now;
@@ -398,7 +412,7 @@ impl Specification {
         }
     }
 
-    /// Whether a renew that came before the lease was due is being worked on.
+    /// Whether a renew that arrived before the deadline is in progress.
     pub(crate) fn is_renewed(&self, id: LeaseId) -> bool {
         let expiry = self.core.leases.get(&id).map_or(0, |row| row.expiry);
         self.tasks.iter().any(|task| {
@@ -408,19 +422,19 @@ impl Specification {
     }
 
     /// Whether the revoke of a lease waits for the log.
-    fn is_to_leave(&self, id: LeaseId) -> bool {
+    fn is_revoke_pending(&self, id: LeaseId) -> bool {
         self.tasks
             .iter()
-            .any(|task| matches!(&task.wish, Wish::Revoke(leases) if leases.contains(&id)))
+            .any(|task| matches!(&task.work, Work::Revoke(leases) if leases.contains(&id)))
     }
 
     fn hold(&mut self, hold: bool) {
         let until = self.core.now.saturating_add(nanos(self.config.subscriber_patience));
         self.held = hold.then(|| self.held.unwrap_or(Held { until, over: false }));
-        self.tell_held();
+        self.propagate_hold();
     }
 
-    fn tell_held(&mut self) {
+    fn propagate_hold(&mut self) {
         let held = self.held.is_some_and(|held| !held.over);
         self.core.input(self.core.now, &Input::HoldExpired(held));
     }
@@ -429,53 +443,54 @@ impl Specification {
         self.timer_came = true;
         let now = self.core.now;
         self.timer = now;
-        self.sort_a_piece();
+        self.sort_chunk();
         if let Some(held) = &mut self.held {
             held.over |= held.until <= now;
-            self.tell_held();
+            self.propagate_hold();
         }
         let late = |task: &mut Task| task.until <= now && task.stage != Stage::Revoke;
         let late = self.tasks.extract_if(.., late).collect::<Vec<_>>();
         for task in late {
-            // The log has said nothing for so long: what it was asked may be lost.
-            self.questions.lost |=
-                matches!(task.stage, Stage::Question { .. } | Stage::Log { .. } | Stage::Order);
-            self.give_up(&task);
+            // The log has not responded within the timeout, so the ReadIndex may be lost.
+            self.read_indexes.lost |=
+                matches!(task.stage, Stage::ReadIndex { .. } | Stage::Log { .. } | Stage::Order);
+            self.cancel_renew(&task);
             self.answer(&task, Err(RequestError::Unknown));
         }
         for decided in self.decided.values_mut().filter(|decided| decided.until <= now) {
-            if decided.speaks_of > self.store.durable {
+            if decided.depends_on > self.store.durable {
                 // It waits for the disk.
                 decided.answer = Err(RequestError::Unknown);
-                (decided.speaks_of, decided.or_of) = (0, 0);
+                (decided.depends_on, decided.may_depend_on) = (0, 0);
             } else {
-                // It may have left already, and only its host has not taken it.
-                decided.or_unknown = decided.or_of > self.store.durable;
+                // It may be queued already, and only not yet polled.
+                decided.or_unknown = decided.may_depend_on > self.store.durable;
             }
         }
         let expected = self.core.input(now, &Input::Timeout);
-        let expired = self.follow(expected);
+        let expired = self.record_effects(expected);
         let (kept, gone) = expired.into_iter().partition(|id| self.is_renewed(*id));
         self.kept.extend::<Vec<LeaseId>>(kept);
-        let (again, new): (Vec<_>, Vec<_>) = gone.iter().partition(|id| self.is_to_leave(**id));
-        // They are due again, so the question that they wait for may be lost.
-        self.questions.lost |= !again.is_empty();
-        self.must.expired = gone;
+        let (again, new): (Vec<_>, Vec<_>) =
+            gone.iter().partition(|id| self.is_revoke_pending(**id));
+        // Their retry is due, so the ReadIndex that they wait for may be lost.
+        self.read_indexes.lost |= !again.is_empty();
+        self.required.expired = gone;
         if !new.is_empty() {
-            let stage = Stage::Question { after: self.questions.asked };
-            self.tasks.push(Task { wish: Wish::Revoke(new), asked: now, until: u64::MAX, stage });
+            let stage = Stage::ReadIndex { after: self.read_indexes.asked };
+            self.tasks.push(Task { work: Work::Revoke(new), asked: now, until: u64::MAX, stage });
         }
     }
 
-    /// Takes what must come of a call of the lessor, and returns the leases that have expired.
-    pub(crate) fn follow(&mut self, expected: Expected) -> Vec<LeaseId> {
+    /// Records the expected effects of a call to the core, and returns the expired leases.
+    pub(crate) fn record_effects(&mut self, expected: Expected) -> Vec<LeaseId> {
         for (ticket, result) in expected.answers {
             let waits = |task: &mut Task| task.ticket() == Some(ticket);
             let task = self.tasks.extract_if(.., waits).next();
             if let Some(mut task) = task {
                 if task.stage == Stage::Revoke {
                     // Now it waits for the disk at most.
-                    task.until = self.patience();
+                    task.until = self.request_deadline();
                 }
                 let answer = result.map(|ttl| Response::Renewed { ttl }).map_err(|error| {
                     let leader = self.leader;
@@ -488,45 +503,45 @@ impl Specification {
                 self.answer(&task, answer);
             }
         }
-        self.must.batches += expected.proposals.len().div_ceil(Checkpoint::MAX_BATCH);
-        self.must.checkpoints.extend(expected.proposals);
+        self.required.batches += expected.proposals.len().div_ceil(Checkpoint::MAX_BATCH);
+        self.required.checkpoints.extend(expected.proposals);
         expected.expired
     }
 
-    /// So much is done at once.
-    pub(crate) fn piece(&self) -> usize {
-        usize::try_from(self.config.piece.get()).expect("a machine of 32 bits")
+    /// The chunk size.
+    pub(crate) fn chunk_size(&self) -> usize {
+        usize::try_from(self.config.piece.get()).expect("usize has at least 32 bits")
     }
 
-    /// This must be answered now.
+    /// Requires this response now.
     pub(crate) fn answer(&mut self, task: &Task, answer: Answer) {
         if let Some(ticket) = task.ticket() {
-            self.must.answers.insert(ticket, self.decide(task, answer));
+            self.required.answers.insert(ticket, self.decide(task, answer));
         }
     }
 
     pub(crate) fn decide(&self, task: &Task, answer: Answer) -> Decided {
-        let request = task.request().expect("somebody asks");
+        let request = task.request().expect("the task is a request");
         let holder = match &answer {
             Ok(Response::LeaseOf(holder)) => *holder,
             _ => None,
         };
         let of_log = match &answer {
-            // What is refused by itself says nothing of the log.
+            // A validation error does not depend on the log.
             Err(RequestError::Refused(Error::TtlTooLarge | Error::EmptyItem)) => None,
-            // A change speaks of its own entry.
+            // A write depends on its own entry.
             Err(RequestError::Refused(_)) | Ok(_) if matches!(task.stage, Stage::Entry { .. }) => {
                 Some(self.applied)
             }
             Err(RequestError::Refused(_)) | Ok(_) => {
-                Some(self.store.speaks_of(request, holder, self.applied))
+                Some(self.store.depends_on(request, holder, self.applied))
             }
             Err(_) => None,
         };
-        let speaks_of = of_log.unwrap_or(0);
-        let in_part = of_log.filter(|_| self.in_part).map_or(0, |_| self.applied + 1);
-        let or_of = speaks_of.max(in_part);
+        let depends_on = of_log.unwrap_or(0);
+        let partial = of_log.filter(|_| self.mid_command).map_or(0, |_| self.applied + 1);
+        let may_depend_on = depends_on.max(partial);
         let (request, until) = (request.clone(), task.until);
-        Decided { answer, speaks_of, or_of, or_unknown: false, until, request }
+        Decided { answer, depends_on, may_depend_on, or_unknown: false, until, request }
     }
 }

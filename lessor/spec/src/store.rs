@@ -1,4 +1,4 @@
-//! What a member's store holds, and what is durable of what an answer speaks of.
+//! The model of a member's store: its content, and the index that must be durable before each response.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,26 @@ use lessor::{
 };
 use serde::Serialize;
 
-use crate::words::{self, count};
+use crate::display::{self, count};
 use crate::{Clause, Core, Deviation};
 
-/// The store of a member, as its commits make it, beside what the log says.
+/// The state that a member's commits produce, beside the state that the log prescribes.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Store {
-    /// Up to here commits were handed out, and up to here they are durable.
+    /// The indexes up to which commits were issued, and are durable.
     pub(crate) handed: u64,
     pub(crate) durable: u64,
     leases: BTreeMap<LeaseId, LeaseRecord>,
     items: BTreeMap<Item, LeaseId>,
-    /// What the log says at the index of the last commit, and the entries behind it.
+    /// The log's state at the last commit, and the entries after it.
     log: Core,
     behind: Vec<Entry>,
-    /// A whole state that came in since.
+    /// A snapshot that was installed since then.
     installed: Option<StateAt>,
-    /// Where each lease was changed last, also by taking an item from it, and where any lease lost one.
+    /// The index of each lease's last change, including the loss of an item; and of the last removal of any item.
     changed: BTreeMap<LeaseId, u64>,
     lost: u64,
-    /// Where the latest whole state stands.
+    /// The index of the latest snapshot.
     whole: u64,
 }
 
@@ -55,7 +55,7 @@ impl Store {
         self.items = state.items.iter().cloned().collect();
     }
 
-    /// An entry was applied to this state.
+    /// Records an entry that is applied to the state `before`.
     pub(crate) fn applied(&mut self, entry: &Entry, before: &Core) {
         self.behind.push(entry.clone());
         let index = entry.index.0;
@@ -99,8 +99,8 @@ impl Store {
         self.installed = Some(state.clone());
     }
 
-    /// The last entry that an answer to a read or a renew speaks of.
-    pub(crate) fn speaks_of(
+    /// The last index on which the response to a read or a renew depends.
+    pub(crate) fn depends_on(
         &self,
         request: &Request,
         holder: Option<LeaseId>,
@@ -115,7 +115,7 @@ impl Store {
             | Request::Items { id, .. } => of(id),
             Request::LeaseOf { .. } => holder.map_or(self.lost, |id| of(&id)),
             Request::Promote | Request::Demote => return 0,
-            // What it finds was there at the last index.
+            // The result reflects the whole applied state.
             Request::GrantOnce { .. } | Request::Leases { .. } => applied,
             Request::Grant { id: None, .. }
             | Request::Revoke { .. }
@@ -127,8 +127,8 @@ impl Store {
         last.max(self.whole)
     }
 
-    /// Whether there is something to commit, and no commit is on its way.
-    pub(crate) fn owes(&self, applied: u64) -> bool {
+    /// Whether there is something to commit, and no commit is in flight.
+    pub(crate) fn is_commit_due(&self, applied: u64) -> bool {
         self.handed < applied && self.handed == self.durable
     }
 
@@ -136,11 +136,12 @@ impl Store {
         self.durable = self.durable.max(applied);
     }
 
-    /// Judges a commit that the host is about to make.
+    /// Checks a commit that the host is about to make.
     pub(crate) fn commit(&mut self, transaction: &Transaction) -> Result<(), Deviation> {
-        let Transaction { after, applied, digest: told, reset, changes } = transaction;
-        let deviates =
-            |expected: String, came: String| Err(Deviation::new(Clause::Commit, expected, came));
+        let Transaction { after, applied, digest: reported, reset, changes } = transaction;
+        let deviates = |expected: String, actual: String| {
+            Err(Deviation::new(Clause::Commit, expected, actual))
+        };
         if self.handed != self.durable {
             return deviates(
                 format!("none before that up to #{} is durable", self.handed),
@@ -154,8 +155,8 @@ impl Store {
             );
         }
         if *reset != self.installed.is_some() {
-            let says = |reset| if reset { "a whole state" } else { "changes" };
-            return deviates(says(!*reset).into(), says(*reset).into());
+            let describe = |reset| if reset { "a whole state" } else { "changes" };
+            return deviates(describe(!*reset).into(), describe(*reset).into());
         }
         let mut of_host = Vec::new();
         if let Some(state) = self.installed.take() {
@@ -165,22 +166,22 @@ impl Store {
         }
         for change in changes {
             if !self.write(change) {
-                let came = format!("what is so already, or comes too early: {change:?}");
-                return deviates("a change".into(), came);
+                let actual = format!("what is so already, or comes too early: {change:?}");
+                return deviates("a change".into(), actual);
             }
         }
         let until = self.behind.iter().take_while(|entry| entry.index <= *applied).count();
         for entry in self.behind.drain(..until) {
             let index = entry.index;
-            let commands = self.log.entry(0, &entry).map_or(Vec::new(), |came| came.of_host);
+            let commands = self.log.entry(0, &entry).map_or(Vec::new(), |actual| actual.of_host);
             of_host.extend(commands.into_iter().map(|command| Change::Host(index, command)));
         }
-        let found = changes.iter().filter(|change| is_of_host(change));
+        let found = changes.iter().filter(|change| is_host_change(change));
         if !found.clone().eq(&of_host) {
             let found: Vec<_> = found.cloned().collect();
             return deviates(
-                words::changes(&of_host).to_string(),
-                words::changes(&found).to_string(),
+                display::changes(&of_host).to_string(),
+                display::changes(&found).to_string(),
             );
         }
         self.handed = applied.0;
@@ -193,19 +194,19 @@ impl Store {
             );
         }
         let of_state = self.log.digest();
-        if told.as_u64() != of_state {
-            return Err(Deviation::new(Clause::Digest, format!("{of_state:016x}"), told));
+        if reported.as_u64() != of_state {
+            return Err(Deviation::new(Clause::Digest, format!("{of_state:016x}"), reported));
         }
         Ok(())
     }
 
-    /// Makes a change, and says whether it makes a difference.
+    /// Applies a change, and returns whether it is valid and has an effect.
     fn write(&mut self, change: &Change) -> bool {
         match change {
             Change::Write(Write::PutLease(record)) => {
                 self.leases.insert(record.id, *record) != Some(*record)
             }
-            // Its items go first.
+            // Its items must be deleted first.
             Change::Write(Write::DeleteLease(id)) => {
                 self.leases.remove(id).is_some() && !self.items.values().any(|holder| holder == id)
             }
@@ -219,7 +220,7 @@ impl Store {
                 self.items.retain(|_, holder| *holder != delete.lease);
                 all
             }
-            // Compared with the log as a whole.
+            // These are compared with the log separately.
             Change::Host(..) | Change::HostState(_) => true,
         }
     }
@@ -232,11 +233,11 @@ impl Store {
     }
 }
 
-fn is_of_host(change: &Change) -> bool {
+fn is_host_change(change: &Change) -> bool {
     matches!(change, Change::Host(..) | Change::HostState(_))
 }
 
-/// The first thing that one state has and the other has not, in words.
+/// Describes the first difference between two states.
 pub(crate) fn difference(right: &Snapshot, found: &Snapshot) -> String {
     let lease = |has: &Snapshot, lacks: &Snapshot| {
         has.leases.iter().find(|record| !lacks.leases.contains(record)).map(|record| {

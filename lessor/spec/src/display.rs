@@ -1,4 +1,4 @@
-//! Answers, changes and outputs in words; requests and commands have words of their own.
+//! Formats responses, changes and outputs. Requests and commands implement `Display` themselves.
 
 use std::fmt::{self, Display};
 
@@ -6,7 +6,7 @@ use lessor::{
     Change, Error, Item, LeaseId, Output, Proposal, RequestError, Response, Snapshot, Write,
 };
 
-/// What a member says.
+/// Formats a member's output.
 #[must_use]
 pub fn output(output: &Output) -> impl Display {
     fmt::from_fn(move |f| match output {
@@ -27,7 +27,7 @@ pub fn output(output: &Output) -> impl Display {
     })
 }
 
-/// An answer.
+/// Formats a response.
 #[must_use]
 pub fn answer(answer: &Result<Response, RequestError>) -> String {
     match answer {
@@ -58,7 +58,7 @@ pub fn answer(answer: &Result<Response, RequestError>) -> String {
         }
         Ok(Response::LeaseOf(None)) => "no lease".to_owned(),
         Ok(Response::LeaseOf(Some(id))) => format!("lease {id}"),
-        Err(RequestError::Refused(error)) => refusal(*error),
+        Err(RequestError::Refused(error)) => rejection(*error),
         Err(RequestError::NotPrimary { leader: Some(leader) }) => {
             format!("not primary, member {leader} leads")
         }
@@ -68,8 +68,8 @@ pub fn answer(answer: &Result<Response, RequestError>) -> String {
     }
 }
 
-fn refusal(error: Error) -> String {
-    let words = match error {
+fn rejection(error: Error) -> String {
+    let text = match error {
         Error::ItemHeld(holder) => return format!("held by lease {holder}"),
         Error::NotPrimary => "not primary",
         Error::LeaseNotFound => "not found",
@@ -77,10 +77,10 @@ fn refusal(error: Error) -> String {
         Error::TtlTooLarge => "ttl too large",
         Error::EmptyItem => "empty item",
     };
-    words.to_owned()
+    text.to_owned()
 }
 
-/// A proposal.
+/// Formats a proposal.
 #[must_use]
 pub fn proposal(proposal: &Proposal) -> impl Display {
     fmt::from_fn(move |f| {
@@ -89,7 +89,7 @@ pub fn proposal(proposal: &Proposal) -> impl Display {
     })
 }
 
-/// The changes of a transaction.
+/// Formats the changes of a transaction.
 #[must_use]
 pub fn changes(changes: &[Change]) -> impl Display {
     fmt::from_fn(move |f| {
@@ -112,19 +112,19 @@ pub fn changes(changes: &[Change]) -> impl Display {
     })
 }
 
-/// Ids, the first few of them.
+/// Formats the first [`SHOWN`] lease IDs.
 #[must_use]
 pub fn ids_in_words(ids: &[LeaseId]) -> impl Display {
     list(ids, "no leases")
 }
 
-/// Keys of items, the first few of them.
+/// Formats the keys of the first [`SHOWN`] items.
 #[must_use]
 pub fn keys(items: &[Item]) -> impl Display {
     list(items, "no items")
 }
 
-/// Seconds, with three decimals where they are needed.
+/// Formats milliseconds as seconds, with three decimals if needed.
 #[must_use]
 pub fn millis(millis: u128) -> String {
     if millis.is_multiple_of(1_000) {
@@ -134,30 +134,30 @@ pub fn millis(millis: u128) -> String {
     }
 }
 
-/// A list, the first few of it.
+/// Formats the first [`SHOWN`] elements, or `nothing` if there are none.
 #[must_use]
-pub fn list<T: Display>(words: &[T], nothing: &'static str) -> impl Display {
+pub fn list<T: Display>(elements: &[T], nothing: &'static str) -> impl Display {
     fmt::from_fn(move |f| {
-        if words.is_empty() {
+        if elements.is_empty() {
             return f.write_str(nothing);
         }
-        for (position, word) in words.iter().take(SHOWN).enumerate() {
+        for (position, element) in elements.iter().take(SHOWN).enumerate() {
             let comma = if position == 0 { "" } else { ", " };
-            write!(f, "{comma}{word}")?;
+            write!(f, "{comma}{element}")?;
         }
-        and_more(f, words.len())
+        and_more(f, elements.len())
     })
 }
 
-/// Ends a list of so many, of which not all may be shown.
+/// Appends the total if the list was truncated.
 fn and_more(f: &mut fmt::Formatter<'_>, count: usize) -> fmt::Result {
     if count > SHOWN { write!(f, ", … {count} in all") } else { Ok(()) }
 }
 
-/// How much a state has.
+/// Formats the size of a state.
 pub(crate) fn count(state: &Snapshot) -> impl Display {
     format!("{} leases and {} items", state.leases.len(), state.items.len())
 }
 
-/// How many of a list are shown.
+/// The number of elements after which a list is truncated.
 pub const SHOWN: usize = 6;

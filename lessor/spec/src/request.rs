@@ -1,4 +1,4 @@
-//! What becomes of each request: when it is proposed or answered, and with what.
+//! The life cycle of a request: when it is proposed, and when it gets which response.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use lessor::{
     LogIndex, Request, RequestError, Response, Ticket, TimeToLive, Ttl,
 };
 
-use crate::specification::{Answer, Specification, Stage, Task, Wanted, Wish};
+use crate::specification::{Answer, ExpectedCommand, Specification, Stage, Task, Work};
 use crate::{Clause, Deviation};
 
 impl Task {
     pub(crate) fn request(&self) -> Option<&Request> {
-        match &self.wish {
-            Wish::Request { request, .. } => Some(request),
-            Wish::Revoke(_) => None,
+        match &self.work {
+            Work::Request { request, .. } => Some(request),
+            Work::Revoke(_) => None,
         }
     }
 
     pub(crate) fn ticket(&self) -> Option<Ticket> {
-        match &self.wish {
-            Wish::Request { ticket, .. } => Some(*ticket),
-            Wish::Revoke(_) => None,
+        match &self.work {
+            Work::Request { ticket, .. } => Some(*ticket),
+            Work::Revoke(_) => None,
         }
     }
 
@@ -32,29 +32,29 @@ impl Task {
 }
 
 impl Specification {
-    /// Somebody comes with a request.
-    pub(crate) fn ask(&mut self, mut task: Task) {
-        let request = task.request().expect("somebody asks").clone();
+    /// Handles a client request.
+    pub(crate) fn handle_request(&mut self, mut task: Task) {
+        let request = task.request().expect("the task is a request").clone();
         if self.stopped {
             return self.answer(&task, Err(RequestError::Stopped));
         }
-        match (&request, self.reign) {
+        match (&request, self.leadership) {
             (Request::Promote, Some(_)) if self.core.primary => {
                 let promote = Input::Promote { extend: self.config.extend };
                 self.core.input(self.core.now, &promote);
                 self.unsorted = self.core.leases.len();
-                self.sort_a_piece();
+                self.sort_chunk();
                 return self.answer(&task, Ok(Response::Done));
             }
-            (Request::Promote, _) => self.must.campaigns += 1,
-            (Request::Demote, Some(_)) => self.must.resigns += 1,
+            (Request::Promote, _) => self.required.campaigns += 1,
+            (Request::Demote, Some(_)) => self.required.resigns += 1,
             (Request::Demote, None) => return self.answer(&task, Ok(Response::Done)),
             (_, _) if !self.core.primary => {
                 let leader = self.leader;
                 return self.answer(&task, Err(RequestError::NotPrimary { leader }));
             }
             (_, _) => {
-                if let Some(error) = refusal(&request) {
+                if let Some(error) = validation_error(&request) {
                     return self.answer(&task, Err(RequestError::Refused(error)));
                 }
                 task.stage = self.propose(&task);
@@ -63,24 +63,23 @@ impl Specification {
         self.tasks.push(task);
     }
 
-    /// Proposes what a request wants changed. A read, and a grant of an id that is in use, waits for a
-    /// question instead.
+    /// Proposes a write. A read, or a grant of an ID in use, waits for a ReadIndex instead.
     fn propose(&mut self, task: &Task) -> Stage {
         let Some(wanted) = task.request().and_then(|request| self.change(request)) else {
-            return Stage::Question { after: self.questions.asked };
+            return Stage::ReadIndex { after: self.read_indexes.asked };
         };
-        self.must.proposals.push((task.ticket(), wanted));
+        self.required.proposals.push((task.ticket(), wanted));
         Stage::Entry { sequence: 0 }
     }
 
-    fn change(&self, request: &Request) -> Option<Wanted> {
+    fn change(&self, request: &Request) -> Option<ExpectedCommand> {
         let grant = |id, ttl: Ttl| {
             let free = !self.core.leases.contains_key(&id);
             free.then_some(Command::Grant { id, ttl: ttl.max(self.config.min_ttl) })
         };
         let command = match request.clone() {
             Request::Grant { id: None, ttl } => {
-                return Some(Wanted::Grant(ttl.max(self.config.min_ttl)));
+                return Some(ExpectedCommand::Grant(ttl.max(self.config.min_ttl)));
             }
             Request::Grant { id: Some(id), ttl } => grant(id, ttl),
             Request::GrantOnce { request, ttl } => grant(request.lease(), ttl),
@@ -98,19 +97,19 @@ impl Specification {
             | Request::Promote
             | Request::Demote => None,
         };
-        command.map(Wanted::Exactly)
+        command.map(ExpectedCommand::Exactly)
     }
 
-    /// An entry was applied. Those that were proposed before it in its term and have not come are lost.
+    /// Completes the request of an applied entry. Earlier proposals of its term that are still pending are lost.
     pub(crate) fn settle(&mut self, entry: &Entry, result: Result<(), Error>) {
         let Some(proposal) = &entry.proposal else { return };
-        if self.reign.is_none_or(|reign| reign.term != proposal.term.0) {
+        if self.leadership.is_none_or(|leadership| leadership.term != proposal.term.0) {
             return;
         }
         self.granted
             .extend(self.granting.extract_if(..=proposal.sequence, |_, _| true).map(|(_, id)| id));
-        let come = |task: &mut Task| matches!(task.stage, Stage::Entry { sequence } if sequence <= proposal.sequence);
-        for task in self.tasks.extract_if(.., come).collect::<Vec<_>>() {
+        let is_settled = |task: &mut Task| matches!(task.stage, Stage::Entry { sequence } if sequence <= proposal.sequence);
+        for task in self.tasks.extract_if(.., is_settled).collect::<Vec<_>>() {
             let own = task.stage == Stage::Entry { sequence: proposal.sequence };
             let answer = if own {
                 self.result(&task, &proposal.command, entry.index, result)
@@ -146,11 +145,10 @@ impl Specification {
         Response::Granted { id, ttl, index }
     }
 
-    /// Serves whoever waits for nothing any more; while a command is applied in part, nobody who would see
-    /// that.
+    /// Serves all tasks that are ready, except reads that would observe a partially applied command.
     pub(crate) fn serve(&mut self) {
-        let revokes = |task: &Task| matches!(task.wish, Wish::Revoke(_));
-        // What has expired goes first.
+        let revokes = |task: &Task| matches!(task.work, Work::Revoke(_));
+        // Expired leases go first.
         while let Some(position) = self
             .tasks
             .iter()
@@ -158,8 +156,8 @@ impl Specification {
             .or_else(|| self.tasks.iter().position(|task| self.is_ready(task)))
         {
             let mut task = self.tasks.remove(position);
-            match task.wish.clone() {
-                Wish::Revoke(leases) => {
+            match task.work.clone() {
+                Work::Revoke(leases) => {
                     let (now, mut left) = (self.core.now, false);
                     for id in leases {
                         let is_due = self
@@ -168,35 +166,35 @@ impl Specification {
                             .get(&id)
                             .is_some_and(|row| row.expiry <= now && !row.is_kept())
                             && !self.is_renewed(id);
-                        // The revoke would end the lease that a grant on its way makes.
+                        // The revoke would end the lease that an in-flight grant creates.
                         if is_due && self.granting.values().any(|granted| *granted == id) {
                             left = true;
                         } else if is_due {
-                            self.must
+                            self.required
                                 .proposals
-                                .push((None, Wanted::Exactly(Command::Revoke { id })));
+                                .push((None, ExpectedCommand::Exactly(Command::Revoke { id })));
                         }
                     }
                     if left {
-                        // It shows whether that grant was lost.
+                        // Applying this no-op shows whether that grant was lost.
                         let nothing = Command::Checkpoint { checkpoints: Vec::new() };
-                        self.must.proposals.push((None, Wanted::Exactly(nothing)));
+                        self.required.proposals.push((None, ExpectedCommand::Exactly(nothing)));
                     }
                 }
-                Wish::Request { ticket, request: Request::Renew { id } } => {
+                Work::Request { ticket, request: Request::Renew { id } } => {
                     self.renew(task, ticket, id, position);
                 }
-                Wish::Request { ticket, request: Request::Leases { order, after, limit } } => {
+                Work::Request { ticket, request: Request::Leases { order, after, limit } } => {
                     if task.stage != Stage::Order {
-                        // The order may not be there yet. Its first piece is made at once.
-                        self.unsorted = self.core.leases.len().saturating_sub(self.piece());
+                        // The index may not exist yet. Its first chunk is built immediately.
+                        self.unsorted = self.core.leases.len().saturating_sub(self.chunk_size());
                         task.stage = Stage::Order;
                     }
                     let page = Response::Leases(self.page(order, after.as_ref(), limit));
-                    self.must.pages.insert(ticket, self.decide(&task, Ok(page)));
+                    self.required.pages.insert(ticket, self.decide(&task, Ok(page)));
                     self.tasks.insert(position, task);
                 }
-                Wish::Request { request, .. } => match self.read(&request) {
+                Work::Request { request, .. } => match self.read(&request) {
                     Some(answer) => self.answer(&task, answer),
                     None => {
                         task.stage = self.propose(&task);
@@ -207,30 +205,32 @@ impl Specification {
         }
     }
 
-    /// The order grows only for a page that waits for nothing else.
-    pub(crate) fn sort_a_piece(&mut self) {
+    /// Builds a chunk of the index, but only for a page that waits for nothing else.
+    pub(crate) fn sort_chunk(&mut self) {
         if self.sorts {
-            self.unsorted = self.unsorted.saturating_sub(self.piece());
+            self.unsorted = self.unsorted.saturating_sub(self.chunk_size());
         }
     }
 
     fn is_ready(&self, task: &Task) -> bool {
         let committed = match task.stage {
             Stage::Log { committed } => committed,
-            // Once at each input: it may come or not.
+            // Once per input, since the page may or may not be ready.
             Stage::Order
-                if !task.ticket().is_some_and(|ticket| self.must.pages.contains_key(&ticket)) =>
+                if !task
+                    .ticket()
+                    .is_some_and(|ticket| self.required.pages.contains_key(&ticket)) =>
             {
                 0
             }
             Stage::Order
-            | Stage::Question { .. }
+            | Stage::ReadIndex { .. }
             | Stage::Entry { .. }
             | Stage::Unset
             | Stage::Revoke
             | Stage::Role => return false,
         };
-        if committed <= self.applied && !(self.in_part && shows_items(task)) {
+        if committed <= self.applied && !(self.mid_command && reads_items(task)) {
             return self.core.primary;
         }
         // A renew overtakes entries that are not applied yet, unless one grants or revokes its lease.
@@ -239,12 +239,12 @@ impl Specification {
             let command = entry.proposal.as_ref().map(|proposal| &proposal.command);
             matches!(command, Some(Command::Grant { id: of, .. } | Command::Revoke { id: of }) if of == id)
         };
-        let known = self.coming.back().map_or(self.applied, |entry| entry.index.0);
-        committed <= known && !self.coming.iter().any(decides) && self.core.primary
+        let known = self.unapplied.back().map_or(self.applied, |entry| entry.index.0);
+        committed <= known && !self.unapplied.iter().any(decides) && self.core.primary
     }
 
     fn renew(&mut self, mut task: Task, ticket: Ticket, id: LeaseId, position: usize) {
-        // From now on the lessor keeps the lease.
+        // From here on the core keeps the lease alive.
         self.kept.remove(&id);
         let asked = lessor::Instant::from_nanos(task.asked);
         let expected = self.core.input(self.core.now, &Input::RenewAsked { asked, ticket, id });
@@ -252,13 +252,13 @@ impl Specification {
         let waits = !expected.answers.contains_key(&ticket);
         if waits && !self.core.leases[&id].is_kept() {
             task.stage = Stage::Revoke;
-            self.must.waits.insert(ticket);
+            self.required.waits.insert(ticket);
         }
         self.tasks.insert(position, task);
-        self.follow(expected);
+        self.record_effects(expected);
     }
 
-    /// What a read is answered; nothing if it is a grant of a lease that has ended meanwhile.
+    /// The response to a read, or `None` for a grant whose lease has ended meanwhile.
     fn read(&self, request: &Request) -> Option<Answer> {
         let core = &self.core;
         let remaining =
@@ -326,39 +326,39 @@ impl Specification {
         page
     }
 
-    /// The member asks whether it leads.
-    pub(crate) fn question(&mut self, number: u64) -> Result<(), Deviation> {
-        if number <= self.questions.asked {
+    /// Checks a ReadIndex that the member sends.
+    pub(crate) fn on_read_index(&mut self, number: u64) -> Result<(), Deviation> {
+        if number <= self.read_indexes.asked {
             return Ok(());
         }
-        if !self.needs_question() {
-            let came = format!("question {number}");
-            return Err(Deviation::new(Clause::Question, "none", came));
+        if !self.needs_read_index() {
+            let actual = format!("question {number}");
+            return Err(Deviation::new(Clause::Question, "none", actual));
         }
-        self.questions.asked = number;
-        self.said.questions += 1;
-        self.questions.lost = false;
+        self.read_indexes.asked = number;
+        self.queued.read_indexes += 1;
+        self.read_indexes.lost = false;
         Ok(())
     }
 
-    pub(crate) fn judge_question(&self) -> Result<(), Deviation> {
-        if self.needs_question() {
+    pub(crate) fn check_read_index(&self) -> Result<(), Deviation> {
+        if self.needs_read_index() {
             return Err(Deviation::new(Clause::Question, "one, for somebody waits for it", "none"));
         }
         Ok(())
     }
 
-    /// Whether somebody waits for a question to be asked, and none is on its way.
-    fn needs_question(&self) -> bool {
-        let questions = self.questions;
-        let open = questions.asked > questions.answered && !questions.lost;
-        let waits = |task: &Task| matches!(task.stage, Stage::Question { .. });
+    /// Whether a task needs a ReadIndex and none is in flight.
+    fn needs_read_index(&self) -> bool {
+        let read_indexes = self.read_indexes;
+        let open = read_indexes.asked > read_indexes.answered && !read_indexes.lost;
+        let waits = |task: &Task| matches!(task.stage, Stage::ReadIndex { .. });
         !open && self.tasks.iter().any(waits)
     }
 }
 
-/// Whether it waits until a command of many items is applied as a whole.
-fn shows_items(task: &Task) -> bool {
+/// Whether the task must wait until a chunked command is fully applied.
+fn reads_items(task: &Task) -> bool {
     matches!(
         task.request(),
         Some(
@@ -371,8 +371,8 @@ fn shows_items(task: &Task) -> bool {
     )
 }
 
-/// What no log has to be asked for to refuse.
-fn refusal(request: &Request) -> Option<Error> {
+/// Rejects a request that is invalid in any state.
+fn validation_error(request: &Request) -> Option<Error> {
     match request {
         Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. } => {
             (ttl.as_millis() > 9_000_000_000_000).then_some(Error::TtlTooLarge)
@@ -395,7 +395,7 @@ fn refusal(request: &Request) -> Option<Error> {
     }
 }
 
-impl fmt::Display for Wanted {
+impl fmt::Display for ExpectedCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exactly(command) => command.fmt(f),

@@ -1,4 +1,4 @@
-//! Compares what a member decides, holds and says with what it must.
+//! Checks a member's outputs, state and timer against the specification.
 
 use std::ops::Bound;
 
@@ -7,27 +7,27 @@ use lessor::{
     Response, Ticket, Ttl,
 };
 
-use crate::specification::{Decided, Said, Specification, Stage, Task, Wanted};
+use crate::display::{self, count};
+use crate::specification::{Decided, ExpectedCommand, Queued, Specification, Stage, Task};
 use crate::store::difference;
-use crate::words::{self, count};
 use crate::{Clause, Deviation};
 
 impl Specification {
-    /// The member has handled the input, and its host has taken no output since.
+    /// Checks the member after it has handled an input, and before its host polls any output.
     ///
     /// # Errors
     ///
-    /// What it should have decided, or should not.
+    /// The first deviation from the specification.
     pub fn handled(&mut self, member: &Member) -> Result<(), Deviation> {
         self.seen(member, member.outputs(), member.poll_timeout())
     }
 
-    /// The same of a member that shows other outputs and another timer than it has: what a test does that
-    /// plants a bug.
+    /// Like [`handled`](Self::handled), with the given outputs and timer in place of the member's own, so that a test
+    /// can inject a bug.
     ///
     /// # Errors
     ///
-    /// What it should have decided, or should not.
+    /// The first deviation from the specification.
     pub fn seen<'a>(
         &mut self,
         member: &Member,
@@ -35,9 +35,9 @@ impl Specification {
         timer: Option<Instant>,
     ) -> Result<(), Deviation> {
         self.apply(member)?;
-        if let Some(reign) = self.reign
+        if let Some(leadership) = self.leadership
             && !self.core.primary
-            && reign.barrier <= self.applied
+            && leadership.barrier <= self.applied
         {
             let promote = Input::Promote { extend: self.config.extend };
             self.core.input(self.core.now, &promote);
@@ -46,56 +46,60 @@ impl Specification {
                 self.answer(&task, Ok(Response::Done));
             }
         }
-        let was_in_part = std::mem::replace(&mut self.in_part, member.lessor().is_applying());
-        if self.in_part && !was_in_part {
-            // Before that command begins, what came before it is served, and nothing overtakes it.
-            let coming = std::mem::take(&mut self.coming);
-            self.in_part = false;
+        let was_mid_command =
+            std::mem::replace(&mut self.mid_command, member.lessor().is_applying());
+        if self.mid_command && !was_mid_command {
+            // Requests that were ready before this command began are served first, and overtake no entry.
+            let unapplied = std::mem::take(&mut self.unapplied);
+            self.mid_command = false;
             self.serve();
-            (self.in_part, self.coming) = (true, coming);
+            (self.mid_command, self.unapplied) = (true, unapplied);
         }
         self.serve();
         self.compare(outputs)?;
-        self.judge_state(member)?;
-        self.judge_timer(timer)
+        self.check_state(member)?;
+        self.check_timer(timer)
     }
 
-    /// Applies what the member has applied.
+    /// Applies the entries that the member has applied.
     fn apply(&mut self, member: &Member) -> Result<(), Deviation> {
         let LogIndex(applied) = member.applied();
         let count = applied.saturating_sub(self.applied);
-        let most = if self.must.applies { self.config.piece.get().into() } else { 0 };
-        let deviates = |expected: String, came| {
-            Err(Deviation::new(Clause::Pieces, expected, format!("{count} applied {came}")))
+        let most = if self.required.applies { self.config.piece.get().into() } else { 0 };
+        let deviates = |expected: String, actual| {
+            Err(Deviation::new(Clause::Pieces, expected, format!("{count} applied {actual}")))
         };
         if applied < self.applied || count > most {
             return deviates(format!("at most {most} entries"), "at once");
         }
-        if count > self.coming.len() as u64 {
-            return deviates(format!("{} entries", self.coming.len()), "that were not handed in");
+        if count > self.unapplied.len() as u64 {
+            return deviates(
+                format!("{} entries", self.unapplied.len()),
+                "that were not handed in",
+            );
         }
-        let all = count == self.coming.len() as u64;
+        let all = count == self.unapplied.len() as u64;
         if member.is_applying() == all {
             return deviates("more to do until there is none".to_owned(), "and something else");
         }
-        if self.must.applies && count == 0 && !all && !member.lessor().is_applying() {
+        if self.required.applies && count == 0 && !all && !member.lessor().is_applying() {
             return deviates("at least one".to_owned(), "and none in part");
         }
-        if self.must.applies {
-            self.pieces = if self.in_part { self.pieces + 1 } else { 1 };
+        if self.required.applies {
+            self.chunks = if self.mid_command { self.chunks + 1 } else { 1 };
         }
-        let (piece, mut at_once) = (self.piece(), 0);
+        let (chunk, mut at_once) = (self.chunk_size(), 0);
         for _ in 0..count {
-            let entry = self.coming.pop_front().expect("counted");
+            let entry = self.unapplied.pop_front().expect("counted");
             self.store.applied(&entry, &self.core);
             self.applied = entry.index.0;
-            let size = self.core.size_of(&entry, piece);
-            let pieces = std::mem::replace(&mut self.pieces, 1);
+            let size = self.core.size_of(&entry, chunk);
+            let chunks = std::mem::replace(&mut self.chunks, 1);
             let before = self.core.leases.len();
             if let Some(Proposal { term, sequence, command: Command::Checkpoint { checkpoints } }) =
                 &entry.proposal
                 && *term == entry.term
-                && self.reign.is_some_and(|reign| reign.term == term.0)
+                && self.leadership.is_some_and(|leadership| leadership.term == term.0)
                 && *sequence >= self.last_internal
             {
                 self.core.clear_in_flight(checkpoints);
@@ -104,18 +108,18 @@ impl Specification {
             self.unsorted += self.core.leases.len().saturating_sub(before);
             let Some(expected) = expected else { continue };
             let result = expected.result;
-            let too_many = |came| {
-                let expected = format!("{piece} items at a time");
-                Err(Deviation::new(Clause::Pieces, expected, came))
+            let too_many = |actual| {
+                let expected = format!("{chunk} items at a time");
+                Err(Deviation::new(Clause::Pieces, expected, actual))
             };
-            if result.is_ok() && size > pieces * piece {
-                return too_many(format!("{size} in {pieces} pieces"));
+            if result.is_ok() && size > chunks * chunk {
+                return too_many(format!("{size} in {chunks} pieces"));
             }
             at_once += if result.is_ok() { size.max(1) } else { 1 };
-            if count > 1 && at_once > piece {
+            if count > 1 && at_once > chunk {
                 return too_many(format!("{at_once} of several entries at once"));
             }
-            self.follow(expected);
+            self.record_effects(expected);
             self.settle(&entry, result);
         }
         if count > 0 {
@@ -124,9 +128,9 @@ impl Specification {
         Ok(())
     }
 
-    /// Compares what the member has decided with what it must have.
+    /// Compares the member's queued outputs with the expected ones.
     fn compare<'a>(&mut self, outputs: impl Iterator<Item = &'a Output>) -> Result<(), Deviation> {
-        let mut must = std::mem::take(&mut self.must);
+        let mut required = std::mem::take(&mut self.required);
         let mut proposals = Vec::new();
         let (mut expired, mut campaigns, mut resigns) = (Vec::new(), 0, 0);
         let mut last_commit = None;
@@ -138,41 +142,41 @@ impl Specification {
                         && *answer == Err(RequestError::Unknown)
                     {
                         known.answer = answer.clone();
-                        (known.speaks_of, known.or_of) = (0, 0);
+                        (known.depends_on, known.may_depend_on) = (0, 0);
                     }
                     let known = self.decided.get(ticket);
                     if known.is_some_and(|known| known.answer == *answer) {
                         continue;
                     }
-                    let came = || words::answer(answer);
-                    let page = must.pages.remove(ticket);
+                    let actual = || display::answer(answer);
+                    let page = required.pages.remove(ticket);
                     if page.is_some() {
                         self.tasks.retain(|task| task.ticket() != Some(*ticket));
                     }
-                    let Some(decided) = must.answers.remove(ticket).or(page) else {
+                    let Some(decided) = required.answers.remove(ticket).or(page) else {
                         return Err(match known {
-                            Some(known) => known.differs(Clause::Answer, *ticket, &came()),
-                            None => self.is_not_due(*ticket, &came()),
+                            Some(known) => known.mismatch(Clause::Answer, *ticket, &actual()),
+                            None => self.unexpected_response(*ticket, &actual()),
                         });
                     };
                     if decided.answer != *answer {
-                        return Err(decided.differs(Clause::Answer, *ticket, &came()));
+                        return Err(decided.mismatch(Clause::Answer, *ticket, &actual()));
                     }
                     self.decided.insert(*ticket, decided);
                 }
                 Output::Propose(proposal) => {
                     let number = (proposal.term.0, proposal.sequence);
-                    if number > self.said.proposal {
-                        self.said.proposal = number;
-                        self.said.proposals.push_back(proposal.clone());
+                    if number > self.queued.proposal {
+                        self.queued.proposal = number;
+                        self.queued.proposals.push_back(proposal.clone());
                         proposals.push(proposal.clone());
                     }
                 }
-                Output::Confirm(confirmation) => self.question(confirmation.0)?,
+                Output::Confirm(confirmation) => self.on_read_index(confirmation.0)?,
                 Output::Waits(ticket) => {
-                    if self.said.waits.insert(*ticket) && !must.waits.remove(ticket) {
-                        let came = format!("that request {} waits", ticket.0);
-                        return Err(Deviation::new(Clause::Waits, "nothing of the kind", came));
+                    if self.queued.waits.insert(*ticket) && !required.waits.remove(ticket) {
+                        let actual = format!("that request {} waits", ticket.0);
+                        return Err(Deviation::new(Clause::Waits, "nothing of the kind", actual));
                     }
                 }
                 Output::Expired(batch) => expired.push(batch),
@@ -182,51 +186,59 @@ impl Specification {
             }
         }
         if self.unsorted == 0 {
-            must.answers.append(&mut must.pages);
+            required.answers.append(&mut required.pages);
         }
-        self.sorts = !must.pages.is_empty();
-        if let Some((ticket, decided)) = must.answers.pop_first() {
-            return Err(decided.differs(Clause::Answer, ticket, "none"));
+        self.sorts = !required.pages.is_empty();
+        if let Some((ticket, decided)) = required.answers.pop_first() {
+            return Err(decided.mismatch(Clause::Answer, ticket, "none"));
         }
-        if let Some(ticket) = must.waits.pop_first() {
+        if let Some(ticket) = required.waits.pop_first() {
             let expected = format!("that request {} waits", ticket.0);
             return Err(Deviation::new(Clause::Waits, expected, "nothing of the kind"));
         }
-        self.judge_question()?;
+        self.check_read_index()?;
         let leases = |batches: &[&lessor::ExpiredBatch]| {
             batches.iter().flat_map(|batch| &batch.leases).copied().collect::<Vec<_>>()
         };
-        let gone = leases(&expired[self.said.expired.min(expired.len())..]);
-        self.said.expired = expired.len();
-        if gone != must.expired {
-            let words = |ids: &[LeaseId]| words::ids_in_words(ids).to_string();
-            return Err(Deviation::new(Clause::Expired, words(&must.expired), words(&gone)));
+        let gone = leases(&expired[self.queued.expired.min(expired.len())..]);
+        self.queued.expired = expired.len();
+        if gone != required.expired {
+            let describe = |ids: &[LeaseId]| display::ids_in_words(ids).to_string();
+            return Err(Deviation::new(
+                Clause::Expired,
+                describe(&required.expired),
+                describe(&gone),
+            ));
         }
         let roles = (
-            campaigns - self.said.campaigns.min(campaigns),
-            resigns - self.said.resigns.min(resigns),
+            campaigns - self.queued.campaigns.min(campaigns),
+            resigns - self.queued.resigns.min(resigns),
         );
-        (self.said.campaigns, self.said.resigns) = (campaigns, resigns);
-        if roles != (must.campaigns, must.resigns) {
-            let words =
+        (self.queued.campaigns, self.queued.resigns) = (campaigns, resigns);
+        if roles != (required.campaigns, required.resigns) {
+            let describe =
                 |(campaigns, resigns)| format!("{campaigns} campaigns and {resigns} resignations");
-            let expected = words((must.campaigns, must.resigns));
-            return Err(Deviation::new(Clause::Role, expected, words(roles)));
+            let expected = describe((required.campaigns, required.resigns));
+            return Err(Deviation::new(Clause::Role, expected, describe(roles)));
         }
-        if self.store.owes(self.applied) && last_commit != Some(self.applied) {
-            let came = last_commit.map_or("none".to_owned(), |last| format!("one up to #{last}"));
+        if self.store.is_commit_due(self.applied) && last_commit != Some(self.applied) {
+            let actual = last_commit.map_or("none".to_owned(), |last| format!("one up to #{last}"));
             let expected = format!("one up to #{}", self.applied);
-            return Err(Deviation::new(Clause::Commit, expected, came));
+            return Err(Deviation::new(Clause::Commit, expected, actual));
         }
-        self.judge_proposals(must.proposals, (must.checkpoints, must.batches), proposals)
+        self.check_proposals(
+            required.proposals,
+            (required.checkpoints, required.batches),
+            proposals,
+        )
     }
 
-    /// An answer comes that nothing has decided.
-    fn is_not_due(&self, ticket: Ticket, came: &str) -> Deviation {
+    /// Reports a response that is not due.
+    fn unexpected_response(&self, ticket: Ticket, actual: &str) -> Deviation {
         let task = self.tasks.iter().find(|task| task.ticket() == Some(ticket));
         let expected = match task.map(|task| task.stage) {
             None => "no other answer".to_owned(),
-            Some(Stage::Question { .. }) => "none before a majority says that it leads".to_owned(),
+            Some(Stage::ReadIndex { .. }) => "none before a majority says that it leads".to_owned(),
             Some(Stage::Log { committed }) => format!("none before #{committed} is applied"),
             Some(Stage::Order) => "none before a command is applied as a whole".to_owned(),
             Some(Stage::Entry { .. }) => "none before its entry is applied".to_owned(),
@@ -236,12 +248,12 @@ impl Specification {
             Some(Stage::Revoke) => "none before its lease is revoked".to_owned(),
             Some(Stage::Role) => "none before the member has another role".to_owned(),
         };
-        of_request(Clause::Answer, ticket, task.and_then(Task::request), &expected, came)
+        request_deviation(Clause::Answer, ticket, task.and_then(Task::request), &expected, actual)
     }
 
-    fn judge_proposals(
+    fn check_proposals(
         &mut self,
-        wanted: Vec<(Option<Ticket>, Wanted)>,
+        wanted: Vec<(Option<Ticket>, ExpectedCommand)>,
         (mut checkpoints, most): (Vec<(LeaseId, Option<Ttl>)>, usize),
         proposals: Vec<Proposal>,
     ) -> Result<(), Deviation> {
@@ -251,14 +263,13 @@ impl Specification {
             let deviates = |clause, expected| {
                 Err(Deviation::new(clause, expected, format!("{command} in term {term}")))
             };
-            if self.reign.is_none_or(|reign| reign.term != term.0) {
+            if self.leadership.is_none_or(|leadership| leadership.term != term.0) {
                 return deviates(Clause::Proposal, "none in a term that it does not lead".into());
             }
             if let Command::Grant { id, .. } = command {
                 self.granting.insert(sequence, id);
             }
-            let is_wanted =
-                matches!(wanted.peek(), Some((_, Wanted::Exactly(next))) if *next == command);
+            let is_wanted = matches!(wanted.peek(), Some((_, ExpectedCommand::Exactly(next))) if *next == command);
             let may_be_empty =
                 || !is_wanted && checkpoints.iter().any(|(id, _)| self.is_regranted(*id));
             if let Command::Checkpoint { checkpoints } = &command
@@ -276,8 +287,8 @@ impl Specification {
                 return deviates(Clause::Proposal, "nothing".into());
             };
             match (&right, &command) {
-                (Wanted::Exactly(right), _) if *right == command => {}
-                (Wanted::Grant(right), Command::Grant { id, ttl }) if right == ttl => {
+                (ExpectedCommand::Exactly(right), _) if *right == command => {}
+                (ExpectedCommand::Grant(right), Command::Grant { id, ttl }) if right == ttl => {
                     let new = id.get() > 0 && !self.core.leases.contains_key(id);
                     if !self.picked.insert(*id) || !new {
                         return deviates(Clause::NewId, "a new positive id".into());
@@ -301,17 +312,22 @@ impl Specification {
         checkpoints.sort_unstable();
         proposed.sort_unstable();
         if checkpoints != proposed {
-            let words = |list: &[(LeaseId, Option<Ttl>)]| {
+            let describe = |list: &[(LeaseId, Option<Ttl>)]| {
                 let list = list
                     .iter()
                     .map(|(id, remaining)| lessor::Checkpoint { id: *id, remaining: *remaining });
                 Command::Checkpoint { checkpoints: list.collect() }.to_string()
             };
-            return Err(Deviation::new(Clause::Checkpoint, words(&checkpoints), words(&proposed)));
+            return Err(Deviation::new(
+                Clause::Checkpoint,
+                describe(&checkpoints),
+                describe(&proposed),
+            ));
         }
         if commands > most {
-            let (expected, came) = (format!("them in {most} proposals"), format!("in {commands}"));
-            return Err(Deviation::new(Clause::Checkpoint, expected, came));
+            let (expected, actual) =
+                (format!("them in {most} proposals"), format!("in {commands}"));
+            return Err(Deviation::new(Clause::Checkpoint, expected, actual));
         }
         Ok(())
     }
@@ -321,11 +337,11 @@ impl Specification {
         self.granting.values().chain(&self.granted).any(|granted| *granted == id)
     }
 
-    fn judge_state(&mut self, member: &Member) -> Result<(), Deviation> {
+    fn check_state(&mut self, member: &Member) -> Result<(), Deviation> {
         let primary = |primary| if primary { "a primary" } else { "no primary" };
         if member.is_primary() != self.core.primary {
-            let (expected, came) = (primary(self.core.primary), primary(member.is_primary()));
-            return Err(Deviation::new(Clause::Role, expected, came));
+            let (expected, actual) = (primary(self.core.primary), primary(member.is_primary()));
+            return Err(Deviation::new(Clause::Role, expected, actual));
         }
         let lessor = member.lessor();
         if lessor.is_applying() {
@@ -334,8 +350,8 @@ impl Specification {
         if lessor.digest().as_u64() != self.digest {
             let state = self.core.snapshot();
             let found = lessor.snapshot();
-            let came = format!("{}, {}", count(&found), difference(&state, &found));
-            return Err(Deviation::new(Clause::State, count(&state), came));
+            let actual = format!("{}, {}", count(&found), difference(&state, &found));
+            return Err(Deviation::new(Clause::State, count(&state), actual));
         }
         let behind = self.looked_at.map_or(Bound::Unbounded, Bound::Excluded);
         self.looked_at = None;
@@ -344,19 +360,19 @@ impl Specification {
             let expiry = self.core.primary.then_some(row.expiry);
             let found = lessor.lookup(*id).and_then(|lease| lease.expiry).map(Instant::as_nanos);
             if expiry != found {
-                let words = |at: Option<u64>| {
+                let describe = |at: Option<u64>| {
                     at.map_or("never".into(), |at| format!("at {}", Instant::from_nanos(at)))
                 };
-                let expected = format!("lease {id} to expire {}", words(expiry));
+                let expected = format!("lease {id} to expire {}", describe(expiry));
                 return Err(
-                    Deviation::new(Clause::Deadline, expected, words(found)).about(Some(*id))
+                    Deviation::new(Clause::Deadline, expected, describe(found)).about(Some(*id))
                 );
             }
         }
         Ok(())
     }
 
-    /// The first moment at which something is due.
+    /// The earliest deadline.
     fn next(&self) -> Option<u64> {
         if self.stopped {
             return None;
@@ -364,7 +380,7 @@ impl Specification {
         let tasks = self.tasks.iter().filter(|task| task.stage != Stage::Revoke);
         let tasks = tasks.map(|task| task.until);
         let decided =
-            self.decided.values().filter(|decided| decided.speaks_of > self.store.durable);
+            self.decided.values().filter(|decided| decided.depends_on > self.store.durable);
         let held = self.held.filter(|held| !held.over && self.core.primary).map(|held| held.until);
         let sorts = self.sorts.then_some(self.core.now);
         let next = tasks
@@ -375,73 +391,73 @@ impl Specification {
         next.min().filter(|at| *at < u64::MAX)
     }
 
-    fn judge_timer(&mut self, timer: Option<Instant>) -> Result<(), Deviation> {
+    fn check_timer(&mut self, timer: Option<Instant>) -> Result<(), Deviation> {
         let timer = timer.map(Instant::as_nanos);
-        let words = |at: Option<u64>| {
+        let describe = |at: Option<u64>| {
             at.map_or("no timer".into(), |at| format!("a timer at {}", Instant::from_nanos(at)))
         };
         let next = self.next();
         if next.is_some_and(|next| timer.is_none_or(|at| at > next.max(self.core.now))) {
-            return Err(Deviation::new(Clause::Timer, words(next), words(timer)));
+            return Err(Deviation::new(Clause::Timer, describe(next), describe(timer)));
         }
-        // At once it comes again only to put leases in order, or to give up an order, piece by piece.
+        // The timer may fire again immediately only to build or tear down an index in chunks.
         let at_once = self.timer_came && timer.is_some_and(|at| at <= self.core.now);
         self.at_once = if at_once { self.at_once + 1 } else { 0 };
         // Two passes can follow each other without other input: a build, then the teardown of an unused index.
-        let pieces = self.core.leases.len().div_ceil(self.piece());
-        if self.at_once > 2 * pieces.saturating_sub(1) {
-            return Err(Deviation::new(Clause::Timer, "a later one", words(timer)));
+        let chunks = self.core.leases.len().div_ceil(self.chunk_size());
+        if self.at_once > 2 * chunks.saturating_sub(1) {
+            return Err(Deviation::new(Clause::Timer, "a later one", describe(timer)));
         }
         Ok(())
     }
 
-    /// The host is about to do this.
+    /// Checks an output that the host is about to execute.
     ///
     /// # Errors
     ///
-    /// What is wrong about it now.
+    /// The output is wrong, premature or out of order.
     pub fn output(&mut self, output: &Output) -> Result<(), Deviation> {
         match output {
             Output::Answer { ticket, answer } => {
-                let came = words::answer(answer);
+                let actual = display::answer(answer);
                 let Some(decided) = self.decided.remove(ticket) else {
-                    return Err(self.is_not_due(*ticket, &came));
+                    return Err(self.unexpected_response(*ticket, &actual));
                 };
                 if decided.answer != *answer {
-                    return Err(decided.differs(Clause::Answer, *ticket, &came));
+                    return Err(decided.mismatch(Clause::Answer, *ticket, &actual));
                 }
-                if decided.speaks_of > self.store.durable {
-                    let came = format!("it before #{} is durable", decided.speaks_of);
-                    return Err(decided.differs(Clause::Durable, *ticket, &came));
+                if decided.depends_on > self.store.durable {
+                    let actual = format!("it before #{} is durable", decided.depends_on);
+                    return Err(decided.mismatch(Clause::Durable, *ticket, &actual));
                 }
             }
             Output::Commit(transaction) => return self.store.commit(transaction),
-            Output::Waits(ticket) => drop(self.said.waits.remove(ticket)),
-            Output::Expired(_) => self.said.expired -= 1,
-            Output::Campaign => self.said.campaigns -= 1,
-            Output::Resign => self.said.resigns -= 1,
+            Output::Waits(ticket) => drop(self.queued.waits.remove(ticket)),
+            Output::Expired(_) => self.queued.expired -= 1,
+            Output::Campaign => self.queued.campaigns -= 1,
+            Output::Resign => self.queued.resigns -= 1,
             Output::Propose(proposal) => {
-                let decided = self.said.proposals.pop_front();
+                let decided = self.queued.proposals.pop_front();
                 if decided.as_ref() != Some(proposal) {
                     let expected = decided.map_or("none".into(), |one| one.command.to_string());
                     return Err(Deviation::new(Clause::Proposal, expected, &proposal.command));
                 }
             }
-            Output::Confirm(_) => self.said.questions -= 1,
+            Output::Confirm(_) => self.queued.read_indexes -= 1,
         }
         Ok(())
     }
 
-    /// The host has done all that there was to do.
+    /// Checks that nothing is outstanding once the host has executed all outputs.
     ///
     /// # Errors
     ///
-    /// What was held back for nothing.
+    /// An output was withheld without reason.
     pub fn settled(&self) -> Result<(), Deviation> {
-        if let Some(proposal) = self.said.proposals.front() {
+        if let Some(proposal) = self.queued.proposals.front() {
             return Err(Deviation::new(Clause::Proposal, &proposal.command, "nothing"));
         }
-        let Said { waits, expired, campaigns, resigns, questions, .. } = &self.said;
+        let Queued { waits, expired, campaigns, resigns, read_indexes, .. } = &self.queued;
         if let Some(ticket) = waits.first() {
             let expected = format!("that request {} waits", ticket.0);
             return Err(Deviation::new(Clause::Waits, expected, "nothing"));
@@ -453,38 +469,39 @@ impl Specification {
             let expected = format!("{campaigns} campaigns and {resigns} resignations");
             return Err(Deviation::new(Clause::Role, expected, "none"));
         }
-        if *questions > 0 {
-            let expected = format!("question {}", self.questions.asked);
+        if *read_indexes > 0 {
+            let expected = format!("question {}", self.read_indexes.asked);
             return Err(Deviation::new(Clause::Question, expected, "none"));
         }
-        let held = self.decided.iter().find(|(_, decided)| decided.or_of <= self.store.durable);
+        let held =
+            self.decided.iter().find(|(_, decided)| decided.may_depend_on <= self.store.durable);
         match held {
-            Some((ticket, decided)) => Err(decided.differs(Clause::Durable, *ticket, "nothing")),
+            Some((ticket, decided)) => Err(decided.mismatch(Clause::Durable, *ticket, "nothing")),
             None => Ok(()),
         }
     }
 }
 
 impl Decided {
-    /// This answer is due, and something else comes.
-    fn differs(&self, clause: Clause, ticket: Ticket, came: &str) -> Deviation {
-        let expected = words::answer(&self.answer);
-        of_request(clause, ticket, Some(&self.request), &expected, came)
+    /// Reports that `actual` was observed in place of this response.
+    fn mismatch(&self, clause: Clause, ticket: Ticket, actual: &str) -> Deviation {
+        let expected = display::answer(&self.answer);
+        request_deviation(clause, ticket, Some(&self.request), &expected, actual)
     }
 }
 
-/// What a request got is not what it must get.
-fn of_request(
+/// Reports a wrong response to a request.
+fn request_deviation(
     clause: Clause,
     ticket: Ticket,
     request: Option<&Request>,
     expected: &str,
-    came: &str,
+    actual: &str,
 ) -> Deviation {
     let of = request.map_or(String::new(), |request| format!(" ({request})"));
     let expected = format!("for request {}{of}: {expected}", ticket.0);
-    Deviation::new(clause, expected, came).about(request.and_then(Request::lease))
+    Deviation::new(clause, expected, actual).about(request.and_then(Request::lease))
 }
 
-/// So many deadlines are compared after each input; with more leases, the next ones after the next input.
+/// The number of deadlines compared per input. With more leases, the next input continues from there.
 const DEADLINES: usize = 32;
