@@ -1,4 +1,4 @@
-//! An engine whose task is aborted in the middle of a commit, and who opens the store next.
+//! Aborting an engine's task during a commit, and reopening its store.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -8,8 +8,7 @@ use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::{Driver, DriverError, LocalLog, TokioRuntime};
 use lessor::{Config, LeaseId};
 
-/// The commit goes on in its thread, and so the store stays taken. Nobody gets it before that is over,
-/// and whoever gets it then finds the commit whole.
+/// The commit continues on its thread, so the store stays locked until it ends. The next opener sees the whole commit.
 #[tokio::test]
 async fn abort_holds_lock_until_commit_ends() {
     let folder = tempfile::tempdir().unwrap();
@@ -54,7 +53,7 @@ async fn is_locked(path: &Path) -> bool {
     matches!(opened, Err(DriverError::Backend(BackendError::Locked { .. })))
 }
 
-/// Tells when the store is closed: a store drops its deleter last.
+/// Signals that the store is closed: a store drops its deleter last.
 struct Closing(tokio::sync::mpsc::UnboundedSender<()>);
 
 impl Drop for Closing {

@@ -1,5 +1,5 @@
-//! What the core allocates: nothing in a renew and a demotion, and nothing for a lease in a promotion; how much
-//! memory a lease takes; and that an engine keeps nothing of what is over.
+//! Allocation budgets: none for a renew or a demotion, none per lease for a promotion, and a fixed size per lease. An
+//! engine retains nothing of completed work.
 
 use std::future::{Future, pending, ready};
 use std::mem;
@@ -35,17 +35,16 @@ fn renew_and_role_change_allocations() {
         assert_eq!(allocations(|| lessor.demote(NOW)), 0, "of {leases} leases");
         promoted.push(allocations(|| lessor.promote(NOW, Duration::ZERO)));
     }
-    // An array that doubles does so once more for each time that there are twice as many leases.
+    // A growing array reallocates once more each time the number of leases doubles.
     assert!(promoted[1] <= promoted[0] + 12 && promoted[1] < 40, "{promoted:?}");
 }
 
-/// The bytes that are asked of the allocator for each of many leases, with so many items of 10 or 11 bytes. Should they
-/// be fewer, lower the figures.
+/// The bytes allocated per lease, for a given number of items of 10 or 11 bytes. Lower the figures when they improve.
 #[test]
 fn memory_per_lease() {
     let before = [(0, 85), (1, 146), (10, 535), (100, 6_611)];
     let now = before.map(|(items, _)| (items, bytes_of_a_lease(items)));
-    // Eight more for each lease are noticed, and for each item.
+    // Tight enough to detect eight more bytes per lease or per item.
     let is_as_before = |(now, before): (i64, i64)| 100 * (now - before).abs() <= 3 * before;
     let mut both = now.iter().zip(before).map(|(now, before)| (now.1, before.1));
     assert!(both.all(is_as_before), "items and bytes: {now:?}, where they were {before:?}");
@@ -74,7 +73,7 @@ fn allocations(work: impl FnOnce()) -> u64 {
 
 const NOW: Instant = Instant::from_secs(1);
 
-/// Most members answer none of the requests in the log.
+/// Followers apply host commands, but no caller collects the replies.
 #[test]
 fn follower_retains_no_host_replies() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -98,7 +97,7 @@ fn follower_retains_no_host_replies() {
 const LAST: LogIndex = LogIndex(1_000);
 const REPLY: usize = 10_000;
 
-/// A log that hands out commands of the host, one at a time.
+/// A log that delivers host commands one at a time.
 struct CommandsOfOthers {
     next: LogIndex,
     done: Option<oneshot::Sender<()>>,
@@ -135,7 +134,7 @@ impl Log for CommandsOfOthers {
     }
 }
 
-/// A store whose host has a long reply to each command.
+/// A store that returns a long reply to each host command.
 struct Replying {
     store: MemoryBackend,
     replies: Vec<(LogIndex, Vec<u8>)>,
@@ -160,7 +159,7 @@ impl Backend for Replying {
     }
 }
 
-/// A runtime whose clock stands still, and on which everything is done at once.
+/// A runtime with a frozen clock that runs blocking work inline.
 struct OneThread;
 
 impl Runtime for OneThread {

@@ -1,4 +1,4 @@
-//! Commands of many items that are applied in pieces, while others are served.
+//! Large commands are applied in chunks, and other requests are served in between.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use lessor::{
     Output, Proposal, Request, RequestError, Response, Role, StateAt, Term, Ticket, Ttl, Write,
 };
 
-/// Whatever the pieces, what is written and the digest are those of one call; and the rules hold between.
+/// The writes and the digest equal those of a single call, and the invariants hold between chunks.
 #[test]
 fn chunked_apply_matches_atomic_apply() {
     let commands = [
@@ -43,7 +43,7 @@ fn chunked_apply_matches_atomic_apply() {
     assert_eq!(in_pieces.resume_apply(NOW), Ok(true), "there is nothing to do");
 }
 
-/// A lease is renewed, and another one expires, between the pieces of a revoke; and the role changes.
+/// Between the chunks of a revoke, one lease is renewed, another expires, and the role changes.
 #[test]
 fn requests_are_served_between_chunks() {
     let mut lessor = lessor();
@@ -94,7 +94,7 @@ fn rejection_and_recovery_clear_partial_apply() {
     assert_eq!(lessor.snapshot(), before);
 }
 
-/// Somebody else holds what comes last, so a part of the items is looked at and none is attached.
+/// Another lease holds the last item, so the conflict appears only in a later chunk. Nothing is attached.
 #[test]
 fn chunked_claim_is_atomic() {
     let mut lessor = lessor();
@@ -113,8 +113,7 @@ fn chunked_claim_is_atomic() {
     lessor.check();
 }
 
-/// A renew waits for nothing that bears not on its lease; it waited for the whole command, a second and a
-/// half for a million items. One whose lease is revoked behind it waits and is told so.
+/// A renew does not wait for a command on another lease. If a queued entry revokes its lease, it waits and fails.
 #[test]
 fn renew_during_partial_apply() {
     let mut member = leader();
@@ -149,8 +148,7 @@ fn renew_during_partial_apply() {
     assert!(rest.iter().any(|(ticket, answer)| *ticket == Ticket(4) && answer.is_ok()));
 }
 
-/// Found by the specification: a renew that was confirmed before such a command came waited for all of it,
-/// and one that came meanwhile did not wait for entries that had not come.
+/// A renew that waits for uncommitted entries is served once they are known, even during a chunked command.
 #[test]
 fn blocked_renew_overtakes_partial_apply() {
     let mut member = leader();
@@ -170,7 +168,7 @@ fn blocked_renew_overtakes_partial_apply() {
     assert_eq!(answers(&mut member), [(Ticket(1), renewed)]);
 }
 
-/// A thousand attaches of a thousand items each were one piece, and held everybody up for 10 s.
+/// The chunk size also limits the items of many small commands together.
 #[test]
 fn entry_batch_fits_one_chunk() {
     let mut member = leader();
@@ -195,7 +193,7 @@ fn renew_overtakes_unrelated_backlog() {
         (1..=3).map(|number| Command::Grant { id: id(number), ttl: Ttl::from_secs(30) }),
     );
     member.handle_persisted(NOW, LogIndex(3));
-    // Each fills a call, and none is applied in part.
+    // Each command fills one call, and none is split.
     let attach = || Command::Attach { id: id(1), items: items(0..1_000) };
     commit(&mut member, [attach(), attach(), Command::Revoke { id: id(2) }]);
     member.request(NOW, Ticket(2), Request::Renew { id: id(2) });
@@ -207,7 +205,7 @@ fn renew_overtakes_unrelated_backlog() {
     );
 }
 
-/// Five minutes after a promotion those of all leases may be due.
+/// Five minutes after a promotion, the checkpoints of all leases may be due at once.
 #[test]
 fn checkpoints_are_chunked() {
     let mut lessor = Lessor::new(&Config::default());
@@ -227,7 +225,7 @@ fn checkpoints_are_chunked() {
     assert_eq!(proposed, [10_000, 10_000, 5_000]);
 }
 
-/// What is half applied when a member stops is no state.
+/// A partially applied command must never appear in a snapshot.
 #[test]
 fn no_snapshot_after_stop_mid_command() {
     let mut member = leader();
@@ -244,7 +242,7 @@ fn leader() -> Member {
     member
 }
 
-/// Hands the member what its term has committed.
+/// Delivers the commands as committed entries of the member's term.
 fn commit(member: &mut Member, commands: impl IntoIterator<Item = Command>) {
     let mut index = member.applied();
     let entries = commands.into_iter().map(|command| {
@@ -255,7 +253,7 @@ fn commit(member: &mut Member, commands: impl IntoIterator<Item = Command>) {
     member.handle_committed(NOW, entries.collect());
 }
 
-/// What it answers, once it is told that it leads and what is committed.
+/// Confirms the member's ReadIndex, and returns its responses.
 fn answers(member: &mut Member) -> Vec<(Ticket, Result<Response, RequestError>)> {
     let mut answers = Vec::new();
     while let Some(output) = member.poll_output() {

@@ -1,6 +1,6 @@
-//! What etcd's own tests of its lessor say (`server/lease/lessor_test.go`, `lease_queue_test.go`),
-//! said of this one, and a test for each flaw of etcd's that is not repeated here. What etcd tests by a restart is in
-//! `redb_backend`, concurrent calls and the shortest ttl in `driver`; docs/SEMANTICS.md says which test is where.
+//! Ports of etcd's lessor tests (`server/lease/lessor_test.go`, `lease_queue_test.go`), and a test for each etcd bug
+//! that this engine avoids. Restarts are in `redb_backend`; concurrency and the minimum TTL are in `driver`.
+//! docs/SEMANTICS.md has the mapping.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -81,7 +81,7 @@ fn revoke_deletion_order() {
     assert_eq!(host.take(), []);
 }
 
-/// Bank 21: etcd leaves the index, so that `GetLease` names a lease that is gone.
+/// Bug 21: etcd keeps the index entry, so `GetLease` returns a revoked lease.
 #[test]
 fn revoke_clears_item_owners() {
     let mut host = Host::primary();
@@ -133,11 +133,11 @@ fn claim_is_atomic_and_exclusive() {
     host.take();
     host.claim(1, &["bar", "foo"]).unwrap();
     assert_eq!(host.take(), [put_item("bar", 1), put_item("foo", 1)]);
-    // Of those that are held, the first one in the order of the claim.
+    // The error names the holder of the first conflicting item, in the claim's order.
     assert_eq!(host.claim(2, &["new", "foo", "bar"]), Err(Error::ItemHeld(id(1))));
     assert_eq!(host.take(), []);
     assert_eq!(host.lessor.lease_of(&"new".into()), None);
-    // Its own are no obstacle.
+    // A lease's own items do not conflict.
     host.claim(1, &["foo", "new"]).unwrap();
     assert_eq!(host.take(), [put_item("new", 1)]);
     host.claim(1, &[]).unwrap();
@@ -147,7 +147,7 @@ fn claim_is_atomic_and_exclusive() {
     assert_eq!(host.lessor.lease_of(&"foo".into()), Some(id(2)));
 }
 
-/// Bank 22: etcd drops the index entry of whoever holds it.
+/// Bug 22: etcd drops the index entry regardless of its holder.
 #[test]
 fn detach_ignores_foreign_item() {
     let mut host = Host::primary();
@@ -160,7 +160,7 @@ fn detach_ignores_foreign_item() {
     assert_eq!(host.lessor.lease_of(&"key".into()), Some(id(2)));
 }
 
-/// Bank 23 and etcd #8185: the old lease's end must not delete a key that has moved.
+/// Bug 23 and etcd #8185: revoking the old lease must not delete a key that has moved.
 #[test]
 fn reattach_moves_item() {
     let mut host = Host::primary();
@@ -222,7 +222,7 @@ fn demote_fails_pending_renews() {
     assert_eq!(host.answers(), [], "each is answered once");
 }
 
-/// Bank 24: etcd replaces the signal that they wait on, and they hang for ever.
+/// Bug 24: etcd replaces the channel that they wait on, so they hang forever.
 #[test]
 fn repromote_keeps_pending_renews() {
     let mut host = Host::primary();
@@ -251,8 +251,8 @@ fn promote_extends_all_leases() {
     assert_eq!(host.lessor.leases(LeaseOrder::Expiry, None, 10).len(), 2);
 }
 
-/// Bank 43: a checkpointed lease would get less than it was promised.
-/// It is due and stays, and its next deadline is the retry, which is later than the new expiry.
+/// Bug 43: a checkpointed lease would get less than it was promised. Here it is overdue but kept alive, and its retry
+/// is later than its new deadline.
 #[test]
 fn repromote_schedules_retained_lease() {
     let at = Instant::from_millis;
@@ -352,7 +352,7 @@ fn expired_batch_order() {
     assert_eq!(host.expired(), [9, 3, -4, 1, 5]);
 }
 
-/// etcd's `TestLeaseQueue` again: a lease that is there already moves to its new position and is in the queue once.
+/// etcd's `TestLeaseQueue`: a queued lease moves to its new position, without a duplicate.
 #[test]
 fn renew_reorders_expiry() {
     let mut host = Host::primary();
@@ -369,7 +369,7 @@ fn renew_reorders_expiry() {
     assert_eq!(host.expired(), [1, 2, 4]);
 }
 
-/// etcd #9360, bug 47: the bound is of any half second, not of a tick.
+/// etcd #9360, bug 47: the limit applies to a sliding half second, not to a tick.
 #[test]
 fn expiry_rate_limit() {
     let mut host = Host::with(&Config::default().with_revoke_rate(rate(10)));
@@ -416,7 +416,7 @@ fn unrevoked_expiry_is_retried() {
     assert_eq!(host.expired(), NONE);
 }
 
-/// Banks 28 and 29: etcd drops a batch that finds no room, until the retry.
+/// Bugs 28 and 29: when its channel is full, etcd drops a batch until the retry.
 #[test]
 fn throttled_batch_is_emitted_promptly() {
     let mut host = Host::primary();
@@ -431,7 +431,7 @@ fn throttled_batch_is_emitted_promptly() {
     assert_eq!(host.expired(), [1]);
 }
 
-/// Bank 48.
+/// Bug 48.
 #[test]
 fn full_batch_leaves_no_past_timeout() {
     let mut host = Host::with(&Config::default().with_revoke_rate(rate(2)));
@@ -444,7 +444,7 @@ fn full_batch_leaves_no_past_timeout() {
     }
 }
 
-/// Bank 36.
+/// Bug 36.
 #[test]
 fn backward_clock_is_clamped() {
     let mut host = Host::primary();
@@ -518,7 +518,7 @@ fn promote_schedules_next_checkpoint() {
     assert_eq!(host.remaining(1), Some(secs(70)));
 }
 
-/// Bank 27: etcd pushes another entry with each promotion.
+/// Bug 27: etcd pushes another entry with each promotion.
 #[test]
 fn one_scheduled_checkpoint_per_lease() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
@@ -528,7 +528,7 @@ fn one_scheduled_checkpoint_per_lease() {
     assert_eq!(host.checkpoints(), [checkpoint(1, Some(90))]);
 }
 
-/// Issue 14: the schedule goes on, it does not begin again.
+/// The schedule continues instead of restarting.
 #[test]
 fn repromote_keeps_checkpoint_schedule() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
@@ -584,7 +584,7 @@ fn checkpoint_rate_limit() {
     assert_eq!(host.checkpoints().len(), 1);
 }
 
-/// rustc 1.95 made this wrong in builds that are optimised and incremental.
+/// rustc 1.95 miscompiles this case in optimised incremental builds.
 #[test]
 fn redundant_reset_writes_nothing() {
     let mut host = Host::primary();
@@ -608,7 +608,7 @@ fn checkpoint_unknown_lease() {
     assert_eq!(host.take(), []);
 }
 
-/// S1c: else the next primary would count from the checkpoint and cut the renew short.
+/// S1c: otherwise the next primary would count from the checkpoint, and shorten the renewed TTL.
 #[test]
 fn renew_awaits_checkpoint_reset() {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
@@ -622,8 +622,8 @@ fn renew_awaits_checkpoint_reset() {
     assert_eq!(host.renew(1), Some(Ok(Ttl::from_secs(100))), "and then no more");
 }
 
-/// Bank 46: a checkpoint that is only proposed may still land behind the answer.
-/// It came too late, and another one in time, which was given up: then it kept the lease for ever.
+/// Bug 46: an in-flight checkpoint may still commit after the response. A late renew must not keep the lease alive once
+/// the timely one is cancelled.
 #[test]
 fn late_renew_does_not_retain_lease() {
     let mut host = Host::primary();
@@ -666,8 +666,8 @@ fn lost_reset_is_retried() {
     assert_eq!(host.checkpoints(), [checkpoint(1, None)]);
 }
 
-/// A primary that proposed two "unsets" of lease 1, the second as a retry, and answered its renew with the one
-/// that came. In ten seconds it proposes a checkpoint.
+/// A primary that has proposed a reset of lease 1 and a retry of it, and completed the renew with the one that
+/// committed. Its next checkpoint is due in ten seconds.
 fn renewed_by_one_of_two_unsets() -> Host {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
@@ -680,7 +680,7 @@ fn renewed_by_one_of_two_unsets() -> Host {
     host
 }
 
-/// S1c: an "unset" that is tried again may land between a newer checkpoint's proposal and its commit.
+/// S1c: a retried reset may commit between a newer checkpoint's proposal and its commit.
 #[test]
 fn duplicate_reset_keeps_later_checkpoint() {
     let mut host = renewed_by_one_of_two_unsets();
@@ -695,7 +695,7 @@ fn duplicate_reset_keeps_later_checkpoint() {
     assert_eq!(host.answers(), [Ok(Ttl::from_secs(100))]);
 }
 
-/// What was lost stays counted, so a renew may be answered by the second unset only, but it is.
+/// A lost checkpoint still counts as in flight, so only the second reset completes the renew.
 #[test]
 fn reset_after_lost_checkpoint() {
     let mut host = renewed_by_one_of_two_unsets();
@@ -708,7 +708,7 @@ fn reset_after_lost_checkpoint() {
     assert_eq!(host.answers(), [Ok(Ttl::from_secs(100))]);
 }
 
-/// As above, but the checkpoint comes: then nothing is left that an unset could be in front of.
+/// As above, but the checkpoint commits, so none can follow the reset.
 #[test]
 fn reset_after_applied_checkpoint() {
     let mut host = renewed_by_one_of_two_unsets();
@@ -732,7 +732,7 @@ fn no_checkpoint_after_demote() {
 
 // Recover, Leases
 
-/// Banks 26 and 30: all state is replaced, no deadline survives, and a ttl is taken as stored.
+/// Bugs 26 and 30: all state is replaced, no deadline survives, and TTLs are taken as stored.
 #[test]
 fn recover_replaces_state() {
     let mut host = Host::primary();
@@ -803,7 +803,7 @@ fn is_due(host: &Host) -> bool {
     host.lessor.poll_timeout().is_some_and(|due| due <= host.now)
 }
 
-/// More than are put in order by one call, while some come and go.
+/// More leases than one call can index, with concurrent grants and revokes.
 #[test]
 fn id_index_builds_incrementally() {
     let mut host = Host::primary();
@@ -829,7 +829,7 @@ fn id_index_builds_incrementally() {
     assert_eq!(host.lessor.leases(LeaseOrder::Id, last.as_ref(), 3).len(), 1);
 }
 
-/// The same by expiry, while some are renewed, in the order and out of it; then nobody lists any more.
+/// The same for the expiry index, with renews of indexed and unindexed leases. The index is dropped once it is unused.
 #[test]
 fn expiry_index_build_and_teardown() {
     let mut host = Host::primary();
@@ -870,7 +870,7 @@ fn expiry_index_build_and_teardown() {
     assert!(!host.lessor.prepare_listing(host.now, LeaseOrder::Expiry), "it begins anew");
 }
 
-/// Issue 14: each page finds all leases renewed, behind what it has shown.
+/// Between pages, renews move every lease past the cursor.
 #[test]
 fn bounded_listing_ends_despite_renews() {
     let mut host = Host::primary();
@@ -892,9 +892,9 @@ fn bounded_listing_ends_despite_renews() {
     assert_eq!(host.lessor.leases(LeaseOrder::Expiry, last.as_ref(), 7).len(), 7, "it goes on");
 }
 
-// The whole
+// End to end
 
-/// The key of the index is chance in a real host, so nothing may depend on it.
+/// A real host picks the hash key at random, so nothing may depend on it.
 #[test]
 fn hash_key_does_not_affect_effects() {
     let run = |hash_key| {
@@ -907,7 +907,7 @@ fn hash_key_does_not_affect_effects() {
         let mut effects = Vec::new();
         for step in 0..2_000_i64 {
             let number = step * 7_919 % 211 + 1;
-            // Refusals are part of the run.
+            // Rejections are part of the run.
             let _ = match step % 5 {
                 0 | 1 => host.grant(number, 1 + step.unsigned_abs() % 9),
                 2 => host.attach(number, &[&format!("key{}", number % 50)]),
@@ -948,7 +948,7 @@ fn inputs_as_data() {
     assert_eq!(host.take(), [Effect::Write(Write::PutLease(record(1, 10))), renewed]);
 }
 
-/// Every write states the new truth, so a store that follows them has the snapshot.
+/// A store that applies every write ends up equal to the snapshot.
 #[test]
 fn writes_add_up_to_snapshot() {
     let mut host = Host::primary();
@@ -978,7 +978,7 @@ fn writes_add_up_to_snapshot() {
     assert_eq!(stored, host.lessor.snapshot());
 }
 
-/// No lease at all; a bare `[]` has no type where numbers can be compared with JSON as well.
+/// A typed empty list: `[]` is ambiguous, because integers also compare with JSON values.
 const NONE: [i64; 0] = [];
 
 /// The ids of all leases, page by page.
@@ -994,7 +994,7 @@ fn listed(lessor: &Lessor, order: LeaseOrder) -> Vec<i64> {
     }
 }
 
-/// A bare lessor with a clock that the test moves, and all effects so far.
+/// A bare lessor with a manual clock, and its effects so far.
 struct Host {
     lessor: Lessor,
     now: Instant,
@@ -1047,7 +1047,7 @@ impl Host {
         self.apply(Command::Checkpoint { checkpoints }).unwrap();
     }
 
-    /// Renews, and returns the answer unless it has to wait.
+    /// Renews, and returns the response unless the renew is pending.
     fn renew(&mut self, number: i64) -> Option<Result<Ttl, Error>> {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -1094,7 +1094,7 @@ impl Host {
         std::mem::take(&mut self.effects)
     }
 
-    /// The leases of all batches since the last look at the effects.
+    /// The leases of all batches since the effects were last drained.
     fn expired(&mut self) -> Vec<i64> {
         let batches = self.take().into_iter().filter_map(|effect| {
             if let Effect::Expired(ExpiredBatch { leases }) = effect { Some(leases) } else { None }

@@ -1,4 +1,4 @@
-//! Bugs to plant between a member, its host and its store, and the rule that must find each.
+//! Bugs to inject between a member, its host and its store, each with the check that must detect it.
 
 use lessor::{
     Command, Digest, Entry, Instant, LogIndex, Member, Proposal, Request, Role, Term, Ticket,
@@ -51,7 +51,7 @@ impl Planted {
         (Self::RunningClock, "after the promotion"),
     ];
 
-    /// Changes a transaction, and says what to commit before it.
+    /// Alters a transaction, and returns one to commit before it.
     pub(crate) fn half_of(self, transaction: &mut Transaction) -> Option<Transaction> {
         match self {
             Self::LostWrite => drop(transaction.changes.pop()),
@@ -80,12 +80,12 @@ impl Planted {
         None
     }
 
-    /// How often an answer is given.
+    /// How many times a response is sent.
     pub(crate) fn times(self) -> u32 {
         1 + u32::from(self == Self::SecondAnswer) - u32::from(self == Self::LostAnswer)
     }
 
-    /// What the log is seen to commit.
+    /// The entries that the log appears to commit.
     pub(crate) fn commit(self, mut entries: Vec<Entry>) -> Vec<Entry> {
         for entry in entries.iter_mut().filter(|_| self == Self::OldTerm) {
             entry.term = Term(1);
@@ -93,7 +93,7 @@ impl Planted {
         entries
     }
 
-    /// Does something to a member that comes up after a crash.
+    /// Tampers with a member that restarts after a crash.
     pub(crate) fn revive(self, member: &mut Member) {
         if self == Self::EarlyPromotion {
             let barrier = LogIndex(0);
@@ -103,7 +103,7 @@ impl Planted {
         }
     }
 
-    /// What such a member gets of the log.
+    /// The entries that a restarted member receives.
     pub(crate) fn hand_out(self, entries: &[Entry]) -> Vec<Entry> {
         let mut entries = entries.to_vec();
         if let Some(last) = entries.last_mut()
@@ -114,7 +114,7 @@ impl Planted {
         entries
     }
 
-    /// When its leases are looked at after its promotion.
+    /// The time at which its leases are inspected after its promotion.
     pub(crate) fn clock(self) -> Instant {
         Instant::from_secs(if self == Self::RunningClock { 2 } else { 0 })
     }

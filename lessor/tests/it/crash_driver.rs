@@ -1,9 +1,8 @@
-//! The real driver on tokio, with a commit that fails or a process that dies at each of its commits.
+//! The real driver on tokio, with a failure or a crash injected at each commit.
 //!
-//! Each case is run once to count its commits, and then for each of them and each way in which one
-//! can go wrong. What the store then holds is [judged](super::ledger), and another driver goes on from
-//! it to the end. Tokio's clock stands still and nothing has a thread of its own, so that a case is
-//! the same each time.
+//! Each case runs once to count its commits, and then once per commit and fault. The store is then
+//! [checked](super::ledger), and a new driver runs from it to the end. The clock is paused and there are no threads, so
+//! cases are deterministic.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -58,20 +57,19 @@ fn injected_bugs_are_detected() {
 
 const CASES: u32 = 150;
 
-/// How many inputs a driver with a few dozen requests may take. Of 1,500 cases that ran well none
-/// took more than 600.
+/// Bounds the inputs for a few dozen requests, to detect a busy loop. Passing cases need at most about 600.
 const MOST_INPUTS: usize = 5_000;
 
-// The cases
+// Cases
 
 #[derive(Clone, Debug)]
 struct Case {
     settings: Settings,
-    /// What each client asks, one after the other, and how long it waits before.
+    /// Each client's requests in order, with the delay before each.
     clients: Vec<Vec<(Duration, Request)>>,
 }
 
-/// What goes wrong with a commit.
+/// A fault injected at a commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Wrong {
     FailsAndIsLost,
@@ -116,7 +114,7 @@ impl Case {
         Ok(())
     }
 
-    /// Runs one driver until it ends, and then another one that ends well.
+    /// Runs a driver until it ends, and then a second one without faults.
     fn run(&self, fuse: Option<(usize, Wrong)>, planted: Planted) -> Result<Life, TestCaseError> {
         let config = self.settings.config.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -138,7 +136,7 @@ impl Case {
         Ok(life)
     }
 
-    /// Lets all clients ask what they have to ask, and stops the driver if it has not ended.
+    /// Runs all clients' requests, and stops the driver if it is still running.
     async fn live(&self, config: &Config, machine: &Machine) -> Result<End, TestCaseError> {
         let runtime = TestRuntime { clock: TokioRuntime::new(), machine: machine.clone() };
         let opened = Driver::open(config, runtime, machine.clone(), LocalLog::new()).await;
@@ -149,7 +147,7 @@ impl Case {
             tokio::spawn(async move {
                 for (pause, request) in requests {
                     sleep(pause).await;
-                    // What is answered is judged where the driver answers it.
+                    // Responses are checked as the driver emits them.
                     let _ = handle.request(request).await;
                 }
             })
@@ -181,9 +179,9 @@ impl Case {
     }
 }
 
-// What it runs on
+// Environment
 
-/// A machine that keeps what its store has committed, and sees everything that its driver does.
+/// A machine that keeps its store's commits, and observes its driver.
 #[derive(Clone)]
 struct Machine {
     state: Arc<Mutex<State>>,
@@ -192,20 +190,20 @@ struct Machine {
 
 struct State {
     store: MemoryBackend,
-    /// How the store was before its last commit.
+    /// The store before its last commit.
     before: MemoryBackend,
     ledger: Ledger,
     commits: usize,
     inputs: usize,
     fuse: Option<(usize, Wrong)>,
     dead: bool,
-    /// The driver knows that a commit has failed, or never comes to know.
+    /// The driver has seen a failed commit, or has crashed.
     failed: bool,
     stuck: bool,
-    /// The first rule that was broken.
+    /// The first violation.
     wrong: Option<TestCaseError>,
     planted: Planted,
-    /// What the member must do that runs now; nobody asks in a case with a bug.
+    /// The specification of the running member. Cases with an injected bug skip it.
     specification: Option<Specification>,
 }
 
@@ -232,7 +230,7 @@ impl Machine {
         self.state.lock().expect("no rule panics")
     }
 
-    /// Judges what is stored, for another process to begin with.
+    /// Checks the stored state, and prepares it for the next process.
     fn reopen(&self, config: &Config) -> Result<Life, TestCaseError> {
         let mut state = self.state();
         if state.planted == Planted::LosesLast {
@@ -358,7 +356,7 @@ impl Observer for Machine {
     }
 }
 
-/// Tokio's clock, and blocking work in between other work instead of on a thread.
+/// Tokio's clock, with blocking work run inline instead of on a thread.
 struct TestRuntime {
     clock: TokioRuntime,
     machine: Machine,
@@ -381,7 +379,7 @@ impl Runtime for TestRuntime {
     {
         let machine = self.machine.clone();
         async move {
-            // Others come to ask meanwhile.
+            // Lets other requests arrive meanwhile.
             for _ in 0..3 {
                 yield_now().await;
             }
@@ -391,7 +389,7 @@ impl Runtime for TestRuntime {
                 (state.dead, state.stuck)
             };
             if dead {
-                // Nobody learns of it.
+                // The result is never delivered.
                 machine.died.notify_one();
             }
             if dead || stuck {
@@ -402,23 +400,23 @@ impl Runtime for TestRuntime {
     }
 }
 
-// The bugs
+// Injected bugs
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Planted {
     Nothing,
-    /// A commit is lost, and nobody is told.
+    /// A commit is silently lost.
     LostQuietly,
-    /// A commit fails, and the driver is told that it succeeded.
+    /// A commit fails, but is reported as successful.
     FailsQuietly,
-    /// A failure comes back never.
+    /// A failed commit never returns.
     Stuck,
-    /// The process does not die.
+    /// The process survives its crash.
     Survives,
     Panics,
-    /// Its clock wakes it at once.
+    /// Sleeps return immediately.
     Sleepless,
-    /// What is found after the end is not what was committed last.
+    /// The store loses its last commit on restart.
     LosesLast,
 }
 

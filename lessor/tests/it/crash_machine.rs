@@ -1,8 +1,8 @@
-//! A member and its store, with a crash between any two things that the host does.
+//! A member and its store, with a crash at every step of the host.
 //!
-//! The host does the member's outputs one at a time. After each of them, and at each sync within a
-//! commit, what is durable by then is taken aside and [judged](super::ledger), as if the process had
-//! died there. Now and then it does die there, and the case goes on with what was left.
+//! The host executes outputs one at a time. After each output, and at each fsync within a commit, the durable state is
+//! copied and [checked](super::ledger) as if the process had crashed. Sometimes it does crash, and the case continues
+//! from that state.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -52,7 +52,7 @@ fn injected_bugs_are_detected() {
     }
 }
 
-/// How often the cases came to what matters.
+/// Coverage counters.
 type Seen = BTreeMap<&'static str, u32>;
 
 /// Runs a case on a new disk, to its end.
@@ -78,36 +78,36 @@ fn report(store: &str, seen: &Seen) {
     }
 }
 
-/// What the cases must come to.
+/// The situations that the cases must reach.
 const REACHED: [&str; 6] =
     ["answer", "commit of many", "crash", "torn commit", "entries again", "expired"];
 
-// The cases
+// Cases
 
 #[derive(Clone, Debug)]
 struct Case {
     settings: Settings,
-    /// Whether the log keeps its entries and hands out again what the store has not.
+    /// Whether the log keeps its entries, and redelivers those that the store lacks.
     keeps: bool,
     steps: Vec<Step>,
 }
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// These come together.
+    /// Requests that arrive together.
     Ask(Vec<Request>),
-    /// Time passes, to where something is due or by so much.
+    /// Advances time to the next deadline, or by a duration.
     Due,
     Pass(Duration),
     Crash(Fuse),
 }
 
-/// When the process dies.
+/// When the process crashes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fuse {
-    /// After so many more outputs.
+    /// After this many more outputs.
     Outputs(usize),
-    /// In the middle of the commit that comes after so many more.
+    /// During the commit that follows this many more.
     Commits(usize),
 }
 
@@ -129,7 +129,7 @@ fn case() -> impl Strategy<Value = Case> {
     })
 }
 
-// The host
+// Host
 
 struct Host<D: Disk> {
     settings: Settings,
@@ -138,15 +138,15 @@ struct Host<D: Disk> {
     disk: D,
     store: D::Store,
     member: Member,
-    /// What it must do; nobody asks in a case with a bug.
+    /// The member's specification. Cases with an injected bug skip it.
     specification: Option<Specification>,
     log: LocalLog,
     ledger: Ledger,
     clock: Instant,
     tickets: u64,
-    /// What a crash leaves by now.
+    /// The current crash image.
     durable: Stored,
-    /// What crashes during the latest output would have left, and before it, latest last.
+    /// The crash images from before and during the latest output, oldest first.
     images: Vec<D>,
     fuse: Option<Fuse>,
     seen: Seen,
@@ -205,7 +205,7 @@ impl<D: Disk> Host<D> {
             self.tell(MemberInput::Timeout)?;
         }
         self.drain()?;
-        // Again, while leases are put in order.
+        // Repeats while an index is being built.
         while is_due(self) {
             self.tell(MemberInput::Timeout)?;
             self.drain()?;
@@ -213,7 +213,7 @@ impl<D: Disk> Host<D> {
         Ok(())
     }
 
-    /// A request for the lease -1 means the latest one of which a member has picked the id.
+    /// Lease -1 stands for the latest lease with a generated ID.
     fn meant(&self, request: &Request) -> Request {
         let latest = self.ledger.history.behind(0).iter().rev().find_map(picked);
         let mut request = request.clone();
@@ -232,18 +232,18 @@ impl<D: Disk> Host<D> {
         request
     }
 
-    /// Does all that there is to do, unless the process dies meanwhile.
+    /// Executes all outputs, unless the process crashes first.
     fn drain(&mut self) -> TestCaseResult {
         loop {
             let mut outputs = self.outputs()?;
             if self.planted == Planted::AnswerBeforeCommit {
-                // It is told too early that the commit is durable.
+                // The bug reports the commit as durable too early.
                 self.member.handle_persisted(self.clock, self.member.applied());
                 outputs.extend(std::iter::from_fn(|| self.member.poll_output()));
                 let is_late = |output: &Output| !matches!(output, Output::Answer { .. });
                 outputs.make_contiguous().sort_by_key(is_late);
             } else if self.tickets.is_multiple_of(2) {
-                // What needs no disk is done while the commit is on its way.
+                // Outputs that need no disk are executed while the commit is in flight.
                 let is_commit = |output: &Output| matches!(output, Output::Commit(_));
                 outputs.make_contiguous().sort_by_key(is_commit);
             }
@@ -272,7 +272,7 @@ impl<D: Disk> Host<D> {
         self.tell(event.into_input().expect("a log of one member needs no state"))
     }
 
-    /// The member is told this, and what it was handed is applied.
+    /// Passes an input to the member, and applies all committed entries.
     fn tell(&mut self, input: MemberInput) -> TestCaseResult {
         let mut next = Some(input);
         while let Some(input) = next.take() {
@@ -298,7 +298,7 @@ impl<D: Disk> Host<D> {
         Ok(outputs)
     }
 
-    /// Does one thing, and looks at what a crash would leave.
+    /// Executes one output, and checks the crash images.
     fn execute(&mut self, output: Output) -> TestCaseResult {
         self.count("outputs");
         self.images = vec![self.disk.durable()];
@@ -345,7 +345,7 @@ impl<D: Disk> Host<D> {
         self.ledger.judge(&self.durable, &self.settings.config, self.planted)
     }
 
-    /// The process dies, and another begins with what is durable.
+    /// Crashes the process, and restarts it from the durable state.
     fn crash(&mut self, torn: bool) -> TestCaseResult {
         self.count("crash");
         let latest = self.images.len().saturating_sub(1 + usize::from(torn));
@@ -387,7 +387,7 @@ fn specification(stored: &Stored, config: &Config, planted: Planted) -> Option<S
     (planted == Planted::Nothing).then(|| Specification::new(config, &state))
 }
 
-/// The next event of a log that needs no waiting.
+/// The log's next event, if one is ready.
 fn next(log: &mut LocalLog) -> Option<LogEvent> {
     match pin!(log.next()).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(event) => event.ok(),

@@ -1,4 +1,4 @@
-//! Several that open the same new store at once: one gets it, the others are told that it is taken.
+//! Races to open the same new store: one opener wins, and the others get a lock error.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
@@ -38,7 +38,7 @@ fn create_race_of_four_processes() {
         }
         let verdicts: Vec<String> = children.iter_mut().map(Racer::hear).collect();
         for child in &mut children {
-            // The winner closes the store; only then is it looked at.
+            // The store is inspected only after the winner has closed it.
             child.say("close");
             assert_eq!(child.hear(), "closed");
         }
@@ -50,7 +50,7 @@ fn create_race_of_four_processes() {
     tally.check();
 }
 
-/// Not a test but one of the processes: does nothing unless the test above has started it.
+/// The entry point of a racing process. It does nothing unless the test above has started it.
 #[test]
 fn child_opens_stores() {
     #[expect(clippy::disallowed_methods, reason = "how the parent tells its child that it is one")]
@@ -69,7 +69,7 @@ fn child_opens_stores() {
     }
 }
 
-/// All threads open the store of a round at the same moment, and those that get it grant a lease.
+/// In each round all threads open the store at once, and those that succeed grant a lease.
 #[expect(clippy::disallowed_methods, reason = "races threads, and demands the same of all orders")]
 fn race_threads<const N: usize>(before: Before) {
     let folder = Folder::new();
@@ -84,7 +84,7 @@ fn race_threads<const N: usize>(before: Before) {
             barrier.wait();
             let opened = RedbBackend::open(&store).and_then(grant);
             let verdict = verdict(&opened);
-            // Whoever has the store keeps it until all have tried.
+            // The winner holds the store until all have tried.
             barrier.wait();
             verdict
         };
@@ -97,14 +97,14 @@ fn race_threads<const N: usize>(before: Before) {
     tally.check();
 }
 
-/// What there is when the race begins.
+/// What exists when the race begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
     Nothing,
     Store,
 }
 
-/// What came of all rounds; what is wrong is counted first, so that a failure says how often.
+/// The results of all rounds. Violations are counted, so that a failure shows their frequency.
 #[derive(Default)]
 struct Tally {
     wrong: Vec<String>,
@@ -121,7 +121,7 @@ impl Tally {
         if won > 0 && found.snapshot.leases != [record()] {
             self.wrong.push(format!("round {round}: the acknowledged grant is gone"));
         }
-        // What lies beside it is somebody's half of a store.
+        // Any other file is left over from an incomplete creation.
         let folder = store.parent().unwrap();
         let names: Vec<_> =
             fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -166,7 +166,7 @@ fn verdict(opened: &Result<RedbBackend, BackendError>) -> String {
     }
 }
 
-/// One line to the parent. It begins with a line break, because the test runner leaves one out.
+/// Sends a line to the parent. It starts with a newline, because the test runner omits one.
 fn answer(what: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("\n{MARK}{what}\n").as_bytes()).unwrap();
@@ -216,8 +216,8 @@ impl Racer {
     }
 }
 
-/// A fresh folder for each round, in memory where there is such a place: a creation waits for the disk
-/// several times, which would make up nearly all of the test, and the races are the same.
+/// A fresh directory for each round, on tmpfs if available: a creation fsyncs several times, which would dominate the
+/// test without changing the races.
 struct Folder(TempDir);
 
 impl Folder {
@@ -238,7 +238,7 @@ impl Folder {
 const ROUNDS: usize = 1_000;
 const WON: &str = "won";
 const LOCKED: &str = "locked";
-/// What the parent listens for among the words of the test runner.
+/// Marks the child's lines in the test runner's output.
 const MARK: &str = "racer: ";
 /// The environment variable that makes the binary the child of this test.
 const RACER: &str = "LESSOR_TEST_CREATION_RACER";

@@ -1,4 +1,4 @@
-//! Disks of which a test can see what a crash would leave, for a store in memory and for redb.
+//! Fake disks that expose their crash images, for the memory store and for redb.
 
 use std::fmt;
 use std::io;
@@ -11,7 +11,7 @@ use redb::StorageBackend;
 use super::crash_bugs::Planted;
 use super::host_commands::Texts;
 
-/// Where a store keeps what it has, so that the test can see what a crash would leave of it.
+/// A store's storage, from which a test can take crash images.
 pub(crate) trait Disk: Sized {
     type Store: Backend;
 
@@ -20,14 +20,14 @@ pub(crate) trait Disk: Sized {
     /// Opens the store.
     fn mount(&self) -> Self::Store;
 
-    /// Another disk with what is durable on this one.
+    /// A copy of the durable content.
     fn durable(&self) -> Self;
 
-    /// What was durable at each moment since this was last asked, latest last.
+    /// Each durable state since the last call, oldest first.
     fn images(&mut self) -> Vec<Self>;
 }
 
-/// A store in memory, of which each commit is durable.
+/// A memory store whose commits are immediately durable.
 #[derive(Clone, Default)]
 pub(crate) struct Memory(Arc<Mutex<MemoryState>>);
 

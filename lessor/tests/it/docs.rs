@@ -1,4 +1,4 @@
-//! What docs/SEMANTICS.md claims to be tested is tested.
+//! Checks that the tests and scenarios named in docs/SEMANTICS.md exist.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +27,7 @@ fn canary_missing_reference() {
     assert_eq!(found("member.rs"), None);
 }
 
-/// Whether there is the scenario or the test of this name, `file::name`; none if it is no such name.
+/// Whether the scenario or the test (`file::name`) exists; `None` if the word names neither.
 fn is_there(root: &Path, word: &str) -> Option<bool> {
     if word.starts_with("scenarios/") {
         return Some(root.join(word).is_file());

@@ -1,6 +1,6 @@
-//! The driver and its handle, over a store in memory whose commits the test lets through one by one.
+//! The driver and its handle, on a memory store whose commits the test releases one by one.
 //!
-//! Nothing here waits on the wall clock: tokio's clock stands still and jumps when all wait for it.
+//! Tokio's clock is paused, so no test waits in real time.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -40,7 +40,7 @@ async fn queued_requests_share_next_commit() {
     assert_eq!(engine.stored().leases.len(), 1_000);
 }
 
-/// Whoever was answered asks again before the next commit begins.
+/// Each client sends its next request before the next commit begins.
 #[tokio::test(start_paused = true)]
 async fn concurrent_requests_share_commit() {
     let mut engine = Engine::held().await;
@@ -103,7 +103,7 @@ async fn full_queue_applies_backpressure() {
     assert_eq!(engine.stored().leases.len(), 50);
 }
 
-/// A disk that stalled for 4 s ended a lease of 2 s that was renewed in time.
+/// A disk stall of 4 s must not end a lease of 2 s that is renewed in time.
 #[tokio::test(start_paused = true)]
 async fn pending_writes_block_no_renew() {
     let config = Config::default().with_queue(2.try_into().unwrap());
@@ -124,7 +124,7 @@ async fn pending_writes_block_no_renew() {
     }
 }
 
-/// The engine took what it asked next, again and again, and looked at nothing else.
+/// A client that sends requests back to back must not monopolise the driver.
 #[tokio::test]
 async fn busy_client_starves_no_other() {
     let engine = Engine::open().await;
@@ -218,7 +218,7 @@ async fn stop_with_queue_full_of_renews() {
     }
 }
 
-/// If leases expire all the time there is always a commit, and a stop took until none was left.
+/// With constant expirations there is always a commit, so a stop cannot wait until none is left.
 #[tokio::test(start_paused = true)]
 async fn no_expiry_after_stop() {
     let mut engine = Engine::held().await;
@@ -247,7 +247,7 @@ async fn stop_skips_unconfirmed_revokes() {
     let engine = Engine::open().await;
     engine.handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
     engine.log.confirm_nothing();
-    // The lease expires anew each 3 s, and each time the question for the leadership hangs for 7 s.
+    // The expiration is retried every 3 s, and each ReadIndex hangs for 7 s.
     sleep(30 * SECOND).await;
     let asked = tokio_now();
 
@@ -312,7 +312,7 @@ async fn dropped_driver_fails_all_callers() {
     engine.let_all_through();
 }
 
-/// It said that it had stopped well, and was called stopped from then on.
+/// A dropped driver must not be reported as a clean stop.
 #[tokio::test(start_paused = true)]
 async fn driver_panic_fails_all_callers() {
     let (config, runtime, taken) = (Config::default(), TokioRuntime::new(), Arc::default());
@@ -355,7 +355,7 @@ async fn abort_during_hung_close() {
     timeout(TICK, engine.run).await.expect("it ends at once").unwrap().unwrap();
 }
 
-/// It told of that at its next renew, 20 s later at a ttl of 60 s.
+/// The loss must not wait for the next renew, which is 20 s away at a TTL of 60 s.
 #[tokio::test(start_paused = true)]
 async fn engine_exit_loses_lease() {
     let engine = Engine::open().await;
@@ -370,7 +370,7 @@ async fn engine_exit_loses_lease() {
     assert!(ended.elapsed() <= TICK);
 }
 
-/// It said that the member was stopped.
+/// The reason must not be that the member was stopped.
 #[tokio::test(start_paused = true)]
 async fn guard_reports_runtime_shutdown() {
     let engine = Engine::open().await;
@@ -383,9 +383,9 @@ async fn guard_reports_runtime_shutdown() {
     assert_eq!(alive.lost().await, CallError::Unattended);
 }
 
-// What waits for the disk
+// Disk stalls
 
-/// A stall of 6 s ended all of 50 sessions with a ttl of 5 s that were renewed each 1.5 s.
+/// A stall of 6 s must end none of 50 sessions that have a TTL of 5 s and renew every 1.5 s.
 #[tokio::test(start_paused = true)]
 async fn disk_stall_keeps_renewed_lease() {
     let disk = StallingDisk::default();
@@ -415,7 +415,7 @@ async fn disk_stall_keeps_renewed_lease() {
     }
 }
 
-/// A renew that waited for its turn in the queue of outputs came too late, though it had come in time.
+/// A renew is timely by its arrival, however long it waits in the output queue.
 #[tokio::test(start_paused = true)]
 async fn timely_renew_succeeds_despite_delay() {
     let engine = Engine::open().await;
@@ -427,7 +427,7 @@ async fn timely_renew_succeeds_despite_delay() {
     assert_eq!(engine.stored().leases.len(), 1, "its renew is being worked on");
 
     engine.log.confirm_again();
-    // Another question is asked when a request has waited for too long, or with the next one.
+    // A new ReadIndex is sent when a request times out, or with the next request.
     sleep(4 * SECOND).await;
     let late = engine.renew(7).await.unwrap();
     let first = renew.await.unwrap();
@@ -436,7 +436,7 @@ async fn timely_renew_succeeds_despite_delay() {
     assert_eq!(late.unwrap_err().refusal(), Some(Error::LeaseNotFound));
 }
 
-/// With a second configured, a grant was answered after the 8 s that its commit took.
+/// A timeout of 1 s holds even if the commit takes 8 s.
 #[tokio::test(start_paused = true)]
 async fn request_times_out_during_disk_stall() {
     let config = Config::default().with_request_timeout(SECOND);
@@ -457,9 +457,9 @@ async fn request_times_out_during_disk_stall() {
     assert!(engine.handle.lookup(id(7)).await.unwrap().is_some());
 }
 
-// What waits inside
+// Queueing
 
-/// 10,000 late renews let another's grant wait for 14.8 s.
+/// Late renews must not delay another client's grant.
 #[tokio::test(start_paused = true)]
 async fn blocked_renews_hold_no_permit() {
     let config = Config::default().with_queue(1.try_into().unwrap());
@@ -479,7 +479,7 @@ async fn blocked_renews_hold_no_permit() {
     }
 }
 
-/// With a subscriber that did not read, 200 such renews let nobody in for as long as it slept.
+/// Renews that wait behind a stalled subscriber must not exhaust the permits.
 #[tokio::test(start_paused = true)]
 async fn dropped_request_frees_resources() {
     let config = Config::default().with_queue(2.try_into().unwrap());
@@ -503,7 +503,7 @@ async fn dropped_request_frees_resources() {
     assert!(began.elapsed() <= TICK);
 }
 
-/// Whoever stops waits for what is under way, so what nobody waits for must not be.
+/// A stop waits for requests in flight, which must exclude cancelled ones.
 #[tokio::test(start_paused = true)]
 async fn dropped_request_does_not_block_stop() {
     let engine = Engine::start(&Config::default(), false).await;
@@ -529,7 +529,7 @@ async fn stalled_subscriber_reports_lag() {
         handle.grant(Some(id(number)), 2 * SECOND).await.unwrap();
     }
 
-    // 16 batches wait in its stream and one before it.
+    // 16 batches are buffered in its stream, and one more is pending.
     sleep(2 * SECOND + 17 * SECOND / 2).await;
     assert_eq!(handle.leases(LeaseOrder::Id, None, usize::MAX).await.unwrap().len(), 23);
     sleep(60 * SECOND).await;
@@ -544,7 +544,7 @@ async fn stalled_subscriber_reports_lag() {
     assert_eq!(slow.recv().await.unwrap().unwrap().leases, [id(50)]);
 }
 
-/// 80,000 of them held 120 MiB, and made a renew three times as dear.
+/// Dropped subscribers would otherwise cost memory and slow down every renew.
 #[test]
 fn dropped_subscriber_leaks_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -617,7 +617,7 @@ async fn open_rejects_unusable_store() {
     );
 }
 
-/// The second one was told that it had missed a batch for which it had room.
+/// A subscriber with free capacity must not miss a batch because another one is full.
 #[tokio::test(start_paused = true)]
 async fn subscribers_lag_independently() {
     let engine = Engine::open().await;
@@ -795,7 +795,7 @@ async fn grant_min_ttl_and_unique_ids() {
     assert_eq!(long.refusal(), Some(Error::TtlTooLarge));
 }
 
-/// Whoever reads the keys of a lease while others attach and detach sees each change whole.
+/// A reader sees each concurrent attach or detach atomically.
 #[tokio::test(start_paused = true)]
 async fn read_keys_during_attach_and_detach() {
     let engine = Engine::open().await;
@@ -822,8 +822,7 @@ async fn read_keys_during_attach_and_detach() {
     assert_eq!(engine.handle.lookup(id(7)).await.unwrap().unwrap().items, []);
 }
 
-/// Found by random crashes: promotions without a commit had raised the term above the index, and a
-/// restart came to a term that was used before.
+/// Promotions without a commit raise the term above the index. A restart must still not reuse a term.
 #[tokio::test(start_paused = true)]
 async fn generated_ids_unique_across_restart() {
     let engine = Engine::open().await;
@@ -1051,7 +1050,7 @@ async fn unresponsive_log_gives_unknown_outcome() {
     assert!((patience..patience + TICK).contains(&after), "after {after:?}");
 }
 
-/// A driver that runs, and everything around it that a test has its hands on.
+/// A running driver, with the controls of its store and log.
 struct Engine {
     handle: Handle,
     run: JoinHandle<Result<(), Arc<DriverError>>>,
@@ -1061,7 +1060,7 @@ struct Engine {
 }
 
 impl Engine {
-    /// Commits pass, the configuration is the default one.
+    /// Ungated commits and the default configuration.
     async fn open() -> Self {
         Self::start(&Config::default(), false).await
     }
@@ -1108,7 +1107,7 @@ impl Engine {
         tokio::spawn(async move { handle.renew(id(number)).await })
     }
 
-    /// Makes so many batches expire that a subscriber who takes none has no room for another.
+    /// Expires enough batches to fill the buffer of a subscriber that does not read.
     async fn fill_subscriber(&self) {
         for number in 1_001..=1_017 {
             self.handle.grant(Some(id(number)), 2 * SECOND).await.unwrap();
@@ -1116,7 +1115,7 @@ impl Engine {
         }
     }
 
-    /// How many requests the member has been handed.
+    /// How many requests the member has received.
     fn taken(&self) -> usize {
         self.taken.load(Ordering::Relaxed)
     }
@@ -1157,7 +1156,7 @@ struct Gate {
     store: Arc<Mutex<MemoryBackend>>,
     commits: Arc<AtomicUsize>,
     begun: mpsc::UnboundedReceiver<()>,
-    /// A commit takes one, and fails if it is false; without a sender all pass.
+    /// Each commit consumes one permit, and fails if it is `false`. Without a sender all commits pass.
     permits: Option<blocking::Sender<bool>>,
 }
 
@@ -1198,7 +1197,7 @@ impl Backend for GatedBackend {
     }
 }
 
-/// A store that cannot be read, or holds nonsense.
+/// A store that is unreadable or inconsistent.
 struct Unusable(Option<Snapshot>);
 
 impl Backend for Unusable {
@@ -1282,7 +1281,7 @@ impl Log for TestLog {
     }
 }
 
-/// A runtime on which what blocks takes long at times. In between the clock goes on.
+/// A runtime that can delay blocking work while its clock advances.
 #[derive(Clone)]
 struct StallingDisk {
     clock: TokioRuntime,
@@ -1290,7 +1289,7 @@ struct StallingDisk {
 }
 
 impl StallingDisk {
-    /// The next piece of work takes so long.
+    /// The delay of the next blocking call.
     fn stall(&self, span: Duration) {
         *self.stall.lock().unwrap() = span;
     }
@@ -1337,7 +1336,7 @@ impl Observer for Panics {
     fn output(&mut self, _: &Output) {}
 }
 
-/// Counts the requests that a member is handed.
+/// Counts the requests that a member receives.
 struct CountRequests(Arc<AtomicUsize>);
 
 impl Observer for CountRequests {
@@ -1352,7 +1351,7 @@ impl Observer for CountRequests {
     fn output(&mut self, _: &Output) {}
 }
 
-/// Lets everything run that can, while a commit may be held.
+/// Runs all runnable tasks; a commit may be blocked meanwhile.
 async fn settle() {
     for _ in 0..1_000 {
         yield_now().await;
@@ -1378,5 +1377,5 @@ fn tokio_now() -> tokio::time::Instant {
 
 const MILLI: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
-/// What timers of tokio may be late by, and more.
+/// Exceeds the granularity of tokio's timers.
 const TICK: Duration = Duration::from_millis(10);

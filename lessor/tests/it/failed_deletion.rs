@@ -1,5 +1,4 @@
-//! A range deleter that cannot delete: the lease ends all the same, what it held is tried again, and
-//! nobody else notices.
+//! A failing range deleter: the lease still ends, the deletion is retried, and other leases are unaffected.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -30,7 +29,7 @@ fn failed_deletion_is_isolated() {
     assert_eq!(hosts_rows(&backend.database()), ["a", "c"], "what could be deleted is");
     assert_eq!(backend.undeleted(), [undeleted(1, 1, "a is refused")]);
 
-    // It is tried in vain, and neither stops the engine nor is it forgotten.
+    // A failed retry neither stops the engine nor drops the deletion.
     backend.delete_again().unwrap();
     assert_eq!(backend.undeleted(), [undeleted(1, 1, "a is refused")]);
     backend.commit(model.step([put(3, 10, None)])).unwrap();
@@ -64,7 +63,7 @@ fn deleter_panic_counts_as_failure() {
     assert_eq!(held(&mut backend), model.stored());
 }
 
-/// What it had done before it failed is done by nobody.
+/// The deleter's changes before its failure are rolled back.
 #[test]
 fn partial_deletion_is_rolled_back() {
     let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
@@ -83,7 +82,7 @@ fn partial_deletion_is_rolled_back() {
     assert_eq!(hosts_rows(&backend.database()), [""; 0]);
 }
 
-/// The key is another's by now, or was, and he has kept it.
+/// The key belongs to another lease by now, or was detached from one, so it stays.
 #[test]
 fn retry_skips_reattached_item() {
     for detached in [false, true] {
@@ -121,7 +120,7 @@ fn regranted_lease_inherits_nothing() {
     backend.commit(model.step([put(1, 20, None), put_item("b", 1)])).unwrap();
     backend.delete_again().unwrap();
     assert_eq!(backend.undeleted(), [undeleted(1, 1, "a is refused")]);
-    // Both ended, they are one to be tried again.
+    // Once both leases have ended, their deletions merge into one retry.
     backend.commit(model.step([range_delete(1, ["b"]), delete(1)])).unwrap();
     assert_eq!(backend.undeleted(), [undeleted(1, 2, "b is refused")]);
     host.allow("a");
@@ -151,7 +150,7 @@ fn broken_deleter_backs_off() {
     assert_eq!(host.calls(), 3);
     assert_eq!(backend.undeleted().len(), 40);
     assert_eq!(held(&mut backend), model.stored());
-    // One stays broken, and does not keep the others for good.
+    // One deletion keeps failing, but does not starve the others.
     for key in &keys[1..] {
         host.allow(key);
     }
@@ -177,7 +176,7 @@ fn snapshot_clears_pending_deletions() {
     assert_eq!(held(&mut backend), model.stored());
 }
 
-/// The engine goes on for everybody else, tries again at 1, 3, 7 … s, and after a restart.
+/// The engine keeps serving, and retries after 1, 3, 7 … s and after a restart.
 #[tokio::test(start_paused = true)]
 async fn engine_survives_failed_deletion() {
     let (store, host) = (Store::new(), Host::default());
@@ -212,7 +211,7 @@ async fn engine_survives_failed_deletion() {
     assert_eq!(host.open(&store).undeleted(), []);
 }
 
-/// A commit waits for an attempt that is under way; what needs no disk does not.
+/// A commit waits for a retry in progress; requests that need no disk do not.
 #[tokio::test(start_paused = true)]
 async fn requests_complete_during_retry() {
     let store = Store::new();
@@ -230,7 +229,7 @@ async fn requests_complete_during_retry() {
     engine.revoke(id(1)).await.unwrap();
     starts.recv().await.unwrap();
 
-    // The next one is the attempt that comes 1 s later.
+    // The next blocking call is the retry, 1 s later.
     starts.recv().await.unwrap();
     let handle = engine.clone();
     let grant = tokio::spawn(async move { handle.grant(Some(id(2)), MINUTE).await });

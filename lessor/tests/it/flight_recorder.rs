@@ -1,5 +1,4 @@
-//! The flight recorder: what an engine does is replayed from its files, from each of them on, and whatever
-//! becomes of the files, the engine goes on.
+//! The flight recorder: replay can start at any file, and a failure to record never stops the engine.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +21,7 @@ async fn open(recorder: FlightRecorder) -> (Handle, JoinHandle<()>) {
     (handle, tokio::spawn(async { engine.run().await.unwrap() }))
 }
 
-/// Grants ten leases and renews them, so often.
+/// Grants ten leases, and renews them repeatedly.
 async fn work(leases: &Handle, renews: usize) {
     let ids: Vec<_> = (1..=10).filter_map(LeaseId::new).collect();
     for id in &ids {
@@ -40,7 +39,7 @@ async fn stop(leases: Handle, engine: JoinHandle<()>) {
     engine.await.unwrap();
 }
 
-/// Replays these files, and says why each begins and how many outputs were said again.
+/// Replays the files, and returns why each was started and how many outputs were reproduced.
 fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
     let (mut begins, mut outputs) = (Vec::new(), 0);
     let mut member: Option<Member> = None;
@@ -52,7 +51,7 @@ fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
                 Record::Start(start) => {
                     begins.push(start.begin);
                     if let Some(member) = member.filter(|_| start.begin == Begin::NextFile) {
-                        // Also the private parts.
+                        // Includes the private state.
                         let [now, then] = [&member, &start.member]
                             .map(|m| format!("{:?}", m.outputs().collect::<Vec<_>>()));
                         assert_eq!(now, then);
@@ -107,7 +106,7 @@ async fn files_are_bounded_and_self_contained() {
     work(&leases, 20_000).await;
     stop(leases, engine).await;
     let files = FlightRecorder::files(folder.path()).unwrap();
-    // The last block may go beyond it, and then the oldest file goes.
+    // The last block may exceed the limit, which then deletes the oldest file.
     assert!((limit / 2..=limit).contains(&bytes_of(&files)), "{} bytes", bytes_of(&files));
     assert!(files.len() > 2 && !files[0].ends_with("flight-00000001.rec"), "{files:?}");
     let (begins, outputs) = replay(&files);
@@ -133,7 +132,7 @@ async fn engine_survives_write_failure() {
     assert!(FlightRecorder::create(&file).is_err());
 }
 
-/// Files end where they should, however long the engine does not come to hand over.
+/// Files rotate at their limit, however long the engine goes without flushing.
 #[test]
 fn long_turn_spans_files() {
     let folder = tempfile::tempdir().unwrap();
@@ -152,7 +151,7 @@ fn long_turn_spans_files() {
     assert!(files.len() > 2 && bytes_of(&files) <= limit, "{files:?}, {} bytes", bytes_of(&files));
 }
 
-/// Its first file begins with more bytes than may wait for a disk.
+/// The first file starts with a state larger than the write buffer.
 #[test]
 fn large_state_is_recorded_once() {
     let folder = tempfile::tempdir().unwrap();

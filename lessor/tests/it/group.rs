@@ -178,7 +178,7 @@ impl Group {
         *self.seen.entry(what).or_default() += u32::from(reached);
     }
 
-    /// The steps that make sense in this state.
+    /// The steps that are enabled in this state.
     pub(crate) fn next(&self) -> impl Strategy<Value = Step> + use<> {
         let mut steps = Vec::new();
         for (member, node) in self.harness.nodes.iter().enumerate() {

@@ -15,7 +15,7 @@ use std::{env, fs, io, thread};
 struct Limits {
     /// Its CPU time: a loop.
     cpu: Duration,
-    /// For how long no thread of this process or of its children wanted to run: a deadlock.
+    /// How long no thread of this process or of its children was runnable: a deadlock.
     idle: Duration,
 }
 
@@ -122,7 +122,7 @@ impl Task {
     }
 }
 
-/// Skips what is no task, or has just ended.
+/// Skips entries that are not tasks, and tasks that have just ended.
 fn tasks(directory: &Path) -> impl Iterator<Item = Task> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| Task::read(entry.path()))

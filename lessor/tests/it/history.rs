@@ -1,5 +1,4 @@
-//! What a log has committed, and what it so says at each index: every member, every store and every
-//! answer is compared with it.
+//! The committed log and its state at each index: the reference for every member, store and response.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -13,11 +12,11 @@ use lessor_spec::Core;
 
 #[derive(Clone, Debug)]
 pub(crate) struct History {
-    /// The entry at index 1 is the first.
+    /// Starts at index 1.
     entries: Vec<Entry>,
-    /// What became of each that was to be applied.
+    /// The result of each applied entry.
     results: Vec<Option<Result<(), Error>>>,
-    /// The state at each index, and the fold that leads there.
+    /// The state at each index, and the fold that produces it.
     states: Vec<Snapshot>,
     fold: Core,
 }
@@ -25,13 +24,13 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn new() -> Self {
         let states = vec![Snapshot::default()];
-        // Nothing that is replicated depends on these settings.
+        // Replicated state does not depend on these settings.
         let fold = Core::new(NonZeroU32::MIN, Duration::MAX, Duration::MAX);
         Self { entries: Vec::new(), results: Vec::new(), states, fold }
     }
 
     pub(crate) fn append(&mut self, term: Term, proposal: Option<Proposal>) {
-        // What was proposed in another term is not applied.
+        // Fenced entries are not applied.
         let counts = proposal.as_ref().filter(|proposal| proposal.term == term);
         self.results
             .push(counts.map(|proposal| {
@@ -41,7 +40,7 @@ impl History {
         self.entries.push(Entry { index: LogIndex(self.len() + 1), term, proposal });
     }
 
-    /// Forgets what is after an index, as a log does that keeps nothing.
+    /// Drops the entries after an index, as a volatile log does in a crash.
     pub(crate) fn truncate(&mut self, len: u64) {
         self.entries.truncate(position(len));
         self.results.truncate(position(len));
@@ -65,7 +64,7 @@ impl History {
 
 pub(crate) type Answer = Result<Response, RequestError>;
 
-/// A request, and how long the log was when it was made.
+/// A request, and the length of the log when it was made.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) request: Request,
@@ -73,8 +72,8 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    /// The first index since the request, up to `until`, at which the log makes this answer right.
-    /// An answer that says nothing of the log is right before all of it.
+    /// The first index between the request and `until` at which the log justifies this response. A response that does
+    /// not depend on the log is valid from the start.
     pub(crate) fn reason(&self, answer: &Answer, history: &History, until: u64) -> Option<u64> {
         let request = &self.request;
         match (request, answer) {
@@ -91,7 +90,7 @@ impl Asked {
                 | Request::Host(HostCommand { items, .. }),
                 Err(RequestError::Refused(Error::EmptyItem)),
             ) => items.iter().any(|item| item.key().is_empty()).then_some(0),
-            // Granted at that index, or found there; and the index is durable.
+            // The lease was granted or already existed at that index, which is durable.
             (Request::GrantOnce { request, .. }, Ok(Response::Granted { id, ttl, index })) => {
                 let is_it = |state: &Snapshot| {
                     state.leases.iter().any(|record| (record.id, record.ttl) == (*id, *ttl))
@@ -125,7 +124,7 @@ impl Asked {
         }
     }
 
-    /// The index of the entry that asked for the same and had this result.
+    /// The index of the entry with the same command and this result.
     fn index_of(
         &self,
         history: &History,
@@ -166,7 +165,7 @@ fn asks_for(request: &Request, command: &Command) -> bool {
     }
 }
 
-/// Whether a renew or a read says what a state says, apart from times.
+/// Whether the response to a renew or a read matches a state, ignoring times.
 fn is_right(request: &Request, response: &Response, state: &Snapshot) -> bool {
     let record = |id: LeaseId| state.leases.iter().find(|record| record.id == id);
     let items = |id: LeaseId| {
@@ -208,15 +207,15 @@ fn is_granted(state: &Snapshot, id: LeaseId) -> bool {
     state.leases.iter().any(|record| record.id == id)
 }
 
-/// As a position in a `Vec`.
+/// Converts an index to a position in a `Vec`.
 fn position(index: u64) -> usize {
     usize::try_from(index).expect("logs are short")
 }
 
-/// Whether a member has picked this id.
+/// Whether a member generated this ID.
 pub(crate) fn is_picked(id: LeaseId) -> bool {
     id.get() > 1 << 32 && REQUESTS.iter().all(|request| request.lease() != id)
 }
 
-/// The wishes that are made, each many times.
+/// The request IDs of idempotent grants, each of which is used many times.
 pub(crate) const REQUESTS: [RequestId; 3] = [RequestId(0), RequestId(1), RequestId(u64::MAX)];

@@ -1,4 +1,4 @@
-//! Commands of the host: its tables change in the transactions of the leases, and it replies.
+//! Host commands: they change the host's tables in the same transaction as the leases, and return a reply.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::redb_backend::Store;
 
 const TEXTS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("texts");
 
-/// A host that appends to texts under keys, and replies with the text before.
+/// A host that appends to the text under a key, and replies with the previous text.
 pub(crate) struct Texts;
 
 impl HostTables for Texts {
@@ -124,7 +124,7 @@ async fn snapshot_includes_host_state() {
     };
     install(&state, &mut store);
     assert_eq!(texts(&store.database()), [("web".to_owned(), "a".to_owned())]);
-    // Of a host that has deleted everything since.
+    // The snapshot of a host that has since deleted everything.
     let host = b"[]".to_vec();
     install(&StateAt { applied: state.applied.next(), host, ..StateAt::default() }, &mut store);
 }
@@ -137,7 +137,7 @@ async fn store_without_tables_reports_error() {
     assert!(failed.contains("open the store with `RedbBackend::host_tables`"), "{failed}");
 }
 
-/// Else a command could find a key on this member that is gone on all others.
+/// Otherwise a command could see a key on this member that all others have deleted.
 #[tokio::test]
 async fn failed_table_delete_stops_engine() {
     let refuse = |_: &WriteTransaction, _: &RangeDelete| Err("it is refused".to_owned());

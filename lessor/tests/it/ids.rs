@@ -1,4 +1,4 @@
-//! The ids that an engine picks: never those of another engine, nor those that it has picked before.
+//! Generated lease IDs are unique across engines and across restarts.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ async fn fresh_stores_generate_distinct_ids() {
     assert_ne!(picked[0], picked[1]);
 }
 
-/// A driver by hand draws nothing, but its stores have.
+/// A manually built driver draws no salt, but its stores do.
 #[tokio::test]
 async fn fresh_drivers_generate_distinct_ids() {
     let folder = tempfile::tempdir().unwrap();
@@ -44,14 +44,14 @@ async fn no_id_reuse_after_restore() {
     let leases = open(&path).await;
     let new = leases.grant(None, DAY).await.unwrap().id;
     assert!(new != granted && new != held, "{new} again");
-    // Whoever holds a lease that the copy does not know is told so, and does no harm.
+    // The holder of a lease that the copy lacks gets an error, and affects no other lease.
     assert!(leases.renew(held).await.is_err());
     assert!(leases.revoke(held).await.is_err());
     assert!(leases.lookup(new).await.unwrap().is_some());
     leases.stop().await.unwrap();
 }
 
-/// A store then writes a few pages for all grants of a commit, and not one for each.
+/// A commit of many grants then writes a few pages, instead of one per grant.
 #[tokio::test]
 async fn concurrent_grants_get_adjacent_ids() {
     let leases = driven(MemoryBackend::new(), &Config::default()).await;
@@ -89,7 +89,7 @@ async fn driven(store: impl Backend, config: &Config) -> Handle {
     handle
 }
 
-/// The first id that this engine picks; then it is stopped.
+/// Returns the first ID that the engine generates, and stops it.
 async fn picked_by(leases: Handle) -> LeaseId {
     let id = leases.grant(None, DAY).await.unwrap().id;
     leases.stop().await.unwrap();

@@ -1,7 +1,7 @@
-//! A process that is killed with SIGKILL in the middle of its work loses nothing it has acknowledged.
+//! A process that receives SIGKILL under load loses nothing that it has acknowledged.
 //!
-//! The test runs this very binary again as its child, which grants leases as fast as it can and says on
-//! its standard output what was acknowledged. The parent kills it after some lines and opens its store.
+//! The test runs its own binary as a child, which grants leases as fast as it can and prints each acknowledgement. The
+//! parent kills it after some lines, and opens its store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
@@ -26,7 +26,7 @@ fn acknowledged_grants_survive_kill() {
     assert!(promised.items.len() > 1_000, "the children got something done");
 }
 
-/// Not a test but the child: does nothing unless the parent has started it.
+/// The child's entry point. It does nothing unless the parent has started it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_grants_until_killed() {
     #[expect(clippy::disallowed_methods, reason = "how the parent tells its child that it is one")]
@@ -38,7 +38,7 @@ async fn child_grants_until_killed() {
     }
 }
 
-/// Grants, attaches and now and then revokes, and says each time what was acknowledged.
+/// Grants, attaches and sometimes revokes, and prints each acknowledgement.
 async fn live(leases: Handle) {
     for round in 0_u64.. {
         let id = leases.grant(None, HOUR).await.unwrap().id;
@@ -53,11 +53,11 @@ async fn live(leases: Handle) {
     }
 }
 
-/// One write a line. It begins with a line break, because the test runner leaves one out.
+/// One write per line. It starts with a newline, because the test runner omits one.
 fn say(what: std::fmt::Arguments<'_>) {
     let line = format!("\n{what};\n");
     let mut out = std::io::stdout().lock();
-    // The parent has gone if this fails, and the child is about to.
+    // This fails only if the parent has exited.
     let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
 }
 
@@ -70,7 +70,7 @@ fn spawn_child(store: &Path) -> Child {
         .unwrap()
 }
 
-/// Reads so many lines, kills the child, and reads what it has said besides.
+/// Reads some lines, kills the child, and reads the rest of its output.
 fn read_acknowledgements(child: &mut Child, lines: usize, promised: &mut Promised) {
     let mut read = 0;
     let out = BufReader::new(child.stdout.take().unwrap());
@@ -121,13 +121,13 @@ async fn check(store: &Path, round: usize, promised: &mut Promised) {
     leases.stop().await.unwrap();
 }
 
-/// What the children have said.
+/// What the children have acknowledged.
 #[derive(Default)]
 struct Promised {
-    /// Leases that must be there, with the least number of items.
+    /// The leases that must exist, with their minimum number of items.
     items: BTreeMap<LeaseId, usize>,
     revoked: BTreeSet<LeaseId>,
-    /// What was said since the last check.
+    /// The acknowledgements since the last check.
     fresh: BTreeSet<LeaseId>,
 }
 
@@ -137,7 +137,7 @@ impl Promised {
         match what {
             "granted" => assert_eq!(self.items.insert(id, 0), None, "{id} was granted twice"),
             "attached" => assert_eq!(self.items.insert(id, ITEMS), Some(0)),
-            // Until it is acknowledged it may be there or not.
+            // Until the revoke is acknowledged, the lease may or may not exist.
             "revoking" => assert_eq!(self.items.remove(&id), Some(ITEMS)),
             "revoked" => assert!(self.revoked.insert(id)),
             other => panic!("the child says {other:?}"),

@@ -1,8 +1,7 @@
-//! Laws: what must hold for every input, one sentence each, tried on inputs that quickcheck draws.
+//! Property tests with quickcheck. A law is a property that holds for every input.
 //!
-//! A law is told what it judges, as a function. So it is tried twice: the real thing must satisfy
-//! it, and each of a few broken ones must be refuted in the words of the clause that it breaks. The
-//! seed and the number of cases are fixed, which makes every run the same.
+//! Each law takes the implementation as a function. The real one must satisfy it, and each broken one (a canary) must
+//! fail with the expected message. The seed and the number of cases are fixed.
 
 use std::fmt::Debug;
 use std::panic::{self, AssertUnwindSafe};
@@ -19,10 +18,10 @@ mod split;
 mod store;
 mod time;
 
-/// What a law says of one input: nothing, or how it is broken.
+/// The result of a law for one input.
 type Outcome = Result<(), String>;
 
-/// Panics with the smallest input that was found to break the law.
+/// Panics with the shrunk counterexample, if there is one.
 fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     let Some((mut input, mut broken)) = find(cases, law) else { return };
     let mut smaller = input.shrink();
@@ -35,21 +34,21 @@ fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     panic!("{broken}\nof {input:?}");
 }
 
-/// Panics unless the law is broken on some input, in these words.
+/// Panics unless some input violates the law with this message.
 #[track_caller]
 fn refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
     let (input, broken) = find(cases, law).expect("something breaks the law");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
 
-/// The first drawn input that breaks the law, and how. Nothing but the seed decides what is drawn.
+/// The first counterexample and its message. Inputs depend only on the seed.
 fn find<A: Arbitrary>(cases: usize, law: fn(&A) -> Outcome) -> Option<(A, String)> {
     let mut g = Gen::from_size_and_seed(SIZE, SEED);
     let mut inputs = std::iter::repeat_with(|| A::arbitrary(&mut g)).take(cases);
     inputs.find_map(|input| judge(law, &input).err().map(|broken| (input, broken)))
 }
 
-/// A law that panics is broken in the words of the panic.
+/// A panic counts as a violation with the panic's message.
 fn judge<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
     panic::catch_unwind(AssertUnwindSafe(|| law(input))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
@@ -65,6 +64,6 @@ fn equal<T: PartialEq + Debug>(found: &T, expected: &T, broken: &str) -> Outcome
     ensure(found == expected, || format!("{broken}: {found:?} instead of {expected:?}"))
 }
 
-/// How long drawn lists may be.
+/// The maximum length of generated lists.
 const SIZE: usize = 40;
 const SEED: u64 = 47;

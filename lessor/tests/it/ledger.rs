@@ -1,5 +1,5 @@
-//! What the host of one member has acknowledged, against what its log holds: whatever is found after
-//! a crash is a whole state of the log (S4), and nothing that was acknowledged is behind it (S4a).
+//! Checks one member's acknowledgements against its log. After a crash the store holds a state of the log (S4), which
+//! includes everything acknowledged (S4a).
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ use super::history::{Answer, Asked, History, is_picked};
 pub(crate) struct Ledger {
     pub(crate) history: History,
     asked: BTreeMap<Ticket, Asked>,
-    /// The last index of the log that an answer speaks of.
+    /// The highest log index on which a response depends.
     acknowledged: u64,
-    /// The latest term of which the process before this one left an entry.
+    /// The latest term in which the previous process left an entry.
     left: Term,
     pub(crate) answers: u32,
 }
@@ -41,7 +41,7 @@ impl Ledger {
         self.asked.insert(ticket, asked);
     }
 
-    /// Takes entries of the log, some of which it may have.
+    /// Records committed entries, ignoring duplicates.
     pub(crate) fn commit(&mut self, entries: &[Entry]) -> TestCaseResult {
         let had = self.history.len();
         for entry in entries.iter().filter(|entry| entry.index.0 > had) {
@@ -57,7 +57,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// An answer leaves, while the store stands at `durable`.
+    /// Checks a response that is sent while the store is durable up to `durable`.
     pub(crate) fn answer(
         &mut self,
         ticket: Ticket,
@@ -80,7 +80,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Nobody is left without an answer, but who renews a lease that has expired.
+    /// Every request has a response, except renews of expired leases.
     pub(crate) fn judge_end(&self) -> TestCaseResult {
         let mut asked = self.asked.values().map(|asked| &asked.request);
         let open = asked.find(|request| !matches!(request, Request::Renew { .. }));
@@ -88,7 +88,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Everybody who waited has gone with the process, and so has what a log that keeps nothing held.
+    /// A crash drops all pending requests, and the entries of a volatile log.
     pub(crate) fn crash(&mut self, stored: &Stored, keeps: bool) {
         self.asked.clear();
         if !keeps {
@@ -98,7 +98,7 @@ impl Ledger {
         self.left = terms.max().unwrap_or_default();
     }
 
-    /// Judges what a crash has left, and how a new member comes up from it.
+    /// Checks a crash image, and the restart of a member from it.
     pub(crate) fn judge(
         &self,
         stored: &Stored,
@@ -115,7 +115,7 @@ impl Ledger {
         planted.revive(&mut member);
         prop_assert_eq!(member.poll_timeout(), None, "nothing is due before a promotion");
 
-        // Entries that it has come again, and those that it has not.
+        // Delivers both applied and new entries.
         let mut store = store_of(stored);
         for entries in self.history.behind(applied.saturating_sub(2)).chunks(3) {
             member.handle_committed(Instant::ZERO, planted.hand_out(entries));
@@ -150,7 +150,7 @@ impl Ledger {
     }
 }
 
-/// A member that begins with what is stored.
+/// Starts a member from the stored state.
 pub(crate) fn open(stored: &Stored, config: &Config) -> Result<Member, TestCaseError> {
     let state = StateAt::from(stored.clone());
     let member = Member::new(config, &state).map_err(|error| {
@@ -160,7 +160,7 @@ pub(crate) fn open(stored: &Stored, config: &Config) -> Result<Member, TestCaseE
     Ok(member)
 }
 
-/// Commits, and once more, which must be refused.
+/// Commits, and checks that a repeated commit is rejected.
 pub(crate) fn commit_once(store: &mut impl Backend, transaction: Transaction) -> TestCaseResult {
     let again = transaction.clone();
     store.commit(transaction).map_err(|error| TestCaseError::fail(error.to_string()))?;
@@ -181,7 +181,7 @@ fn store_of(stored: &Stored) -> MemoryBackend {
     store
 }
 
-/// The id of a grant, if a member has picked it.
+/// The ID of a grant, if a member generated it.
 pub(crate) fn picked(entry: &Entry) -> Option<LeaseId> {
     let Some(Proposal { command: Command::Grant { id, .. }, .. }) = entry.proposal else {
         return None;

@@ -1,4 +1,4 @@
-//! The suite for logs: the log of a member that is alone passes it, and each rule that is broken is found.
+//! The log contract suite: the local log passes it, and it detects each violation.
 
 use std::time::Duration;
 
@@ -79,8 +79,7 @@ fn confirmed(committed: Option<u64>) -> LogEvent {
     LogEvent::Confirmed { confirmation: Confirmation(1), committed }
 }
 
-/// Member 1 leads term 1, in which proposals 1 and 2 were made and the first was committed behind an entry of the log
-/// itself.
+/// Member 1 leads term 1 and has made proposals 1 and 2. The first is committed, after the log's own no-op.
 fn led() -> LogChecker {
     let mut judge = LogChecker::new();
     for sequence in [1, 2] {
@@ -157,7 +156,7 @@ fn canary_stale_read_index() {
     judge.confirm(TWO, Confirmation(1));
     let breach = judge.handle_event(TWO, &confirmed(Some(2))).unwrap_err();
     assert_eq!(breach.to_string(), "member 2 is confirmed as the leader and does not lead");
-    // Another one leads by now.
+    // Another member leads by now.
     let mut judge = led();
     judge.handle_event(TWO, &leads(2, 2)).unwrap();
     judge.confirm(ONE, Confirmation(1));

@@ -1,4 +1,4 @@
-//! The tests of the crate through its public interface.
+//! Integration tests through the crate's public API.
 
 mod aborted;
 mod allocations;
@@ -36,7 +36,7 @@ mod spawnable;
 mod values;
 mod watch;
 
-/// By its name the first one, so that it watches all others.
+/// Its name sorts first, so that it starts first and watches all other tests.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_test_that_hangs_is_ended() {

@@ -1,4 +1,4 @@
-//! The member as it is: inputs in, outputs out, with a log that the test plays.
+//! The sans-IO member, with a scripted log.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use lessor::{
 };
 use lessor_spec::Specification;
 
-/// Issue 14: the time of a lease cost a copy of all its items.
+/// Reading a lease's TTL must not copy its items.
 #[test]
 fn time_to_live_and_item_pages() {
     let mut host = Host::with_lease(7, 10);
@@ -46,7 +46,7 @@ fn time_to_live_and_item_pages() {
     assert_eq!(ask(Request::TimeToLive { id: id(8) }), Response::TimeToLive(None));
 }
 
-/// Issue 14: a page of very many leases held up everything else.
+/// A page over very many leases must not block other requests.
 #[test]
 fn page_awaits_index_without_blocking() {
     let record = |number| LeaseRecord { id: id(number), ttl: Ttl::from_secs(60), remaining: None };
@@ -83,7 +83,7 @@ fn page_awaits_index_without_blocking() {
     }
 }
 
-/// Found by random groups: it waited until something else happened.
+/// The page must not depend on some later input to wake it.
 #[test]
 fn expiry_page_survives_repromotion() {
     let record = |number| LeaseRecord { id: id(number), ttl: Ttl::from_secs(60), remaining: None };
@@ -113,7 +113,7 @@ fn promotion_awaits_barrier() {
     assert!(host.member.is_primary());
 }
 
-/// Found by random groups: a checkpoint of the first reign could land behind a renew of the second.
+/// A checkpoint from the first leadership could otherwise commit after a renew of the second.
 #[test]
 fn abandoned_term_is_not_resumed() {
     let mut host = Host::primary();
@@ -124,7 +124,7 @@ fn abandoned_term_is_not_resumed() {
     assert!(host.member.is_primary());
 }
 
-/// D18: found by a law. The request had less time than one before it, and was looked at after that.
+/// D18: otherwise a later request could have an earlier deadline than the one before it in the queue.
 #[test]
 fn request_timeout_with_backward_clock() {
     let mut host = Host::primary();
@@ -146,7 +146,7 @@ fn follower_returns_leader_hint() {
     assert_eq!(RequestError::from(Error::LeaseExists), RequestError::Refused(Error::LeaseExists));
 }
 
-// Proposals and their answers
+// Proposals and their responses
 
 #[test]
 fn response_awaits_commit() {
@@ -210,7 +210,7 @@ fn entry_is_applied_once() {
     assert_eq!(host.member.lessor().digest(), digest);
 }
 
-/// etcd #12528, #15247: what a deposed primary decided changes nothing in another's term.
+/// etcd #12528, #15247: a deposed primary's proposal has no effect in a later term.
 #[test]
 fn fenced_entry_is_skipped() {
     let mut host = Host::new();
@@ -232,7 +232,7 @@ fn overtaken_proposal_has_unknown_outcome() {
     assert_eq!(host.answers(), [(1, Err(RequestError::Unknown)), (2, Ok(granted))]);
 }
 
-/// Another member's numbers say nothing of one's own.
+/// Sequence numbers of different leaders are unrelated.
 #[test]
 fn old_term_entry_settles_no_proposal() {
     let mut host = Host::new();
@@ -298,7 +298,7 @@ fn generated_ids_are_unique() {
     assert_eq!(ids.len(), 100);
 }
 
-/// Else a revoke of the old lease that comes twice would end the new one.
+/// Otherwise a duplicate revoke of the old lease would end the new one.
 #[test]
 fn duplicate_grant_needs_no_proposal() {
     let mut host = Host::with_lease(7, 10);
@@ -329,7 +329,7 @@ fn concurrent_requests_share_read_index() {
     for _ in 0..10 {
         host.ask(Request::Lookup { id: id(7) });
     }
-    // One for the first, and one for those that came after it was asked.
+    // One ReadIndex for the first request, and one for all that arrived after it was sent.
     assert_eq!(host.confirmations().len(), 1);
     host.confirm_number(host.asked);
     assert_eq!(host.answers().len(), 1);
@@ -347,7 +347,7 @@ fn failed_read_index_demotes() {
     assert!(!host.member.is_primary());
 }
 
-/// Found by random scenarios: where only the latest counted, questions could come faster than answers.
+/// If only the latest ReadIndex counted, a slow log could starve all reads.
 #[test]
 fn superseded_read_index_still_counts() {
     let mut host = Host::with_lease(7, 1_000);
@@ -381,7 +381,7 @@ fn old_term_read_index_is_ignored() {
     assert_eq!(host.answers(), []);
 }
 
-/// S1c: the answer waits until the checkpoint is taken back, durably.
+/// S1c: the response waits until the checkpoint reset is durable.
 #[test]
 fn renew_awaits_durable_checkpoint_reset() {
     let mut host = Host::with_lease(7, 1_000);
@@ -413,13 +413,13 @@ fn expiry_revokes_after_read_index() {
     assert_eq!(revokes, [Command::Revoke { id: id(7) }]);
 }
 
-/// Found by random scenarios: a log that confirms later than the request timeout kept expired leases for ever.
+/// A log that confirms only after the request timeout must not keep expired leases forever.
 #[test]
 fn late_read_index_revokes_once() {
     let mut host = Host::with_lease(7, 10);
     host.sleep(10);
     let [first] = host.confirmations()[..] else { panic!("one question") };
-    // The retry asks anew, as the answer may be lost.
+    // The retry sends a new ReadIndex, since the first may be lost.
     host.sleep(3);
     host.sleep(3);
     assert_eq!(host.confirmations().len(), 2);
@@ -430,7 +430,7 @@ fn late_read_index_revokes_once() {
     assert_eq!(host.proposals(), [], "nothing of it waits any more");
 }
 
-/// Found by random scenarios: with a slow log, the revoke of an expired lease ended the one that was granted anew.
+/// With a slow log, the revoke of an expired lease could otherwise end a new lease with the same ID.
 #[test]
 fn revoke_awaits_in_flight_grant() {
     let mut host = Host::primary();
@@ -443,7 +443,7 @@ fn revoke_awaits_in_flight_grant() {
     host.confirm();
     let [nothing] = &host.proposals()[..] else { panic!("no revoke") };
     assert_eq!(nothing.command, Command::Checkpoint { checkpoints: Vec::new() });
-    // The log has lost the other two, so the lease leaves at the next retry.
+    // The log has lost the other two, so the lease is revoked at the next retry.
     let mut lost = host.member.clone();
     lost.handle_committed(host.now, vec![entry(2, 1, Some(nothing.clone()))]);
     let mut other = Host { member: lost, unseen: Vec::new(), ..Host::new() };
@@ -451,14 +451,14 @@ fn revoke_awaits_in_flight_grant() {
     other.sleep(3);
     other.confirm();
     assert_eq!(other.proposals()[0].command, Command::Revoke { id: id(7) });
-    // They come.
+    // The proposals commit.
     host.commit(vec![entry(2, 1, Some(revoke.clone())), entry(3, 1, Some(second.clone()))]);
     host.sleep(3);
     host.confirm();
     assert_eq!(host.proposals(), []);
 }
 
-/// Found by random scenarios: the id may be that of another lease by the time of the confirmation.
+/// By the time the ReadIndex completes, the ID may belong to a new lease.
 #[test]
 fn regranted_lease_is_not_revoked() {
     let mut host = Host::with_lease(7, 10);
@@ -474,7 +474,7 @@ fn regranted_lease_is_not_revoked() {
     assert_eq!(host.proposals(), []);
 }
 
-/// Found by the specification: a renew that came too late kept the lease until the retry.
+/// A late renew must not keep the lease alive until the retry.
 #[test]
 fn retained_lease_expires_after_cancelled_renew() {
     let mut host = Host::with_lease(7, 10);
@@ -490,7 +490,7 @@ fn retained_lease_expires_after_cancelled_renew() {
     assert!(expires(&mut host), "it has waited for too long");
 }
 
-// The rest
+// Miscellaneous
 
 #[test]
 fn stop_responds_to_all_requests() {
@@ -584,7 +584,7 @@ fn attach_rejects_empty_item() {
     assert_eq!(host.proposals(), []);
     host.ask(attach(["a", "b"]));
     assert_eq!(host.proposals().len(), 1);
-    // The log of an earlier version may hold one; that can be detached.
+    // The log of an earlier version may contain an empty item, which can still be detached.
     let command = Command::Attach { id: id(7), items: vec!["".into()] };
     host.commit(vec![entry(2, 1, Some(Proposal { term: Term(1), sequence: 9, command }))]);
     assert_eq!(host.member.lessor().lease_of(&"".into()), Some(id(7)));
@@ -592,7 +592,7 @@ fn attach_rejects_empty_item() {
     assert_eq!(host.proposals().len(), 1);
 }
 
-// Claims and wishes
+// Claims and idempotent grants
 
 #[test]
 fn claim_returns_index_or_holder() {
@@ -609,7 +609,7 @@ fn claim_returns_index_or_holder() {
     assert_eq!(host.answers(), [(2, Ok(granted)), (3, at(3)), (4, held), (5, at(5))]);
 }
 
-/// The first asking is of unknown fate, and was done; then nothing of it is left.
+/// The first attempt has an unknown outcome, but was applied.
 #[test]
 fn grant_once_is_idempotent() {
     let mut host = Host::primary();
@@ -624,17 +624,17 @@ fn grant_once_is_idempotent() {
     ask(&mut host, 10);
     host.sleep(7);
     assert_eq!(host.answers(), [(1, Err(RequestError::Unknown))]);
-    // The first is on its way when the second is made, with another ttl.
+    // The first attempt is in flight when the second is made, with another TTL.
     ask(&mut host, 20);
     let both = host.proposals().into_iter();
     host.commit((1..).zip(both).map(|(at, one)| entry(at, 1, Some(one))).collect());
     assert_eq!(host.answers(), [(2, granted(2))]);
-    // The lease is there: that is a read, and proposes nothing.
+    // The lease exists, so the request is a read and proposes nothing.
     ask(&mut host, 30);
     assert_eq!((host.answers(), host.proposals()), (Vec::new(), Vec::new()));
     host.confirm();
     assert_eq!(host.answers(), [(3, granted(2))]);
-    // It has ended: another one is granted.
+    // The lease has ended, so a new one is granted.
     host.ask(Request::Revoke { id: wish.lease() });
     let revoke = host.proposals();
     host.commit(vec![entry(3, 1, revoke.into_iter().next())]);
@@ -644,12 +644,12 @@ fn grant_once_is_idempotent() {
     assert_eq!(host.answers()[1..], [(5, granted(4))]);
 }
 
-/// A member with a clock, and what it said that nobody has looked at.
+/// A member with a clock, and its outputs that the test has not yet taken.
 struct Host {
     member: Member,
     now: Instant,
     tickets: u64,
-    /// The latest question for the leadership.
+    /// The latest ReadIndex.
     asked: Confirmation,
     unseen: Vec<Output>,
 }
@@ -673,7 +673,7 @@ impl Host {
         host
     }
 
-    /// And has granted one lease, at index 1.
+    /// A primary that has granted one lease, at index 1.
     fn with_lease(number: i64, secs: u64) -> Self {
         let mut host = Self::primary();
         host.ask(grant(number, secs));
@@ -698,7 +698,7 @@ impl Host {
         self.member.handle_timeout(self.now);
     }
 
-    /// Answers the latest question with yes.
+    /// Confirms the latest ReadIndex.
     fn confirm(&mut self) {
         self.confirmations();
         self.confirm_number(self.asked);
@@ -708,7 +708,7 @@ impl Host {
         self.member.handle_confirmed(self.now, confirmation, Some(self.member.applied()));
     }
 
-    /// Commits are done at once.
+    /// Commits complete immediately.
     fn outputs(&mut self) -> Vec<Output> {
         let mut outputs = Vec::new();
         while let Some(output) = self.member.poll_output() {
@@ -785,7 +785,7 @@ fn id(number: i64) -> LeaseId {
     LeaseId::new(number).unwrap()
 }
 
-/// The host was busy, and comes for the answer after its time.
+/// A busy host polls the response only after the request's deadline.
 #[test]
 fn ready_response_survives_timeout() {
     let (config, state) = (Config::default(), StateAt::default());

@@ -1,4 +1,4 @@
-//! Bugs to plant between a member and its host, and the clause of the specification that must find each.
+//! Bugs to inject between a member and its host, each with the clause that must detect it.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -106,14 +106,14 @@ impl Planted {
 }
 
 #[derive(Clone)]
-/// A member whose inputs and outputs pass through a planted bug.
+/// A member whose inputs and outputs pass through an injected bug.
 pub(crate) struct Adapter {
     member: Member,
     planted: Planted,
     as_data: bool,
-    /// The renews of which a lookup was made.
+    /// The renews that were turned into lookups.
     looks: BTreeSet<Ticket>,
-    /// The latest question, and the first id that the member picked.
+    /// The latest ReadIndex, and the first ID that the member generated.
     question: u64,
     picked: Option<LeaseId>,
 }
@@ -148,7 +148,7 @@ impl Adapter {
         }
     }
 
-    /// What the member has to say yet.
+    /// The member's queued outputs.
     fn outputs(&self) -> Vec<Output> {
         let shown = |output: &&Output| match (self.planted, output) {
             (Planted::HiddenQuestion, Output::Confirm(_))
@@ -158,7 +158,7 @@ impl Adapter {
         self.member.outputs().filter(shown).map(|output| self.look(output.clone())).collect()
     }
 
-    /// What is seen of an output.
+    /// Applies the bug to an output.
     fn look(&self, mut output: Output) -> Output {
         if let Output::Propose(Proposal { command: Command::Grant { id, .. }, .. }) = &mut output
             && self.planted == Planted::PickedAgain
@@ -227,7 +227,7 @@ impl Subject for Adapter {
                 }
             }
             (Planted::AppliedTwice, MemberInput::Committed(entries)) => {
-                // In place of an entry that only opens a term.
+                // Replaces the no-op that opens a term.
                 for entry in entries.iter_mut().filter(|entry| entry.proposal.is_none()) {
                     let before = log.iter().rev();
                     let mut before = before.skip_while(|old| old.index >= entry.index).skip(1);

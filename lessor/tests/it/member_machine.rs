@@ -1,5 +1,4 @@
-//! Random [groups of members](super::group) do what their specification says, and each of its clauses
-//! finds the bugs that are planted against it.
+//! Random [clusters](super::group) match the specification, and each clause detects the bugs injected against it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -35,7 +34,7 @@ fn cluster_matches_specification() {
 fn injected_bugs_violate_their_clause() {
     for (planted, clause) in Planted::BUGS {
         let strategy = Bench::sequential_strategy(STEPS);
-        // Without the counter, which is of use for shrinking only.
+        // Drops the counter, which only shrinking needs.
         let mut failures = failures(CASES, &strategy, |(mut bench, steps, _)| {
             bench.group = bench.group.with(planted);
             Machine::test_sequential(RunnerConfig::default(), bench, steps, None);
@@ -52,7 +51,7 @@ fn injected_bugs_violate_their_clause() {
 const CASES: u32 = 2_000;
 const STEPS: std::ops::RangeInclusive<usize> = 60..=120;
 
-/// What the cases must come to.
+/// The situations that the cases must reach.
 const REACHED: [&str; 27] = [
     "cancelled",
     "waits",
@@ -83,11 +82,11 @@ const REACHED: [&str; 27] = [
     "many at once",
 ];
 
-/// A group, which runs while its steps are drawn: what comes next depends on what has come.
+/// A cluster that runs while its steps are generated, since each step depends on the state.
 #[derive(Clone)]
 struct Bench {
     group: Group,
-    /// How often the cases came to what matters.
+    /// Coverage counters.
     seen: Rc<RefCell<BTreeMap<&'static str, u32>>>,
 }
 
@@ -115,7 +114,7 @@ impl fmt::Debug for Bench {
     }
 }
 
-/// The members are in the group, so there is nothing beside it.
+/// The reference state holds the members, so there is no separate system under test.
 struct Machine;
 
 impl StateMachineTest for Machine {
@@ -137,7 +136,7 @@ impl StateMachineTest for Machine {
     }
 }
 
-/// Fails without the noise that a panic makes in each case that is tried while shrinking.
+/// Fails without printing a panic for every case tried during shrinking.
 fn or_fail(group: &Group) {
     if let Some(why) = &group.broken {
         resume_unwind(Box::new(why.clone()));

@@ -1,4 +1,4 @@
-//! What an operator sees: every metric by its name, on a recorder of the test's own.
+//! Every metric by its name, on a test recorder.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -45,7 +45,7 @@ fn lease_lifecycle_counters() {
     assert_eq!(seen.of("lessor_leases"), [0.0], "an engine that has ended has none");
 }
 
-/// A slow disk shows in how long commits take, and in what gathers meanwhile.
+/// A slow disk shows in the commit latency and in the backlog.
 #[test]
 fn commit_latency_and_queue_depth() {
     let seen = Seen::default();
@@ -124,7 +124,7 @@ fn two_engines_share_metrics() {
     });
 }
 
-/// A name that is not in the table, or the other way round, helps nobody.
+/// The documented names and the emitted names must be the same.
 #[test]
 fn all_metrics_are_documented() {
     let seen = Seen::default();
@@ -144,7 +144,7 @@ fn all_metrics_are_documented() {
     }
 }
 
-/// Keeps whatever it is told: the sum of a counter or a gauge, each value of a histogram.
+/// A recorder that keeps the sum of each counter and gauge, and every sample of a histogram.
 #[derive(Clone, Default)]
 struct Seen {
     values: Arc<Mutex<BTreeMap<String, Vec<f64>>>>,
@@ -152,7 +152,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Runs an engine in memory with this recorder, on a clock that jumps, and stops it.
+    /// Runs an in-memory engine with this recorder on a paused clock, and stops it.
     fn run(&self, test: impl AsyncFnOnce(Handle)) {
         self.run_on(SlowDisk::default(), MemoryBackend::new(), test);
     }
@@ -252,7 +252,7 @@ impl HistogramFn for Cell {
     }
 }
 
-/// A store in memory beside which two leases are that cannot be deleted.
+/// A memory store that reports two leases with undeletable items.
 struct Stubborn(MemoryBackend);
 
 impl Backend for Stubborn {
@@ -270,7 +270,7 @@ impl Backend for Stubborn {
     }
 }
 
-/// Tokio's clock, on which what blocks takes so long.
+/// Tokio's clock, with a delay for blocking work.
 #[derive(Default)]
 struct SlowDisk {
     clock: TokioRuntime,

@@ -1,6 +1,6 @@
-//! Random calls of the core, against the slow [model](lessor_spec::Core).
+//! Random calls to the core, compared with the [reference model](lessor_spec::Core).
 //!
-//! The same harness is run with bugs planted between it and the core, and must find each of them.
+//! The same harness must also detect each bug that is injected between it and the core.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,7 +79,7 @@ fn snapshot_at_any_index_converges() {
 struct Folded {
     snapshot: Snapshot,
     digest: lessor::Digest,
-    /// What each command answered, and what it had written.
+    /// The result and the writes of each command.
     changes: Vec<(Result<(), Error>, Vec<Effect>)>,
 }
 
@@ -94,7 +94,7 @@ fn fold(mut lessor: Lessor, log: &[Command]) -> Folded {
     Folded { snapshot: lessor.snapshot(), digest: lessor.digest(), changes }
 }
 
-// The cases
+// Cases
 
 #[derive(Clone, Debug)]
 struct Case {
@@ -112,7 +112,7 @@ enum Pass {
     Stay,
     Ahead(Duration),
     Back(Duration),
-    /// To the moment that the lessor asks for, or a nanosecond before it.
+    /// To the lessor's next timer, or a nanosecond before it.
     ToTimeout,
     AlmostToTimeout,
 }
@@ -122,15 +122,15 @@ enum Act {
     Apply(Command),
     /// Grants every id that is free.
     GrantAll(Ttl),
-    /// Applies the oldest checkpoint that was proposed and is on its way, or loses it.
+    /// Applies or loses the oldest checkpoint in flight.
     Arrive,
     Lose,
-    /// Revokes what came in the oldest batch.
+    /// Revokes the leases of the oldest batch.
     RevokeExpired,
     Renew(LeaseId),
-    /// A renew that came so long ago, and was not worked off until now.
+    /// A renew that arrived this long ago, and is handled only now.
     RenewAsked(LeaseId, Duration),
-    /// Gives up the latest renew but so many.
+    /// Cancels a renew, counting back from the latest.
     ForgetRenew(usize),
     Promote(Duration),
     Demote,
@@ -223,7 +223,7 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 fn id() -> impl Strategy<Value = LeaseId> {
-    // A few come often, so that much happens to the same lease.
+    // A few are frequent, so that operations hit the same lease.
     let often = prop::sample::select(&IDS[2..4]);
     prop_oneof![2 => often, 1 => prop::sample::select(&IDS[..])]
         .prop_map(|id| LeaseId::new(id).unwrap())
@@ -253,7 +253,7 @@ fn extend() -> impl Strategy<Value = Duration> {
 const IDS: [i64; 12] = [i64::MIN, -2, -1, 1, 2, 3, 4, 5, 6, 7, 1 << 40, i64::MAX];
 const ITEMS: [&str; 6] = ["", "a", "b", "c", "long/enough/for/two", "long/enough/for/two words"];
 
-// The adapter
+// Adapter
 
 /// A bug between the harness and the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -288,7 +288,7 @@ enum Planted {
 }
 
 impl Planted {
-    /// Each with the words of the rule that must find it, without the model unless it is [`THE_MODEL`].
+    /// Each bug with the message that must report it. The model is disabled unless that is [`THE_MODEL`].
     const BUGS: [(Self, &str); 26] = [
         (Self::FastClock, "early at"),
         (Self::SlowClock, "comes one at"),
@@ -319,15 +319,15 @@ impl Planted {
     ];
 }
 
-/// The rule that what a call answers and emits is what the model says.
+/// The message for a result or an effect that differs from the model.
 const THE_MODEL: &str = "the model says otherwise";
 
 struct Adapter {
     core: Lessor,
     as_data: bool,
-    /// By the renew that is being made.
+    /// Set by the renew in progress.
     asked: Option<Ticket>,
-    /// The answer of a renew that has made no effect.
+    /// The response to a renew that produced no effect.
     at_once: Option<Effect>,
     planted: Planted,
 }
@@ -443,9 +443,9 @@ impl Adapter {
     }
 }
 
-// The harness
+// Harness
 
-/// How often the cases came to what matters.
+/// Coverage counters.
 #[derive(Default, Debug)]
 struct Seen {
     cases: u32,
@@ -454,7 +454,7 @@ struct Seen {
     long_batches: u32,
     again: u32,
     granted_renews: u32,
-    /// Answered by a later call than they were made by.
+    /// Renews that a later call completed.
     late_renews: u32,
     forgotten: u32,
     refused_renews: u32,
@@ -463,7 +463,7 @@ struct Seen {
     smoothed: u32,
     checkpoints: u32,
     held: u32,
-    /// Unsets that came while a later checkpoint was on its way.
+    /// Resets that committed while a later checkpoint was in flight.
     behind_a_checkpoint: u32,
 }
 
@@ -487,23 +487,23 @@ impl Seen {
     }
 }
 
-/// A host that believes nothing: it keeps a model, a store, and the way of proposals to the log.
+/// A host that checks every call against a model, a store and the proposals in flight.
 struct Harness {
     adapter: Adapter,
     model: Core,
     clock: u64,
     leases: BTreeMap<LeaseId, LeaseRecord>,
     items: BTreeMap<Item, LeaseId>,
-    /// Proposed checkpoints that are on their way, and batches whose revoke is.
+    /// Checkpoints in flight, and batches whose revokes are in flight.
     proposed: VecDeque<Vec<Checkpoint>>,
     expired: VecDeque<Vec<LeaseId>>,
     tickets: BTreeMap<Ticket, LeaseId>,
     answers: BTreeMap<Ticket, Result<Ttl, Error>>,
-    /// Renews that nobody waits for any more.
+    /// Cancelled renews.
     forgotten: BTreeSet<Ticket>,
-    /// Whether a checkpoint came in this reign that this primary had not proposed.
+    /// Whether a checkpoint that this primary did not propose was applied since its promotion.
     noisy: bool,
-    /// Whether what is answered and emitted is compared with the model.
+    /// Whether results and effects are compared with the model.
     asks_the_model: bool,
     left: Vec<u64>,
     digests: BTreeMap<u64, Snapshot>,
@@ -636,7 +636,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Whether a checkpoint that would cut a renew short is on its way.
+    /// Whether a checkpoint that would shorten a renewed TTL is in flight.
     fn is_on_its_way(&self, id: LeaseId) -> bool {
         self.proposed
             .iter()
@@ -672,7 +672,7 @@ impl Harness {
             | Input::Timeout => None,
         };
         if let Some(id) = revoked {
-            // It was proposed later than these, so they have come or never will.
+            // It was proposed after these, so they are applied or lost.
             for checkpoints in &mut self.proposed {
                 checkpoints.retain(|checkpoint| checkpoint.id != id);
             }
@@ -708,7 +708,7 @@ impl Harness {
         self.judge(&Expected::nothing(), Ok(()), effects, None, &Input::Demote)
     }
 
-    /// Takes what a call answered and emitted, and compares everything that can be seen.
+    /// Checks the result and the effects of a call, and all observable state.
     fn judge(
         &mut self,
         expected: &Expected,
@@ -780,7 +780,7 @@ impl Harness {
         self.compare()
     }
 
-    /// Stores it, and says whether that makes a difference.
+    /// Applies a write, and returns whether it changes anything.
     fn write(&mut self, write: Write) -> bool {
         match write {
             Write::PutLease(record) => self.leases.insert(record.id, record) != Some(record),
@@ -846,20 +846,20 @@ impl Harness {
         Ok(())
     }
 
-    /// Lets everything come to its end: then no renew waits, and the rate was never exceeded.
+    /// Drains all pending work. Then no renew is pending, and the rate was never exceeded.
     fn finish(&mut self) -> TestCaseResult {
         self.call(&Input::HoldExpired(false))?;
         let mut rounds = 0;
         while self.model.primary && self.answers.len() + self.forgotten.len() < self.tickets.len() {
             if self.model.now > u64::MAX / 2 {
-                // Time may end before they do.
+                // The clock may saturate before they expire.
                 self.call(&Input::Demote)?;
                 break;
             }
             rounds += 1;
             prop_assert!(rounds < 300, "renews wait for ever");
             let timeout = self.adapter.poll_timeout().unwrap_or(0).min(u64::MAX / 2 + 1);
-            // Long enough for a retry, and for the rate to let another batch go.
+            // Long enough for a retry, and for the rate limit to admit another batch.
             let pause = self.model.retry.max(self.model.window());
             self.clock = timeout.max(self.model.now.saturating_add(pause));
             self.call(&Input::Timeout)?;

@@ -1,7 +1,7 @@
-//! The store on redb: what survives, what is refused, and that a refusal leaves the file alone.
+//! The redb store: what survives, what is rejected, and that a rejection leaves the file untouched.
 //!
-//! Which damage is found depends on redb's own layout, so the tests of damage accept either answer
-//! that is right: the file is refused and untouched, or it loads exactly what was stored.
+//! Which corruption is detected depends on redb's layout, so those tests accept either valid outcome: the file is
+//! rejected and untouched, or it loads exactly what was stored.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -90,7 +90,7 @@ fn checkpoints_survive_restart() {
     assert_eq!(lessor.lease_of(&"a".into()), Some(id(2)));
 }
 
-/// The first load is what was read to open the store, unless there was a commit since.
+/// The first load reuses the state read at opening, unless a commit came between.
 #[test]
 fn load_after_commit() {
     let store = Store::new();
@@ -275,7 +275,7 @@ fn digest_detects_changed_row() {
 
 #[test]
 fn changed_log_index_is_undetectable() {
-    // Canary of the test above: what the digest does not cover is trusted.
+    // The canary for the test above: what the digest does not cover is trusted.
     let (store, stored) = Store::filled();
     store.with_redb(|database| insert(database, META, "applied", 99));
     assert_eq!(store.open().load().unwrap(), Stored { applied: LogIndex(99), ..stored });
@@ -357,8 +357,7 @@ fn unclean_shutdown_loses_no_commit() {
     fs::write(&store.path, &bytes).unwrap();
     assert_eq!(held(&mut store.open()), model.stored());
 
-    // Half a page of the last commit is lost although it was answered: redb must not fall back to
-    // the commit before, in silence.
+    // Half a page of the last, acknowledged commit is lost. redb must not silently fall back to the previous commit.
     let needle = b"item 19";
     let positions: Vec<usize> =
         (0..bytes.len() - 7).filter(|at| &bytes[*at..*at + 7] == needle).collect();
@@ -428,7 +427,7 @@ fn path_without_file_name() {
 
 #[test]
 fn unwritable_directory_is_reported() {
-    // Root may write to any folder on a disk, but nobody creates files here.
+    // Root can write to any directory on a disk, but cannot create files here.
     let folder = Path::new("/sys");
     if !folder.exists() {
         println!("skipped: this system has no /sys");
@@ -473,7 +472,7 @@ fn concurrent_creation_is_undisturbed() {
     drop((other, backend));
 }
 
-/// What was acknowledged while somebody took the store away would be gone at the next opening.
+/// A commit that is acknowledged after the file was removed would be missing at the next opening.
 #[test]
 fn unlinked_store_fails_next_commit() {
     type Fault = fn(&Store);
@@ -487,7 +486,7 @@ fn unlinked_store_fails_next_commit() {
             fs::remove_file(&store.path).unwrap();
             drop(store.open());
         }),
-        // This one keeps the file and puts an older content into it.
+        // This keeps the inode, and overwrites it with older content.
         ("was overwritten", |store| {
             fs::copy(store.beside("copy"), &store.path).unwrap();
         }),
@@ -508,7 +507,7 @@ fn unlinked_store_fails_next_commit() {
     }
 }
 
-/// The transaction of a host that runs meanwhile does not hide what was written to the file either.
+/// A concurrent host transaction must not hide the overwrite either.
 #[test]
 fn rollback_detected_after_host_transaction() {
     let store = Store::new();
@@ -554,7 +553,7 @@ fn restored_savepoint_fails_next_commit() {
     }
 }
 
-/// Transactions of the host are none of that.
+/// The host's own transactions are not tampering.
 #[test]
 fn host_writes_disturb_no_commit() {
     let store = Store::new();
@@ -606,7 +605,7 @@ fn host_tables_share_file() {
     assert_eq!(held(&mut backend), model.stored());
 }
 
-/// As behind a log in the same file.
+/// As with a log in the same file.
 #[test]
 fn host_transaction_syncs_deferred_commits() {
     let disk = Platter::new(Planted::default());
@@ -658,13 +657,13 @@ fn custom_storage_create_and_reopen() {
 
 #[test]
 fn interrupted_creation_is_redone() {
-    // The length is set, the header is not yet written, or it is but for the magic number.
+    // The length is set, and the header is missing or lacks only the magic number.
     let lengthened = FlakyDisk::default();
     lengthened.set_len(1_000_000).unwrap();
     let without_magic = FlakyDisk::default();
     without_magic.set_len(1_000_000).unwrap();
     without_magic.write(9, &[7; 300]).unwrap();
-    // A database of redb's, but nothing of ours in it yet.
+    // A redb database without our tables.
     let bare = FlakyDisk::default();
     drop(Database::builder().create_with_backend(bare.clone()).unwrap());
     for disk in [lengthened, without_magic, bare] {
@@ -677,7 +676,7 @@ fn foreign_storage_rejected_and_untouched() {
     let text = FlakyDisk::default();
     text.set_len(5_000).unwrap();
     text.write(0, b"dear diary").unwrap();
-    // Nine zeros do not make it ours.
+    // Nine zero bytes do not make it an incomplete store.
     let zeros = FlakyDisk::default();
     zeros.set_len(10_000).unwrap();
     zeros.write(9_000, b"dear diary").unwrap();
@@ -715,7 +714,7 @@ const LEASES: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.le
 const ITEMS: TableDefinition<&[u8], i64> = TableDefinition::new("lessor.items");
 pub(crate) const HOSTS: TableDefinition<&str, u64> = TableDefinition::new("host.rows");
 
-/// A folder of its own with room for a store.
+/// A temporary directory for a store.
 pub(crate) struct Store {
     folder: TempDir,
     pub(crate) path: PathBuf,
@@ -727,7 +726,7 @@ impl Store {
         Self { path: folder.path().join("leases.redb"), folder }
     }
 
-    /// A closed store with a few leases and items, and what is in it.
+    /// A closed store with a few leases and items, and its content.
     pub(crate) fn filled() -> (Self, Stored) {
         let store = Self::new();
         let mut model = Model::default();
@@ -757,12 +756,12 @@ impl Store {
         names
     }
 
-    /// Lets plain redb at the file.
+    /// Opens the file with plain redb.
     fn with_redb(&self, change: impl FnOnce(&Database)) {
         change(&Database::create(&self.path).unwrap());
     }
 
-    /// Asserts that the store is refused for this reason and left as it was; gives the message.
+    /// Asserts that the store is rejected for this reason and left untouched. Returns the message.
     #[track_caller]
     fn refused(&self, reason: impl FnOnce(&BackendError) -> bool) -> String {
         let before = fs::read(&self.path).unwrap();
@@ -774,9 +773,9 @@ impl Store {
         refused.to_string()
     }
 
-    /// Asserts that these bytes are refused and left as they are, or load as this; tells which.
+    /// Asserts that these bytes are rejected and untouched, or load as expected. Returns which.
     fn either_refused_or(&self, bytes: &[u8], stored: &Stored, what: &str) -> bool {
-        // In place, because a new file costs more than all the rest.
+        // In place, because creating a file would dominate the test's time.
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&self.path);
         let file = file.unwrap();
         file.write_all_at(bytes, 0).unwrap();
@@ -804,7 +803,7 @@ impl Store {
     }
 }
 
-/// Makes transactions that follow each other, with the digests that a real lessor would have.
+/// Builds consecutive transactions with correct digests.
 #[derive(Clone, Default)]
 pub(crate) struct Model(MemoryBackend);
 
@@ -840,7 +839,7 @@ impl Model {
     }
 }
 
-/// Memory that fails every write while it is broken; a clone is another handle to it.
+/// Memory that fails every write while it is broken. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlakyDisk {
     memory: Arc<InMemoryBackend>,
@@ -887,7 +886,7 @@ impl StorageBackend for FlakyDisk {
     }
 }
 
-/// What is in a store but for its salt, which is another one in each.
+/// A store's content without its random salt.
 pub(crate) fn held(store: &mut impl Backend) -> Stored {
     Stored { id_salt: 0, ..store.load().unwrap() }
 }

@@ -61,7 +61,7 @@ impl Owner {
     }
 }
 
-/// Enough for a contender to get as far as it can.
+/// Enough for a contender to run until it blocks.
 const TURNS: usize = 40;
 
 #[test]

@@ -1,8 +1,7 @@
-//! One number behind each random case.
+//! Seeds for the random tests.
 //!
-//! A case is drawn by ChaCha from its seed and from nothing else, so whoever has the seed has the
-//! case. `LESSOR_TEST_SEED` says which seed comes first, `PROPTEST_CASES` how many follow, and what
-//! once failed is kept in seeds.txt.
+//! ChaCha generates each case from its seed alone, so a seed reproduces its case. `LESSOR_TEST_SEED` sets the first
+//! seed and `PROPTEST_CASES` their number. seeds.txt holds the regression seeds.
 
 use std::any::type_name;
 use std::fmt;
@@ -11,11 +10,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseResult, TestError, TestRng, TestRunner};
 
-/// Judges the cases of `cases` seeds and of those in seeds.txt. A case that fails is shrunk, and told
-/// with the command that reproduces it.
+/// Checks the cases of `cases` seeds, and those of seeds.txt. A failing case is shrunk, and reported with the command
+/// that reproduces it.
 ///
-/// `PROPTEST_CASES` multiplies from its default of 256 on: with 2,560 there are ten times `cases`.
-/// `PROPTEST_MAX_SHRINK_ITERS` limits the shrinking, for who only wants to know whether one fails.
+/// `cases` is scaled by `PROPTEST_CASES` / 256, so 2,560 runs ten times as many. `PROPTEST_MAX_SHRINK_ITERS` limits
+/// shrinking, for when only the verdict matters.
 pub(crate) fn explore<S, J>(cases: u32, strategy: &S, judge: J)
 where
     S: Strategy,
@@ -29,7 +28,7 @@ where
     }
 }
 
-/// Why cases fail, in the order of their seeds: what a test of planted bugs goes through.
+/// The messages of the failing cases in seed order, for tests of injected bugs.
 pub(crate) fn failures<S, J>(cases: u32, strategy: &S, judge: J) -> impl Iterator<Item = String>
 where
     S: Strategy,
@@ -41,7 +40,7 @@ where
     })
 }
 
-/// Judges the case of one seed, and shrinks it if it fails.
+/// Checks the case of one seed, and shrinks it if it fails.
 fn case<S, J>(seed: u64, shrinks: u32, strategy: &S, judge: &J) -> Result<(), Failure<S::Value>>
 where
     S: Strategy,
@@ -80,7 +79,7 @@ impl<V: fmt::Debug> fmt::Display for Failure<V> {
     }
 }
 
-/// The seeds from the first one on, as many as are wanted for `cases` of them.
+/// Consecutive seeds from the first, scaled by `PROPTEST_CASES`.
 fn seeds(cases: u32) -> impl Iterator<Item = u64> {
     let cases = u64::from(cases) * u64::from(Config::default().cases.max(256)) / 256;
     (0..cases).map(|number| first().wrapping_add(number))
@@ -97,7 +96,7 @@ fn first() -> u64 {
     }
 }
 
-/// The seeds that once failed.
+/// The regression seeds.
 fn kept() -> impl Iterator<Item = u64> {
     include_str!("seeds.txt").lines().filter(|line| !line.starts_with('#')).map(|line| {
         let (seed, why) = line.split_once('#').expect("each seed says why it is kept");
@@ -112,7 +111,7 @@ fn test<J>() -> &'static str {
     name.split_once("::").map_or(name, |(_, test)| test)
 }
 
-/// More than any case takes: a shrunk case is never one that was given up.
+/// High enough that shrinking always runs to completion.
 const SHRINKS: u32 = 1_000_000;
 
 #[test]

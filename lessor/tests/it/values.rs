@@ -1,4 +1,4 @@
-//! The small values: how they read, how they are read back, what they can be asked as, and forks.
+//! Value types: display, parsing, conversions and forks.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ proptest! {
         prop_assert_eq!(id.map(i64::from).unwrap_or(0), number);
     }
 
-    /// Whether they are short enough to be kept in place, or too long.
+    /// Covers both inline and heap-allocated keys.
     #[test]
     fn items_order_and_hash_as_keys(
         shared in 0..24_usize,
@@ -52,7 +52,7 @@ proptest! {
         prop_assert_eq!(hash(&items.0), hash(&one[..]));
     }
 
-    /// What is escaped in one way could be taken for another key.
+    /// Ambiguous escaping could make two keys look the same.
     #[test]
     fn distinct_keys_display_differently(keys in prop::collection::btree_set(key(), 0..40)) {
         let shown: BTreeSet<_> = keys.iter().map(|key| Item::new(key).to_string()).collect();
@@ -291,7 +291,7 @@ fn member_fork_is_independent() {
     assert!(fork.is_stopped() && !member.is_stopped());
 }
 
-/// Bytes that make text, bytes that do not, and what escapes are written with.
+/// Valid UTF-8, invalid UTF-8, and the characters used in escapes.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     const PIECES: [&[u8]; 9] = [b"a", b"\\", b"x", b"f", b"\xff", b"\n", b"n", b"'", b"\xc3\xbc"];
     let piece = prop::sample::select(&PIECES[..]);
@@ -299,7 +299,7 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn hash(value: &(impl Hash + ?Sized)) -> Vec<u8> {
-    /// Keeps what it is fed instead of making a number of it.
+    /// A hasher that records its input.
     struct Fed(Vec<u8>);
     impl Hasher for Fed {
         fn write(&mut self, bytes: &[u8]) {

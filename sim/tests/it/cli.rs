@@ -1,4 +1,4 @@
-//! What users type, see and get as an exit code.
+//! The command line: arguments, output and exit codes.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -25,7 +25,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).expect("it writes UTF-8")
 }
 
-/// Writes a scenario to a folder of its own, replays it, and returns the message without the folder.
+/// Writes a scenario to a temporary directory, replays it, and returns the message without the directory.
 fn refused(text: &str) -> (i32, String) {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("bad.toml");
@@ -101,7 +101,7 @@ fn piped_output_is_plain_text() {
     assert!(!stdout(&summary).contains('\u{1b}') && !stdout(&trace).contains('\u{1b}'));
 }
 
-/// A fresh process has other addresses and other keys of std's hash tables.
+/// A fresh process has different addresses and hash keys.
 #[test]
 fn hashes_match_across_processes() {
     let files = ["scenarios/torn-write-recovery.toml", "scenarios/stale-primary.toml"];
@@ -125,7 +125,7 @@ fn json(output: &Output) -> serde_json::Value {
     serde_json::from_slice(&output.stdout).expect("the standard output is JSON alone")
 }
 
-/// All of a campaign that does not depend on the wall clock.
+/// The parts of a campaign's result that do not depend on the wall clock.
 fn timeless(mut tally: serde_json::Value) -> serde_json::Value {
     tally["wall_ms"].take();
     for outcome in tally["seeds"].as_array_mut().expect("a list") {
@@ -208,7 +208,7 @@ fn replay_filters_by_actor_and_time() {
     }
 }
 
-/// A leader that is cut off leads on, its successor extends the lease, and the renew is never decided.
+/// A partitioned leader keeps leading, its successor extends the lease, and the renew never completes.
 #[test]
 fn lanes_show_leaders_and_ttls() {
     for columns in ["80", "100"] {

@@ -1,4 +1,4 @@
-//! What somebody meets who has just cloned this: silence, verdicts, lost results, Ctrl-C, wrong names.
+//! The command line's usability: progress, verdicts, unwritable results, Ctrl-C and invalid arguments.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -52,7 +52,7 @@ fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).expect("it is JSON alone")
 }
 
-/// A folder with a file in it.
+/// A temporary directory with one file.
 fn file(name: &str, text: &str) -> (TempDir, String) {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join(name);
@@ -64,7 +64,7 @@ fn file(name: &str, text: &str) -> (TempDir, String) {
 /// Fails with code 1.
 const WRONG: &str = "schema = 1\nduration = \"9s\"\n[[expect]]\nat = \"5s\"\nprimary = \"none\"\n";
 
-// Silence
+// Progress
 
 #[test]
 fn progress_is_shown_immediately() {
@@ -106,7 +106,7 @@ fn seed_and_file_share_verdict() {
     assert_eq!((&seed["hash"], &seed["findings"]), (&of_file["hash"], &of_file["findings"]));
     assert!(seed["misses"].as_array().is_some_and(|misses| !misses.is_empty()), "{seed}");
     assert_eq!(sim(&["run", &path]).0, 0);
-    // What was written to prove something is still held to it.
+    // A hand-written scenario still fails if it is vacuous.
     let (_folder, path) = file("written.toml", &text.replace("may_miss = true\n", ""));
     assert_eq!((sim(&["replay", &path]).0, sim(&["run", &path]).0), (6, 6));
 }
@@ -120,7 +120,7 @@ fn stopped_replay_is_not_clean() {
     assert!(text.contains("no failure up to 4.000"), "{text}");
     let (_, text, _) = sim(&[&arguments[..], &["--json", "-"]].concat());
     assert_eq!(json(&text)["verdict"], "stopped");
-    // One that is wrong before is still wrong, and one that reaches its end is not stopped.
+    // An earlier violation still fails the run, and a run that reaches its end does not count as stopped.
     let (_folder, wrong) = file("wrong.toml", WRONG);
     assert_eq!(sim(&["replay", &wrong, "--until", "6"]).0, 1);
     let (_, text, _) = sim(&["replay", CLEAN, "--until", "1d"]);
@@ -246,7 +246,7 @@ fn shrinking_preserves_failed_expectation() {
     assert_eq!((short.steps.len(), short.expects.len()), (1, 1));
 }
 
-/// The lines that are shown end with what was not expected.
+/// The excerpt ends with the unexpected event.
 #[test]
 fn failed_expectation_shows_context() {
     let (_folder, wrong) = file(
@@ -337,7 +337,7 @@ fn counters_and_notes_need_verbose() {
     }
 }
 
-/// 200 lessees, of whom a trace counts what they do.
+/// 200 clients, whose events the trace only counts.
 const HERD: &str = "schema = 1\nstore = \"journal\"\nduration = \"20s\"\n[[herd]]\nname = \"session\"\n\
     leases = 200\nfirst_lease = 900\nttl = \"5s\"\nstart = \"1s\"\nrenew_every = \"1s\"\nuntil = \"9s\"\n";
 
@@ -410,7 +410,7 @@ fn items_display_as_text() {
     assert!(trace.contains("attach straße/日本 to lease 7: done"), "{trace}");
 }
 
-// Wrong names
+// Invalid paths and arguments
 
 #[test]
 fn special_files_rejected_without_blocking() {
@@ -482,7 +482,7 @@ fn durations_default_to_seconds() {
     }
 }
 
-/// Where it was quadratic, this took minutes.
+/// A quadratic parser would take minutes.
 #[test]
 fn large_scenario_parses_in_one_pass() {
     let mut text = "schema = 1\nduration = \"1d\"\n".to_owned();
@@ -493,7 +493,7 @@ fn large_scenario_parses_in_one_pass() {
     assert_eq!(scenario.steps.last().map(|step| step.line), Some(3 + 3 * 39_999));
 }
 
-// The rest
+// Miscellaneous
 
 #[test]
 fn already_injected_bug_is_reported() {
@@ -529,7 +529,7 @@ fn printed_bisect_command_finds_commit() {
     let (_folder, wrong) = file("wrong.toml", WRONG);
     let (_, text, _) = sim(&["run", &wrong, "--verbose"]);
     let run = text.lines().find(|line| line.contains("git bisect run ")).expect("it is printed");
-    // In place of cargo, what each commit says that it would exit with.
+    // A stub for cargo, which exits with the code that each commit specifies.
     let script = format!(
         "set -e; mkdir bin; printf '#!/bin/sh\\nexit $(cat code)\\n' >bin/cargo; chmod +x bin/cargo
          export PATH=\"$PWD/bin:$PATH\" GIT_CONFIG_GLOBAL=/dev/null; git init --quiet .

@@ -1,5 +1,5 @@
-//! Hosts that have leases and no lessor: a port that keeps them by itself over the modelled log, and a table
-//! without any log. What they do not show is not judged; what they answer is.
+//! Custom hosts without a lessor: a port with its own lease table on the modelled log, and a table without a log. Their
+//! responses are checked; properties that need their internals are not.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -24,7 +24,7 @@ type Reply = oneshot::Sender<Result<Response, RequestError>>;
 
 /// A port: no lessor, no member, no store.
 struct Port {
-    /// Answers a revoke before it is in the log.
+    /// Responds to a revoke before it is committed.
     hasty: bool,
 }
 
@@ -56,7 +56,7 @@ impl Host for Port {
     }
 }
 
-/// Leases with their ends, if this member leads.
+/// The leases with their deadlines, if this member leads.
 #[derive(Default)]
 struct Table {
     hasty: bool,
@@ -125,7 +125,7 @@ impl Table {
         };
         match *request {
             Request::Grant { id: Some(id), ttl } => {
-                // As the product does, it never grants less than the least ttl.
+                // Like the engine, it raises a TTL to the minimum.
                 let ttl = ttl.max(self.config.min_ttl);
                 self.propose(log, Command::Grant { id, ttl }, Some(reply));
             }
@@ -144,7 +144,7 @@ impl Table {
                     None => Err(RequestError::Refused(Error::LeaseNotFound)),
                 });
             }
-            // Dropped, so nobody knows.
+            // The proposal is dropped, so its outcome is unknown.
             _ => {}
         }
     }
@@ -176,7 +176,7 @@ impl Table {
     }
 }
 
-/// Leases in a table, of one member, with no log at all.
+/// A single member's lease table, without a log.
 struct NoLog;
 
 impl Host for NoLog {
@@ -202,7 +202,7 @@ impl Host for NoLog {
     }
 }
 
-/// The same, of members that tell each other of their grants.
+/// The same, with members that gossip their grants.
 struct Gossip;
 
 impl Host for Gossip {
@@ -283,7 +283,7 @@ fn port_is_checked_against_log() {
         assert!(count(&report, property) > 0, "{property:?} was not judged");
         assert!(!report.hidden.contains(property.id()), "{property:?}");
     }
-    // Nothing of a member is shown, and there is no store.
+    // No member is observed, and there is no store.
     for property in [Property::S1, Property::S3, Property::S4, Property::S6, Property::S12] {
         assert_eq!(count(&report, property), 0);
         assert!(report.hidden.contains(property.id()), "{property:?} seems to hold");
@@ -295,7 +295,7 @@ fn canary_response_before_commit() {
     let testbed = Testbed::new().host("own", Port { hasty: true });
     let report = replay(&testbed, STORY);
     assert_eq!(report.violations.first().map(|one| one.property), Some(Property::S14));
-    // What led to it are its causes, and not the other leases nor what came later.
+    // The excerpt has the violation's causes, but neither other leases nor later events.
     let events = testbed.events(&scenario(STORY), &report);
     let lines = report.causes(&events, 30);
     let at = report.violations[0].at;
@@ -332,7 +332,7 @@ fn logless_host_checks_only_responses() {
     assert_eq!(held.collect::<Vec<_>>(), [] as [Property; 0]);
     let mut current = Property::ALL.into_iter().filter(|property| !property.is_retired());
     assert!(current.all(|property| report.hidden.contains(property.id())));
-    // What it answers is compared with what the scenario expects.
+    // Its responses are compared with the scenario's expectations.
     let report = replay(&testbed, STORY);
     assert_eq!(report.verdict(), Verdict::Safety);
     assert_eq!(report.unmet.len(), 1, "{:?}", report.unmet);

@@ -1,5 +1,5 @@
-//! A log of one's own under the testbed: member 1 leads for ever, keeps the log on its disk, and the others
-//! ask it for what they lack.
+//! A custom log under the testbed: member 1 always leads and keeps the log on its disk, and followers poll it for
+//! missing entries.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -15,15 +15,15 @@ use lessor_sim::record::report::{Report, Verdict};
 use lessor_sim::scenario::Scenario;
 use serde::{Deserialize, Serialize};
 
-/// What is wrong with a log on purpose.
+/// A bug to inject into the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Planted {
     Nothing,
-    /// What it appends it does not sync.
+    /// Appends are not fsynced.
     NoSync,
-    /// Each member leads, and they have the same terms.
+    /// Every member leads, in the same terms.
     AllLead,
-    /// The others are handed only every second entry.
+    /// Followers receive only every second entry.
     Gap,
     /// The leader starts a new term every 20 s.
     Reelects,
@@ -38,12 +38,12 @@ struct OneLeader {
     /// Where the next entry is written.
     end: u64,
     entries: Vec<Entry>,
-    /// How many its member was handed.
+    /// How many entries were delivered to its member.
     handed: usize,
     leads: bool,
     term: Term,
     events: VecDeque<LogEvent>,
-    /// When a follower asks again.
+    /// When a follower polls next.
     again: Instant,
     patience: Duration,
 }
@@ -95,7 +95,7 @@ impl OneLeader {
         let body = serde_json::to_vec(&entry).expect("it is data");
         let mut record = u32::try_from(body.len()).expect("it is small").to_le_bytes().to_vec();
         record.extend(body);
-        // A machine without power notices soon enough.
+        // Write errors mean power loss, which ends the process anyway.
         let _ = self.disk.set_len(self.end + record.len() as u64);
         let _ = self.disk.write(self.end, &record);
         if self.planted != Planted::NoSync {
@@ -218,15 +218,15 @@ impl Log for OneLeader {
     }
 }
 
-/// Whoever opens the log next finds it free.
+/// Releases the lock for the next opener.
 impl Drop for OneLeader {
     fn drop(&mut self) {
-        // A process that was killed holds nothing.
+        // A killed process holds no lock.
         let _ = self.disk.close();
     }
 }
 
-/// What the one returns, or `None` if the other is done before.
+/// The first future's output, or `None` if the second completes before it.
 async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
     tokio::select! {
         biased;
@@ -243,7 +243,7 @@ fn properties(report: &Report) -> Vec<&'static str> {
     report.violations.iter().map(|violation| violation.property.id()).collect()
 }
 
-/// Three members, one of which is always behind, and a leader that loses its power and comes back.
+/// Three members, one of which always lags, and a leader that loses power and restarts.
 const STORY: &str = r#"
 schema = 1
 seed = 3
@@ -344,7 +344,7 @@ fn canary_endless_elections() {
 
 #[test]
 fn canary_audit_names_pending_work() {
-    // Only member 1 can lead, and it is cut off for good.
+    // Only member 1 can lead, and it is partitioned permanently.
     let text = "schema = 2\nmembers = 3\nduration = '6s'\nlog.name = 'one-leader'\n\
                 ending = { at = '5s', core = [2, 3] }";
     let scenario = Scenario::parse("x.toml", text).expect("it is valid");

@@ -1,4 +1,4 @@
-//! A store of somebody's own that does not keep what it is given.
+//! A custom store that loses its data.
 
 use std::sync::Arc;
 
@@ -8,8 +8,7 @@ use lessor_sim::host::Testbed;
 use lessor_sim::judge::Property;
 use lessor_sim::scenario::Scenario;
 
-/// Takes every commit, and has no lease when it is read again. Whoever has a clone of the `Arc` knows whether it is still
-/// there.
+/// Accepts every commit, but loads no leases. The `Arc`'s count shows whether the store has been dropped.
 #[derive(Default)]
 struct Forgetful(MemoryBackend, #[expect(dead_code, reason = "it is counted")] Arc<()>);
 

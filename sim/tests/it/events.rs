@@ -1,4 +1,4 @@
-//! The events of a run as data: each has its cause before it, each id its beginning and its end.
+//! The event log of a run: every cause precedes its event, and every ID is opened and closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use lessor_sim::record::report::Report;
 use lessor_sim::scenario::Scenario;
 use serde_json::Value;
 
-/// A replay in full: the lines of its file, after the hash of one that writes nothing was the same.
+/// The lines of a full event log, after checking that logging does not change the trace hash.
 fn events(scenario: &Scenario) -> Vec<Value> {
     let testbed = Testbed::new();
     let plain = testbed.replay(scenario);
@@ -24,7 +24,7 @@ fn events(scenario: &Scenario) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("each line is JSON")).collect()
 }
 
-/// What is wrong with a file.
+/// Validates an event log.
 fn mistake(lines: &[Value]) -> Option<String> {
     let [header, events @ ..] = lines else { return Some("there is no header".to_owned()) };
     if header["schema"] != SCHEMA || header["n"] != 0 {
@@ -51,7 +51,7 @@ fn mistake(lines: &[Value]) -> Option<String> {
         if cause.is_some_and(|cause| cause == 0 || cause >= n) {
             return wrong("its cause is not before it");
         }
-        // Of each kind that follows from another, the kind of its cause.
+        // The kinds that may cause each kind of event.
         let from: &[&str] = match kind {
             "told" | "gave-up" => &["ask", "out", "in"],
             "agreed" => &["propose", "checkpoint", "log"],
@@ -75,7 +75,7 @@ fn mistake(lines: &[Value]) -> Option<String> {
         kinds.insert(n, kind);
         let id = |field: &str| event[field].as_u64();
         match kind {
-            // With few places, those who wait for one may do so for minutes.
+            // With a small queue, a call may wait minutes for a permit.
             "ask" if header["config"]["queue"].as_u64() > Some(100) => {
                 open.insert(("call", id("call")), event)
             }
@@ -90,12 +90,12 @@ fn mistake(lines: &[Value]) -> Option<String> {
             "ask" if !calls.insert(id("call")) => return wrong("the call was made before"),
             "told" | "gave-up" if !calls.remove(&id("call")) => return wrong("nobody called"),
             "send" if !messages.insert(id("id")) => return wrong("the message was sent before"),
-            // One that came twice is heard twice.
+            // A duplicated message is received twice.
             "recv" | "drop" if !messages.contains(&id("id")) => return wrong("nobody sent it"),
             "fault" if event["lasts"] == true && !faults.insert(id("id")) => {
                 return wrong("the fault began before");
             }
-            // What was written and not synced has its write as its cause.
+            // Unsynced data has its write as its cause.
             "disk"
                 if ["kept", "dropped", "torn"]
                     .contains(&event["op"].as_str().unwrap_or_default()) =>
@@ -126,7 +126,7 @@ fn mistake(lines: &[Value]) -> Option<String> {
         }
     }
     let last = events.last()?;
-    // What is younger may still be on its way.
+    // Newer ones may still be in flight.
     let due = |event: &Value| event["until"].as_u64().or(event["t"].as_u64())?.checked_add(SETTLED);
     if let Some(event) = open.values().find(|event| due(event) < last["t"].as_u64()) {
         return Some(format!("it never ends: {event}"));
@@ -135,7 +135,7 @@ fn mistake(lines: &[Value]) -> Option<String> {
         .then(|| format!("the last line is {last}"))
 }
 
-/// Nanoseconds in which what was asked or sent has an end.
+/// The nanoseconds within which every call and message must end.
 const SETTLED: u64 = 10_000_000_000;
 
 #[test]
@@ -174,7 +174,7 @@ fn message_cause_matches_sender() {
     assert!(causes[&Some("recv")] > causes[&None], "{causes:?}");
 }
 
-/// How many seeds are tried; `EVENTS_SEEDS` asks for more.
+/// The number of seeds; `EVENTS_SEEDS` overrides it.
 #[expect(clippy::disallowed_methods, reason = "it only says how much is tried")]
 fn seeds() -> u64 {
     std::env::var("EVENTS_SEEDS").map_or(40, |seeds| seeds.parse().expect("a number of seeds"))
@@ -238,7 +238,7 @@ fn canary_misordered_events() {
     }
 }
 
-/// Shows each renew of a lease as a lookup, so that the member seems to do otherwise than specified.
+/// Reports each renew as a lookup, so that the member appears to deviate from the specification.
 struct Liar;
 
 impl Host for Liar {
@@ -293,7 +293,7 @@ fn with_lies_until(duration: &str, until: Option<Duration>) -> Report {
     Testbed::new().host("liar", Liar).replay_with(&scenario, &options)
 }
 
-/// It is judged at the end of the run, when nothing else was found.
+/// It is reported at the end of the run, if no other violation was found.
 #[test]
 fn deviation_is_reported_in_place() {
     let report = with_lies("8s");

@@ -1,4 +1,4 @@
-//! Outside of every cfg, so that a build without the simulator cannot be green.
+//! Has no `cfg`, so that a build without the simulator fails the tests.
 
 #[test]
 #[expect(clippy::assertions_on_constants, reason = "it is about how it was built")]

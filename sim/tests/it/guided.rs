@@ -1,4 +1,4 @@
-//! What guides a campaign: what runs have reached, and scenarios that are changed.
+//! Coverage-guided campaigns: the coverage of runs, and the mutation of scenarios.
 
 use lessor_sim::campaign::guided::Corpus;
 use lessor_sim::generate::generate;

@@ -1,7 +1,7 @@
-//! Laws of scenarios: what is written is read as the same, and whatever a file holds is met with a
-//! scenario, or with one sentence that names a line of it.
+//! Property tests of scenario files: they round-trip, and any input either parses or gives a one-line error with a line
+//! number.
 //!
-//! As in lessor's laws, each is tried on the real thing and on broken ones, and seeds are fixed.
+//! As in `lessor`, each law runs against the real implementation and against broken ones, with fixed seeds.
 
 use std::fmt::Debug;
 use std::fs;
@@ -49,13 +49,13 @@ fn canary_lossy_writer_and_vague_parser() {
     refuted(FILES, "no line of it", |bytes| load(without_a_line, bytes));
 }
 
-// The laws
+// Laws
 
 type Outcome = Result<(), String>;
 type Read = fn(&str) -> Result<Scenario, ScenarioError>;
 type Write = fn(&Scenario) -> String;
 
-/// A seed of the generator; a smaller one makes no smaller scenario.
+/// A generator seed. It is not shrunk, since a smaller seed gives no smaller scenario.
 #[derive(Clone, Debug)]
 struct Seed(u64);
 
@@ -109,7 +109,7 @@ fn parse(text: &str) -> Result<Scenario, ScenarioError> {
     Scenario::parse("x.toml", text)
 }
 
-// What they refute
+// Broken implementations
 
 fn without_story(scenario: &Scenario) -> String {
     Scenario { story: String::new(), ..scenario.clone() }.to_toml()
@@ -165,9 +165,9 @@ fn without_a_line(path: &Path) -> Result<Scenario, ScenarioError> {
     parse(&text)
 }
 
-// As in lessor's laws
+// The runner, as in `lessor`'s laws
 
-/// Panics with the smallest input that was found to break the law.
+/// Panics with the shrunk counterexample, if there is one.
 fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     let Some((mut input, mut broken)) = find(cases, law) else { return };
     let mut smaller = input.shrink();
@@ -180,21 +180,21 @@ fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     panic!("{broken}\nof {input:?}");
 }
 
-/// Panics unless the law is broken on some input, in these words.
+/// Panics unless some input violates the law with this message.
 #[track_caller]
 fn refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
     let (input, broken) = find(cases, law).expect("something breaks the law");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
 
-/// The first drawn input that breaks the law, and how. Nothing but the seed decides what is drawn.
+/// The first counterexample and its message. Inputs depend only on the seed.
 fn find<A: Arbitrary>(cases: usize, law: fn(&A) -> Outcome) -> Option<(A, String)> {
     let mut g = Gen::from_size_and_seed(SIZE, SEED);
     let mut inputs = std::iter::repeat_with(|| A::arbitrary(&mut g)).take(cases);
     inputs.find_map(|input| judge(law, &input).err().map(|broken| (input, broken)))
 }
 
-/// A law that panics is broken in the words of the panic.
+/// A panic counts as a violation with the panic's message.
 fn judge<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
     panic::catch_unwind(AssertUnwindSafe(|| law(input))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
@@ -206,10 +206,10 @@ fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Outcome {
     if holds { Ok(()) } else { Err(broken()) }
 }
 
-/// How long drawn lists may be.
+/// The maximum length of generated lists.
 const SIZE: usize = 40;
 const SEED: u64 = 47;
-/// A generated scenario takes longer, and schedule.rs has tried the first seeds.
+/// Generated scenarios are slower to check, and unit tests cover the first seeds.
 const GENERATED: usize = 300;
 const EDITS: usize = 6_000;
 const FILES: usize = 1_000;

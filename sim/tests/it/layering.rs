@@ -1,4 +1,4 @@
-//! The rule of the rooms: one imports only those above it in the table of `lib.rs`.
+//! Each layer imports only those above it in the table of `lib.rs`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ fn canary_layering_violation() {
     }
 }
 
-/// What is wrong in a file.
+/// The layering violations in a file.
 fn objections(rooms: &[String], path: &str, text: &str) -> Vec<String> {
     let Some(room) = room_of(path) else { return Vec::new() };
     let position = |room: &str| rooms.iter().position(|known| known == room);
@@ -74,7 +74,7 @@ fn objections(rooms: &[String], path: &str, text: &str) -> Vec<String> {
                 wrong.push(format!("{path}:{line} imports `{other}`"));
             }
         }
-        // One more in a module that is written inside of a file.
+        // An inline module adds one level.
         let depth = depth(path) + usize::from(code.starts_with(' '));
         if code.contains(&"super::".repeat(depth)) {
             wrong.push(format!("{path}:{line} leaves its room by `super`"));
@@ -94,17 +94,17 @@ fn named(code: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// How many modules a file is in, itself among them: so many `super::` name the crate.
+/// The file's module depth: this many `super::` reach the crate root.
 fn depth(path: &str) -> usize {
     path.split('/').count() - usize::from(path.ends_with("/mod.rs"))
 }
 
-/// The first folder of a path below `src`; `None` for what lies beside the rooms.
+/// The first directory of a path below `src`; `None` for a file outside the layers.
 fn room_of(path: &str) -> Option<&str> {
     path.split_once('/').map(|(room, _)| room)
 }
 
-/// The rooms, from the top, as the table of `lib.rs` has them.
+/// The layers from the top, as the table of `lib.rs` lists them.
 fn rooms() -> Vec<String> {
     let text = fs::read_to_string(source().join("lib.rs")).unwrap();
     let rows = text.lines().filter_map(|line| line.strip_prefix("// | `"));
@@ -113,7 +113,7 @@ fn rooms() -> Vec<String> {
     rooms
 }
 
-/// All files of code, by their path below `src`.
+/// All source files, by their path below `src`.
 fn files() -> Vec<(String, String)> {
     let (mut found, mut folders) = (Vec::new(), vec![source()]);
     while let Some(folder) = folders.pop() {

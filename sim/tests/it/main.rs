@@ -1,4 +1,4 @@
-//! The tests of the simulator through its library and its command line.
+//! Integration tests of the simulator's library and command line.
 
 mod application;
 #[cfg(madsim)]

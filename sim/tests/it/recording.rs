@@ -1,5 +1,4 @@
-//! Recordings of engines: what was recorded is said again by the replay, whatever happens to the engine, and
-//! what is wrong in one is found.
+//! Flight recordings: a replay reproduces the recorded outputs under any faults, and detects violations in them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -22,7 +21,7 @@ type Files = Arc<Mutex<BTreeMap<MemberId, Vec<(String, Vec<u8>)>>>>;
 #[derive(Clone, Default)]
 struct RecordedHost {
     files: Files,
-    /// A file begins after so many inputs.
+    /// The number of inputs after which a new file begins.
     inputs_a_file: usize,
 }
 
@@ -59,12 +58,12 @@ impl Recorder {
         let files = files.entry(self.of).or_default();
         let name = format!("file {}", files.len() + 1);
         files.push((name, Writer::HEADER.to_vec()));
-        // The time of day of this world: the clock goes on while the process is down.
+        // The simulated wall clock, which advances while the process is down.
         let time = Duration::from_nanos(now.as_nanos());
         self.writer.start(begin, time, now, &self.config, member);
     }
 
-    /// Each block is written at once: a process of the simulation ends at any moment.
+    /// Each block is written immediately, since a simulated process may crash at any moment.
     fn write(&mut self) {
         let mut files = self.host.files.lock().unwrap();
         let (_, file) = files.get_mut(&self.of).unwrap().last_mut().unwrap();
@@ -125,7 +124,7 @@ fn says_something_else(report: &Report) -> bool {
     report.violations.iter().any(|violation| violation.property == Property::S12)
 }
 
-/// Whole or from any of its files on, which begin in the middle of whatever the member does.
+/// From the start or from any later file, which may begin in the middle of an operation.
 #[test]
 fn recordings_replay_identically() {
     let (mut outputs, mut whole) = (0, 0);
@@ -148,8 +147,7 @@ fn recordings_replay_identically() {
     assert!(whole > SEEDS, "{whole} recordings in which all is judged");
 }
 
-/// Whether what a member records is all that there is to know: neither its clock nor its disk is another one
-/// without its knowledge.
+/// Whether a member's recording is complete: no fault changes its clock or its disk without its knowledge.
 fn is_sound(scenario: &Scenario) -> bool {
     let is_hidden = |step: &Step| {
         let Action::Fault(fault) = &step.action else { return false };
@@ -173,7 +171,7 @@ fn judged(report: &Report, property: Property) -> u64 {
     counts.filter(|(of, _)| *of == property).map(|(_, count)| count).sum()
 }
 
-/// What the member of the story has recorded, a file for each of its two processes.
+/// The recording of the scenario's member, with one file for each of its two processes.
 fn a_recording() -> Vec<(String, Vec<u8>)> {
     let scenario = Scenario::parse("story.toml", STORY).unwrap();
     let files = record(&scenario, 1_000).remove(0);
@@ -202,7 +200,7 @@ fn recording_is_checked_and_rendered() {
     assert!(events.contains(r#""k":"expire""#) && events.contains(r#""verdict":"clean""#));
 }
 
-/// The same file, begun for another reason perhaps, and with other inputs than the member was told.
+/// Rewrites a file with altered inputs, and possibly another reason for its start.
 fn rewritten(
     file: &[u8],
     begun: Option<Begin>,
@@ -232,7 +230,7 @@ fn rewritten(
     [Writer::HEADER, &block(&mut writer)].concat()
 }
 
-/// The member was told of another ttl than the recording says.
+/// The member received another TTL than the recording has.
 #[test]
 fn canary_diverging_output() {
     let mut files = a_recording();
@@ -251,7 +249,7 @@ fn canary_diverging_output() {
     assert!(what.contains("grant lease 7, ttl 9s"), "{what}");
 }
 
-/// What is missing may be what would excuse the rest, so nothing of it is judged but that it is said again.
+/// The gap may hold what would justify later events, so those are checked only for determinism.
 #[test]
 fn only_replay_is_checked_after_gap() {
     let mut files = a_recording();

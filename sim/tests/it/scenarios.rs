@@ -1,4 +1,4 @@
-//! Every scenario of the folder, against its snapshot, and replays against each other.
+//! Compares every scenario with its trace snapshot, and checks that replays are deterministic.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -26,13 +26,13 @@ fn load(path: &Path) -> Scenario {
     Scenario::load(path).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Every scenario, with what came of it.
+/// Every scenario with its report.
 static REPLAYS: LazyLock<Vec<(Scenario, Report)>> = LazyLock::new(|| {
     let scenarios = scenarios().into_iter().map(|path| load(&path));
     scenarios.map(|scenario| (scenario.clone(), Testbed::new().replay(&scenario))).collect()
 });
 
-/// Story, trace, hash, and what the trace proves.
+/// The description, the trace, its hash and its coverage.
 fn snapshot(scenario: &Scenario, report: &Report) -> String {
     let story: String = scenario.story.lines().map(|line| format!("# {line}\n")).collect();
     format!("{story}\n{}{}\n", report.trace, report.verdict().word())
@@ -83,7 +83,7 @@ fn scenarios_round_trip() {
     }
 }
 
-/// What campaigns have found, shrunk, with the fix beside it.
+/// Shrunk failures from campaigns, whose bugs are fixed.
 #[test]
 fn regression_scenarios_pass() {
     let entries = root().join("scenarios/found").read_dir().expect("the folder is there");
@@ -117,7 +117,7 @@ fn every_property_is_checked() {
     }
 }
 
-/// So many seeds come by what the scenarios leave out.
+/// Enough seeds to cover what the scenarios leave out.
 const GENERATED: u64 = 100;
 
 #[test]
@@ -142,7 +142,7 @@ fn comments_do_not_affect_trace() {
     assert_eq!(hash(text), hash(&commented));
 }
 
-/// What docs/SIMULATION.md shows as a scenario is one, and clean.
+/// The example scenario of docs/SIMULATION.md parses and passes.
 #[test]
 fn documented_scenario_passes() {
     let text = std::fs::read_to_string(root().join("docs/SIMULATION.md")).expect("it is there");
@@ -151,7 +151,7 @@ fn documented_scenario_passes() {
     assert_eq!(verdict_of(example), (Verdict::Clean, Vec::new()));
 }
 
-/// Nothing observable may depend on the key of the index, which a real host draws by chance.
+/// Nothing observable may depend on the index's hash key, which a real host picks at random.
 #[test]
 fn hash_key_does_not_affect_trace() {
     let mut scenario = load(&root().join("scenarios/promote-spreads-pileup.toml"));
@@ -213,8 +213,8 @@ fn canary_ineffective_fault_is_vacuous() {
     assert_eq!(verdict_of(&format!("{HEAD}{twice}")).0, Verdict::Vacuous);
 }
 
-/// With patience for one second and a confirmation that takes two, no request that must be confirmed is ever done.
-/// A revoke waits for as long as it takes.
+/// With a timeout of 1 s and a ReadIndex that takes 2 s, every request that needs one times out. The revoke of an
+/// expired lease has no timeout.
 #[test]
 fn expiry_completes_on_slow_log() {
     let text = "schema = 1\nmembers = 3\nduration = \"40s\"\n\

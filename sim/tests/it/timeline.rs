@@ -1,6 +1,6 @@
-//! The picture of a run in a real browser: it tries itself there, and a broken one must say that it is.
+//! The timeline in a real browser: it runs its self-test there, which must fail for a broken page.
 //!
-//! Without a browser these tests are passed over, unless `CI` is set. `.ci/run` installs one.
+//! Without a browser these tests are skipped, unless `CI` is set. `.ci/run` installs one.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -16,7 +16,7 @@ use lessor_sim::scenario::Scenario;
 
 use crate::events::with_lies;
 
-/// The events of a scenario, and whether something was wrong in it.
+/// The events of a scenario, and whether it failed.
 fn events(testbed: &Testbed, text: &str) -> (String, bool) {
     let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");
     let report = testbed.replay(&scenario);
@@ -30,7 +30,7 @@ fn stale_primary() -> String {
     events
 }
 
-/// A store that forgets everything when it is opened, so that what was acknowledged is gone.
+/// A store that loses all acknowledged data when it is reopened.
 fn forgetful() -> String {
     let testbed = Testbed::new().backend("forgetful", |_| Ok(MemoryBackend::default()));
     let (events, wrong) = events(
@@ -44,7 +44,7 @@ fn forgetful() -> String {
     events
 }
 
-/// A store that cannot be opened, so that something is wrong before anything was committed.
+/// A store that cannot be opened, so that the run fails before any commit.
 fn unopened() -> String {
     let refuses = || BackendError::other("the key ring is locked");
     let testbed = Testbed::new().backend("refuses", move |_| Err::<MemoryBackend, _>(refuses()));
@@ -69,7 +69,7 @@ fn browser() -> Option<PathBuf> {
     found
 }
 
-/// What a page says of itself in a browser, with a window of this size and these words in its link.
+/// The result of a page's self-test, for a window size and a URL fragment.
 fn tried(browser: &Path, page: &str, size: &str, link: &str) -> String {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let file = folder.path().join("run.html");
@@ -85,7 +85,7 @@ fn tried(browser: &Path, page: &str, size: &str, link: &str) -> String {
             .expect("the browser starts")
     };
     let mut output = dump();
-    // A page that is broken is still a page. Without one the browser itself has failed, and may not the next time.
+    // Even a broken page has a DOM. Without one the browser has failed, so a retry may succeed.
     for _ in 0..2 {
         if output.stdout.is_empty() {
             eprintln!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
@@ -113,7 +113,7 @@ fn timeline_passes_browser_self_test() {
     let mut tried_all = String::new();
     for (name, events) in &pages {
         let page = picture(events);
-        // The sum of all letters, for which the page has to unpack every line.
+        // A checksum of all characters, for which the page must decode every line.
         let letters = events.lines().flat_map(str::encode_utf16).map(u64::from).sum::<u64>();
         for (size, link) in [("1600,1000", "&theme=light"), ("1280,720", "&theme=dark")] {
             let link = format!("{link}&written={letters}");
@@ -127,7 +127,7 @@ fn timeline_passes_browser_self_test() {
     fs::write(report, tried_all).expect("the folder is ours");
 }
 
-/// What the page needs in real time, of which a browser that dumps it knows nothing.
+/// The page's real load time, which a DOM dump does not show.
 fn timed(browser: &Path, page: &str) -> String {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let file = folder.path().join("run.html");
@@ -160,7 +160,7 @@ fn long_run_bytes_per_event() {
     let (bytes, events) = (page.len() as u64, report.trace.events());
     println!("{bytes} bytes for {events} events");
     assert!(events > 10_000, "only {events}");
-    // 250,000 are to have 4 MB; the page itself has 80 kB.
+    // The budget is 4 MB for 250,000 events; the page itself takes 80 kB.
     assert!(bytes < 80_000 + 16 * events, "{bytes} bytes for {events} events");
     if let Some(browser) = browser() {
         println!("{}", timed(&browser, &page));

@@ -1,4 +1,4 @@
-//! When a failure was decided: by a store that forgets everything when it is opened again.
+//! Finding the moment that decided a failure, with a store that loses its data when it is reopened.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -27,7 +27,7 @@ fn deciding_moment_is_deterministic() {
     let (before, after) = steepest(&moments).expect("something decides it");
     let restart = Duration::from_secs(4);
     assert!(before.at < restart && after.at == restart, "{before:?} {after:?}");
-    // In some futures from before, other seeds restart it.
+    // Continuations that fork earlier may also restart it, under other seeds.
     assert!(before.share() < 50 && after.share() == 100, "{before:?} {after:?}");
     assert_eq!(moments, look());
 }

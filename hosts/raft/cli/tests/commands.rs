@@ -1,4 +1,4 @@
-//! The program beside a group whose members run in this process.
+//! The command line, against a cluster whose members run in this process.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ struct Site {
 }
 
 impl Site {
-    /// Addresses for so many members.
+    /// Free addresses for the members.
     fn new(members: usize) -> Self {
         let ports: Vec<_> =
             (0..members).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
@@ -51,7 +51,7 @@ impl Site {
         text
     }
 
-    /// Runs a command that an election or a timeout can fail, and repeats it if that was the machine's fault.
+    /// Runs a command that an election or a timeout can fail, and retries it if the machine was overloaded.
     async fn run_timely(&self, line: &str) -> String {
         eventually(line, async || {
             let (code, text) = self.try_run(line).await;
@@ -144,7 +144,7 @@ async fn replacement_keeps_member_name() {
     let named = format!("a=http://{a},b=http://{b}");
     site.members[0].0 = member_id("a");
     let open = async |member: MemberId, address: &str, joins| {
-        // The replacement knows its peer by an ID that is not right.
+        // The replacement is given a wrong ID for its peer.
         let peer = if lessor_raft::is_replacement_id(member) {
             (MemberId(9), a.clone())
         } else {

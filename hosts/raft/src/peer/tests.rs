@@ -1,6 +1,6 @@
-//! Groups of peers on a network of the test's own. Messages are lost, repeated and reordered, processes end
-//! between any two steps and lose what was not saved, and members come and go. Whatever happens, there is one
-//! history and at most one leader a term; and when it is over, everybody gets to the end of it.
+//! Clusters of peers on a fake network. Messages are lost, duplicated and reordered, processes crash between any two
+//! steps, and the membership changes. There is always one history and at most one leader per term, and after healing
+//! every member catches up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -37,9 +37,9 @@ struct Machine {
     peer: Peer,
     saving: Option<Box<Batch>>,
     jobs: VecDeque<Job>,
-    /// A save takes so many ticks in `run`.
+    /// The duration of a save in `run`, in ticks.
     fsync: u64,
-    /// Up to where its leases on the disk have the log.
+    /// The applied index that is durable in its lease store.
     durable: u64,
 }
 
@@ -51,14 +51,14 @@ struct World {
     cut_off: Option<u64>,
     /// The member that sends, but does not receive.
     blocked: Option<u64>,
-    /// So many more snapshot chunks arrive with a flipped bit.
+    /// The number of further snapshot chunks that arrive with a flipped bit.
     corruptions: u32,
     judge: LogChecker,
     /// The last entry that was committed anywhere.
     end: LogIndex,
     proposals: u64,
     changes: u32,
-    /// Who has refused to go on, and why.
+    /// The members that have stopped with an error, and the errors.
     ended: BTreeMap<u64, String>,
 }
 
@@ -112,7 +112,7 @@ impl World {
         self.work(member.0);
     }
 
-    /// Ends a process, and starts it with what is on its disk.
+    /// Crashes a process, and restarts it from its disk.
     fn restart(&mut self, member: u64) {
         let machine = self.machines.get_mut(&member).unwrap();
         machine.saving = None;
@@ -123,7 +123,7 @@ impl World {
         self.work(member);
     }
 
-    /// Does what a peer wants done now.
+    /// Executes a peer's pending work.
     fn work(&mut self, member: u64) {
         let machine = self.machines.get_mut(&member).unwrap();
         while let Some(output) = machine.peer.poll_output().unwrap() {
@@ -176,7 +176,7 @@ impl World {
         });
     }
 
-    /// The leases of a member have some more of the log on the disk.
+    /// Makes more of a member's applied entries durable.
     fn persist(&mut self, member: u64, up_to: u64) {
         let applied = self.judge.applied(MemberId(member)).0;
         self.with(member, |machine| {
@@ -266,7 +266,7 @@ impl World {
         }
     }
 
-    /// Nothing goes wrong any more.
+    /// Ends all faults.
     fn heal(&mut self) {
         self.cut_off = None;
         self.resume_apply();
@@ -309,7 +309,7 @@ impl World {
         panic!("no leader within 20 s");
     }
 
-    /// Who leads at last, and the members of its group.
+    /// The final leader, and the members of its cluster.
     fn group(&mut self) -> (u64, Vec<u64>) {
         let mut groups = Vec::new();
         for (member, machine) in &self.machines {
@@ -349,7 +349,8 @@ fn single_history_under_membership_churn() {
     assert!(changes > 100 && sizes.len() > 2, "{changes} changes, groups of {sizes:?} members");
 }
 
-/// What it has acknowledged is only on the leader then. Without this, it and one that was away would go on without that.
+/// The entries that it acknowledged are then only on the leader. With a lagging member it could otherwise form a quorum
+/// that loses them.
 #[test]
 fn wiped_member_is_ignored() {
     for seed in 0..50 {
@@ -386,7 +387,7 @@ fn mismatched_bootstrap_or_cluster_rejected() {
     world.heal();
     let mut other = World::new(2);
     other.heal();
-    // A store of the other group takes the place of member 3.
+    // A store of the other cluster replaces that of member 3.
     world.machines.insert(3, other.machines.remove(&3).unwrap());
     world.resume_apply();
     assert!(world.ended[&3].contains("another store of member 3"), "{:?}", world.ended);
@@ -411,7 +412,7 @@ fn proposal_survives_failed_transfer() {
     let next = members.into_iter().find(|member| *member != leader).unwrap();
     world.with(next, |machine| machine.peer.campaign());
     world.deliver(0);
-    // The leader has told it to take over, and that is lost.
+    // The leader's TimeoutNow message is lost.
     assert_eq!(world.network.len(), 1);
     world.network.clear();
     let end = world.end;
@@ -425,7 +426,7 @@ impl World {
         self.machines.get_mut(&member).unwrap()
     }
 
-    /// A group, its leader, and a follower that needs a snapshot.
+    /// A cluster, its leader, and a follower that needs a snapshot.
     fn with_lagging_follower() -> (Self, u64, u64) {
         let (mut world, leader, follower) = Self::settled(1);
         world.cut_off = Some(follower);
@@ -437,7 +438,7 @@ impl World {
         (world, leader, follower)
     }
 
-    /// A settled group, its leader, and a follower.
+    /// A settled cluster, its leader, and a follower.
     fn settled(seed: u64) -> (Self, u64, u64) {
         let mut world = Self::new(seed);
         world.run(60);

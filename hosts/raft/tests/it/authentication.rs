@@ -1,4 +1,4 @@
-//! Who does not belong to a group changes nothing in it, and is told why.
+//! A cluster rejects foreign peers and stores with a reason, and is unaffected by them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,8 +33,9 @@ async fn unauthenticated_peers_rejected() {
     let cut = say(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
     assert_eq!(cut, "malformed handshake");
 
-    // More than a member takes at once. If they had to time out first, a member would wait behind them for 6 s. Only
-    // the last thousand stay open here, since many systems let a process open no more; the member has hung up before.
+    // More connections than a member accepts at once. If they had to time out first, a peer would wait behind them for
+    // 6 s. Only the last thousand stay open, to respect common descriptor limits; the member has closed the others by
+    // then.
     let mut idle = VecDeque::new();
     for _ in 0..10_000 {
         if idle.len() == 1_000 {
@@ -62,7 +63,7 @@ async fn join_with_wrong_cluster_or_id() {
     });
     assert!(asked.await.is_err(), "two of three lead, though they are of two groups");
     stranger.stop().await.unwrap();
-    // And its store is that of member 2 for good.
+    // The store stays bound to member 2.
     let mut third = group.config(3);
     third.path = group.store(2);
     let error = lessor_raft::open(third).await.expect_err("it is another member's");
@@ -71,7 +72,7 @@ async fn join_with_wrong_cluster_or_id() {
     assert!(error.contains("the store belongs to member 2, not 3; open it as member 2"), "{error}");
 }
 
-/// The store of a member of one group takes the place of that of another.
+/// A member's store is replaced by one from another cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_store_rejected() {
     let (mut group, mut other) = (Group::found(3).await, Group::found(3).await);
@@ -94,7 +95,7 @@ async fn foreign_store_rejected() {
     group.ask(Request::Renew { id: lease(1) }).await;
 }
 
-/// What only the leader has besides it would be lost with the leader.
+/// Entries that only it and the leader had would be lost with the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_and_lagging_members_lack_quorum() {
     let mut group = Group::found(3).await;

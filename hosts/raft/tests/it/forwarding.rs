@@ -1,4 +1,4 @@
-//! Members that take requests to the one that leads.
+//! Followers forward requests to the leader.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -147,12 +147,12 @@ async fn timeout_cancels_forwarded_request() {
             answer => Some(answer),
         });
     assert_eq!(answer.await, Err(RequestError::Unknown.into()));
-    // The leader has room for one request, and has it again while its disk is still blocked.
+    // The leader admits one request at a time, and frees that slot while its disk is still blocked.
     let leader = group.handles[leads].as_ref().unwrap();
     assert!(within("room", leader.attach(lease(7), [""])).await.is_err(), "a key is not empty");
 }
 
-/// After four thousand of them the leader read nothing more of what this member asked.
+/// Thousands of blocked renews must not stop the leader from reading this member's connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_renews_delay_no_others() {
     let leases = lessor::Config::default().with_revoke_rate(NonZeroU32::MIN);
@@ -177,7 +177,7 @@ async fn blocked_renews_delay_no_others() {
     assert_timely(all_wait, "the renews did not wait for the revoke");
 }
 
-/// A member that was asked again and again did not find the time to elect itself.
+/// Back-to-back requests must not starve the member's election.
 #[tokio::test]
 async fn back_to_back_requests() {
     let group = Group::found(1).await;

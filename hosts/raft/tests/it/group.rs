@@ -1,4 +1,4 @@
-//! A group of members on loopback, and a lessee that asks whoever leads.
+//! A cluster on loopback, and a client that finds its leader.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -20,14 +20,14 @@ pub(crate) const DAY: Ttl = Ttl::from_secs(86_400);
 pub(crate) struct Group {
     folder: TempDir,
     pub(crate) addresses: Vec<(MemberId, String)>,
-    /// Of the members that run, by their position.
+    /// The handles of the running members, by position.
     pub(crate) handles: Vec<Option<Handle>>,
-    /// The same, for changes of the membership.
+    /// The same, for membership changes.
     pub(crate) memberships: Vec<Option<lessor_raft::Group>>,
 }
 
 impl Group {
-    /// Founds a group of so many members.
+    /// Bootstraps a cluster.
     pub(crate) async fn found(members: u64) -> Self {
         let mut group = Self::prepare(members);
         for member in 1..=members {
@@ -36,7 +36,7 @@ impl Group {
         group
     }
 
-    /// A group none of which runs yet.
+    /// A cluster whose members are not yet started.
     pub(crate) fn prepare(members: u64) -> Self {
         let addresses = (1..=members).map(|id| (MemberId(id), free_address())).collect();
         let handles = (0..members).map(|_| None).collect();
@@ -80,7 +80,7 @@ impl Group {
         }
     }
 
-    /// Waits until the engine of a member has ended and must be replaced, and says why.
+    /// Waits until a member's engine has failed permanently, and returns the reason.
     pub(crate) async fn why_ended(&mut self, member: u64) -> String {
         let handle = self.handles[position(member)].take().expect("it was opened");
         let ended = within("the end of a member", async {
@@ -97,8 +97,8 @@ impl Group {
         ended.await
     }
 
-    /// Asks one member after another until one serves, and says which. A grant that has timed out but was applied
-    /// gets the response of a renew.
+    /// Tries the members in turn, and returns the one that served. A grant that timed out but was applied gets the
+    /// response of a renew.
     pub(crate) async fn ask(&self, mut request: Request) -> (u64, Response) {
         let served = async {
             let mut is_in_doubt = false;
@@ -132,7 +132,7 @@ impl Group {
         (1..).zip(&self.handles).filter_map(|(member, handle)| handle.as_ref().map(|_| member))
     }
 
-    /// Makes a call at whichever member leads, which is its argument.
+    /// Makes a call at the current leader, which is passed as its argument.
     pub(crate) async fn at_leader<T>(
         &self,
         call: impl AsyncFn(u64) -> Result<T, GroupError>,
@@ -165,8 +165,8 @@ impl Group {
         term
     }
 
-    /// Waits until all members know each other's stores: the leader has heard from all, and all have applied a later
-    /// entry.
+    /// Waits until all members know each other's stores: the leader has had contact with all, and all have applied a
+    /// later entry.
     pub(crate) async fn settle(&self) {
         for _ in 0..2 {
             let (leader, _) = self.ask(Request::Grant { id: None, ttl: DAY }).await;
@@ -220,7 +220,7 @@ fn position(member: u64) -> usize {
     usize::try_from(member - 1).unwrap()
 }
 
-/// Whether somebody has a store open.
+/// Whether the store is locked.
 fn is_open(store: &Path) -> bool {
     matches!(RedbBackend::open(store), Err(BackendError::Locked { .. }))
 }

@@ -1,4 +1,4 @@
-//! The log of a group keeps the contract of `Log`, by the suite for any log.
+//! The Raft log passes the contract suite of `Log`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Groups of members over TCP on loopback, in one process and in many.
+//! Clusters over TCP on loopback, in one process and in several.
 
 mod authentication;
 mod forwarding;

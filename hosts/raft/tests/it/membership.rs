@@ -1,4 +1,4 @@
-//! What a group keeps when members come and go.
+//! Failover, restarts, recovery and membership changes.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ async fn failover_and_catch_up() {
     assert_ne!(second, first);
     group.ask(grant(2)).await;
 
-    // Now it is the first that makes the majority.
+    // Now the quorum depends on the old leader.
     group.open(first).await.unwrap();
     group.kill(second).await;
     for id in [1, 2] {
@@ -58,7 +58,7 @@ async fn lagging_member_gets_snapshot() {
     let grant_one = async |id| drop(group.ask(grant(id)).await);
     stream::iter(2..14_000).for_each_concurrent(1_000, grant_one).await;
     group.open(away).await.unwrap();
-    // Without one of the others it is needed, and must have everything.
+    // With another member down it is part of the quorum, so it must have caught up.
     let other = 6 - leader - away;
     group.kill(other).await;
     group.ask(grant(20_000)).await;
@@ -94,11 +94,11 @@ async fn recover_from_majority_loss() {
     let error = engine.unwrap_err().to_string();
     assert!(error.ends_with("open it as one, or take it out of the group first"), "{error}");
 
-    // Somebody who insists writes changes that the log of the group does not have.
+    // Forcing the store open writes changes that the cluster's log lacks.
     let store = RedbBackend::open(group.store(leader)).unwrap().synced_by_host();
     let engine = lessor::open_store(store, lessor::Config::default()).await.unwrap();
     engine.renew(lease(1)).await.unwrap();
-    // More of them than the log had entries that the store lacked.
+    // More changes than the log has unapplied entries.
     for id in 2..30 {
         engine.grant(Some(lease(id)), DAY).await.unwrap();
     }
@@ -114,7 +114,7 @@ async fn recover_from_majority_loss() {
     }
 }
 
-/// The last changes are in the log only, until its next write makes those of the leases durable.
+/// The last changes are only in the log, until its next write makes the lease tables durable.
 #[tokio::test(flavor = "multi_thread")]
 async fn standalone_store_keeps_acknowledged_writes() {
     let group = Group::found(1).await;
@@ -168,7 +168,7 @@ async fn replace_member_after_disk_loss() {
     group.ask(Request::Renew { id: lease(1) }).await;
 }
 
-/// Who joins counts for a majority when it has caught up. Before, two of three members are enough.
+/// A new member counts towards the quorum only once it has caught up. Until then, two of three suffice.
 #[tokio::test(flavor = "multi_thread")]
 async fn absent_joiner_blocks_nothing() {
     let mut group = Group::found(3).await;

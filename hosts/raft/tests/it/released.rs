@@ -1,4 +1,4 @@
-//! What releases left behind, as after `kill -9`, serves again.
+//! Stores that releases left behind, as after `kill -9`, still serve.
 
 use std::fs::File;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A group whose members show certificates.
+//! A cluster with mutual TLS.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error, RootCertStore}
 
 use crate::group::{Group, lease};
 
-/// An authority that signs for members on loopback.
+/// A certificate authority for members on loopback.
 struct Authority {
     folder: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -38,7 +38,7 @@ impl Authority {
         self.folder.path().join(name)
     }
 
-    /// What a member has that reaches others, and is reached, at this address.
+    /// The TLS files of a member at this address, for both client and server.
     fn sign(&self, name: &str) -> Security {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new([name.to_owned()]).unwrap();
@@ -64,7 +64,7 @@ async fn mutual_tls_rejects_untrusted_peers() {
     let (ours, theirs, mut group) = (Authority::new(), Authority::new(), Group::prepare(3));
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) };
     group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
-    // Without a certificate, with one of somebody else's, and with one of another address.
+    // No certificate, one from another authority, and one for another address.
     for stranger in [Security::None, theirs.sign("127.0.0.1"), ours.sign("10.0.0.7")] {
         group.open_as(2, secured(&group, 2, stranger)).await.unwrap();
         let served = timeout(Duration::from_secs(3), group.ask(grant(1)));

@@ -1,7 +1,6 @@
-//! Inputs of the laws: how the types of the crate are drawn, and what is smaller than one that
-//! breaks a law.
+//! Generators and shrinkers for the crate's types.
 //!
-//! A few ids and keys come often, so that much happens to the same lease; many are hostile.
+//! A few IDs and keys are frequent, so that operations hit the same lease. Many others are edge cases.
 
 use std::fmt::{self, Debug};
 use std::time::Duration;
@@ -15,17 +14,17 @@ use quickcheck::{Arbitrary, Gen, empty_shrinker};
 
 mod wire;
 
-/// What a law can be tried on.
+/// A type that can be generated and shrunk.
 pub(super) trait Draw: Clone + Debug + 'static {
     fn draw(g: &mut Gen) -> Self;
 
-    /// What may break the law as well, and is easier to read.
+    /// Shrink candidates.
     fn smaller(&self) -> Box<dyn Iterator<Item = Self>> {
         empty_shrinker()
     }
 }
 
-/// Something drawn, shown as what it is.
+/// Adapts a generated value to quickcheck.
 #[derive(Clone)]
 pub(super) struct Any<T>(pub(super) T);
 
@@ -63,8 +62,7 @@ pub(super) fn below(g: &mut Gen, end: u64) -> u64 {
     u64::arbitrary(g) % end
 }
 
-/// Returns one of the kinds of an enum, each as often as its weight says. A kind that is not named
-/// is an error of the compiler.
+/// Picks a variant of an enum by weight. Omitting a variant is a compile error.
 macro_rules! one_of {
     ($g:ident, $($weight:literal: $kind:pat => $draw:expr,)+) => {{
         let _all = |kind: Self| match kind { $($kind => ()),+ };
@@ -156,10 +154,9 @@ impl Draw for Ttl {
     }
 }
 
-// The nouns of a lease
+// Lease types
 
-/// The ends of the order, those that another order of integers would place elsewhere, and some that
-/// share their low or their high bits.
+/// The extreme IDs, IDs that sort differently when unsigned, and IDs that share their low or high bits.
 pub(super) const HOSTILE_IDS: [i64; 10] =
     [i64::MIN, i64::MIN + 1, -(1 << 40), -2, -1, 1 << 32, 1 << 40, 3 << 40, i64::MAX - 1, i64::MAX];
 
@@ -203,7 +200,7 @@ impl Draw for LeaseOrder {
     }
 }
 
-// What a lessor is told
+// Lessor inputs
 
 impl Draw for Checkpoint {
     fn draw(g: &mut Gen) -> Self {
@@ -279,7 +276,7 @@ impl Draw for Input {
     }
 }
 
-// What a store is told
+// Store inputs
 
 impl Draw for RangeDelete {
     fn draw(g: &mut Gen) -> Self {
@@ -333,7 +330,7 @@ impl Draw for Transaction {
     }
 }
 
-// What a log carries, and what a member is asked
+// Log entries and requests
 
 impl Draw for LogIndex {
     fn draw(g: &mut Gen) -> Self {

@@ -1,4 +1,4 @@
-//! Laws of the digest: it says which state it is, and nothing of how it came about.
+//! The digest depends on the whole state, and not on its history.
 
 use lessor::{Command, Config, Error, Instant, Item, LeaseId, Lessor, Snapshot};
 use quickcheck::{Arbitrary, Gen};
@@ -40,7 +40,7 @@ fn apply<'a>(log: impl IntoIterator<Item = &'a Command>) -> Applied {
     Applied { lessor, log, results }
 }
 
-/// Two commands that name no lease and no item in common, and what came before them.
+/// Two commands that share no lease and no item, and the commands before them.
 #[derive(Clone, Debug)]
 struct Pair {
     before: Vec<Command>,
@@ -76,7 +76,7 @@ fn are_apart(one: &Command, other: &Command) -> bool {
     let (other_leases, other_items) = named_by(other);
     !leases.iter().any(|id| other_leases.contains(id))
         && !items.iter().any(|item| other_items.contains(item))
-        // Whose end frees an item that is claimed cannot be seen from the commands.
+        // The commands alone do not show whether a revoke frees a claimed item.
         && !matches!(
             (one, other),
             (Command::Claim { .. }, Command::Revoke { .. })
@@ -97,7 +97,7 @@ fn named_by(command: &Command) -> (Vec<LeaseId>, &[Item]) {
     }
 }
 
-/// Two logs that part only at their ends, so that their states often are the same or nearly so.
+/// Two logs that diverge only at the end, so that their states are often equal or close.
 #[derive(Clone, Debug)]
 struct Ends {
     before: Vec<Command>,
@@ -134,9 +134,9 @@ fn digest(applied: &Applied) -> u64 {
     applied.lessor.digest().as_u64()
 }
 
-// What the laws refute
+// Broken implementations
 
-/// A chain, in which each link depends on the one before.
+/// A hash chain over the commands.
 fn of_the_history(applied: &Applied) -> u64 {
     applied.log.iter().fold(0, |chain: u64, command| {
         chain.rotate_left(7) ^ apply([command]).lessor.digest().as_u64()
@@ -153,7 +153,7 @@ fn without_remaining(applied: &Applied) -> u64 {
     of_the_snapshot(&snapshot)
 }
 
-/// Knows which items are attached, but not to whom.
+/// Covers the attached items, but not their holders.
 fn without_holders(applied: &Applied) -> u64 {
     let mut snapshot = applied.lessor.snapshot();
     let first = snapshot.leases.first().map(|record| record.id);

@@ -1,4 +1,4 @@
-//! Laws of what expires when: smoothing only delays, and ids decide nothing but ties.
+//! Expiry order: smoothing only delays, and IDs only break ties.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -50,7 +50,7 @@ fn canary_wrong_expiry_order() {
 
 // Smoothing
 
-/// Leases that a promotion finds, with what was left of each at its last checkpoint.
+/// The leases at a promotion, each with its checkpointed remaining time.
 #[derive(Clone, Debug)]
 struct Pile {
     rate: NonZeroU32,
@@ -63,7 +63,7 @@ impl Arbitrary for Pile {
     fn arbitrary(g: &mut Gen) -> Self {
         let mut ids: Vec<LeaseId> = few(g);
         ids.extend((0..below(g, 60)).filter_map(|_| LeaseId::new(i64::arbitrary(g))));
-        // A few moments that many share, or any within some seconds.
+        // Either a few shared deadlines, or random ones within some seconds.
         let ttl = |g: &mut Gen| match below(g, 3) {
             0 => Ttl::from_millis(1 + below(g, 6_000)),
             _ => Ttl::from_secs(1 + below(g, 3)),
@@ -116,7 +116,7 @@ fn smoothing(smooth: fn(&Pile) -> Dues, pile: &Pile) -> Outcome {
     Ok(())
 }
 
-/// Three quarters of the rate, so that a pile does not use all of it.
+/// Three quarters of the rate, so that a pile-up leaves spare capacity.
 fn target(rate: usize) -> u32 {
     u32::try_from(3 * rate / 4).expect("a small rate").max(1)
 }
@@ -139,13 +139,13 @@ fn dues(pile: &Pile, revoke_rate: NonZeroU32) -> Dues {
     lessor.leases(LeaseOrder::Expiry, None, usize::MAX).into_iter().map(due).collect()
 }
 
-// What the law of smoothing refutes; the first is what it starts from
+// Broken smoothing; the first function is the common starting point
 
 fn as_they_pile_up(pile: &Pile) -> Dues {
     dues(pile, NonZeroU32::MAX)
 }
 
-/// As etcd counts: no second of those that it looks at is too full, but two halves may be.
+/// etcd's method: each fixed window respects the limit, but a window that straddles two may not.
 fn second_by_second(pile: &Pile) -> Dues {
     let mut in_order: Vec<_> = as_they_pile_up(pile).into_iter().collect();
     in_order.sort_unstable_by_key(|(id, at)| (*at, *id));
@@ -170,7 +170,7 @@ fn a_moment_early(pile: &Pile) -> Dues {
     promoted(pile).into_iter().map(|(id, at)| (id, earlier(at))).collect()
 }
 
-/// Of those that pile up at one moment.
+/// Reverses leases that share a deadline.
 fn last_ones_first(pile: &Pile) -> Dues {
     let mut smoothed = promoted(pile);
     let mut piles: BTreeMap<Instant, Vec<LeaseId>> = BTreeMap::new();
@@ -184,7 +184,7 @@ fn last_ones_first(pile: &Pile) -> Dues {
     smoothed
 }
 
-/// As it once was: those that are delayed also keep a distance, which costs all of them up to a second.
+/// Also spaces out the delayed leases, which costs each up to a second.
 fn at_a_distance(pile: &Pile) -> Dues {
     let mut in_order: Vec<_> = as_they_pile_up(pile).into_iter().collect();
     in_order.sort_unstable_by_key(|(id, at)| (*at, *id));
@@ -204,7 +204,7 @@ fn one_a_second(pile: &Pile) -> Dues {
 
 // Ids
 
-/// Leases in the order in which they come, granted among others that are revoked again.
+/// Leases in grant order, interleaved with others that are then revoked.
 #[derive(Clone, Debug)]
 struct Grants {
     leases: Vec<(LeaseId, Ttl)>,
@@ -255,7 +255,7 @@ fn arrival(expire: fn(&Grants) -> Vec<LeaseId>, grants: &Grants) -> Outcome {
     equal(&expire(grants), &expire(&sorted), "it matters who came first")
 }
 
-/// Those that are revoked again leave holes, into which the last rows of the table move.
+/// Revoked leases leave holes, which the last rows of the table fill.
 fn granted(grants: &Grants) -> Vec<LeaseId> {
     let mut lessor = lessor_for(grants);
     lessor.promote(Instant::ZERO, Duration::ZERO);
@@ -272,7 +272,7 @@ fn granted(grants: &Grants) -> Vec<LeaseId> {
     expired(lessor)
 }
 
-/// Here smoothing decides on the deadlines.
+/// Here smoothing determines the deadlines.
 fn recovered(grants: &Grants) -> Vec<LeaseId> {
     let record = |(id, ttl): &(LeaseId, Ttl)| LeaseRecord { id: *id, ttl: *ttl, remaining: None };
     let leases = grants.leases.iter().map(record).collect();
@@ -287,13 +287,13 @@ fn lessor_for(grants: &Grants) -> Lessor {
     Lessor::new(
         &Config::default()
             .with_revoke_rate(grants.rate)
-            // What has expired does not come again.
+            // Expirations are not retried.
             .with_retry_interval(Duration::MAX)
             .with_hash_key(grants.hash_key),
     )
 }
 
-/// Everything that leaves, in order.
+/// All expired leases, in order.
 fn expired(mut lessor: Lessor) -> Vec<LeaseId> {
     let mut leases = Vec::new();
     while leases.len() < lessor.len() {
@@ -308,7 +308,7 @@ fn expired(mut lessor: Lessor) -> Vec<LeaseId> {
     leases
 }
 
-// What the law of their order refutes
+// Broken expiry orders
 
 fn ties_by_arrival(grants: &Grants) -> Vec<LeaseId> {
     let mut leases = grants.leases.clone();

@@ -1,4 +1,4 @@
-//! Laws of the member: what it says is a function of what it was told.
+//! A member's outputs are a function of its inputs.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,10 +28,10 @@ fn canary_diverging_member_replay() {
     refuted(CASES, differs, |life| replays(by_methods, without_confirmations, life));
 }
 
-/// What a host recorded of a member.
+/// A recording of a member.
 type Record = Vec<(Instant, MemberInput)>;
 
-/// What can be seen of a member after an input.
+/// The observable state of a member after an input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Seen {
     result: Result<(), SnapshotError>,
@@ -53,33 +53,33 @@ fn replays(
     equal(&other.len(), &record.len(), "a replay is not as long as its record")
 }
 
-/// What happens to a host.
+/// An event at the host.
 #[derive(Clone, Debug)]
 enum Step {
     Ask(Request),
-    /// The log commits all that was proposed, and says that the member leads.
+    /// The log commits all proposals, and confirms the leadership.
     Serve,
     /// Only the oldest proposal is committed, or is lost.
     Commit,
     Lose,
-    /// An entry of somebody else's comes.
+    /// Another leader's entry is committed.
     Foreign(Entry),
-    /// The latest question is answered with no.
+    /// The latest ReadIndex fails.
     Deny,
     Lead,
     Follow,
-    /// The state of a member that is so many entries ahead comes.
+    /// Installs a snapshot that is this many entries ahead.
     Install(u64, Vec<Entry>),
     Hold(bool),
     Ahead(Duration),
-    /// It sleeps until the member wants to be called.
+    /// Sleeps until the member's timer.
     Sleep,
     Stop,
-    /// The commit on its way is durable.
+    /// The commit in flight becomes durable.
     Persist,
-    /// It applies another piece of what was committed.
+    /// Applies the next chunk of committed entries.
     GoOn,
-    /// Whoever asked so many calls ago is gone.
+    /// Cancels the request made this many calls ago.
     Leave(u64),
 }
 
@@ -106,7 +106,7 @@ impl Draw for Step {
     }
 }
 
-/// A host with a log that the life plays, which writes down every call.
+/// A host with a scripted log, which records every call.
 struct Host {
     member: Member,
     now: Instant,
@@ -119,7 +119,7 @@ struct Host {
     record: Record,
 }
 
-/// The record of a life that begins with an election.
+/// Records a run that begins with an election.
 fn live(steps: &[Step]) -> Record {
     let mut host = Host {
         member: Member::new(&config(), &StateAt::default()).expect("it is empty"),
@@ -162,7 +162,7 @@ impl Host {
             }
             Step::Lead => {
                 self.term += 1;
-                // What another term's leader has proposed is never committed.
+                // Proposals of an earlier term are never committed.
                 self.proposed.clear();
                 let (term, barrier) = (Term(self.term), self.end);
                 self.call(MemberInput::Role(Role::Leader { term, barrier }));
@@ -226,7 +226,7 @@ impl Host {
         }
     }
 
-    /// Is appended to the end of the log.
+    /// Appends to the log.
     fn entry(&mut self, entry: Entry) -> Entry {
         self.end = self.end.next();
         Entry { index: self.end, ..entry }
@@ -279,13 +279,13 @@ fn by_methods(record: &Record) -> Vec<Seen> {
     })
 }
 
-/// Of the record as it would be kept in a file.
+/// Replays the recording after a round trip through text.
 fn as_text(record: &Record) -> Vec<Seen> {
     let text = serde_json::to_string(record).expect("it can be written");
     as_data(&serde_json::from_str(&text).expect("it can be read"))
 }
 
-// What the law refutes
+// Broken implementations
 
 fn with_an_answer_after_a_commit(record: &Record) -> Vec<Seen> {
     let mut seen = as_data(record);

@@ -1,5 +1,4 @@
-//! Laws of records: what is written down as text is read back as the same, every kind of it; and no
-//! text, whatever was changed in it, ends the process.
+//! Every kind of record round-trips through text, and no mutated text causes a panic.
 
 use lessor::{Command, Effect, Input, MemberInput, Output, Snapshot, Transaction};
 use serde::Serialize;
@@ -55,7 +54,7 @@ fn canary_panicking_parser() {
     });
 }
 
-/// Where a byte is put in place of another, and which.
+/// Byte replacements: position and value.
 type Edits = Vec<(usize, u8)>;
 
 fn edited<T>(read: fn(&[u8]) -> serde_json::Result<T>, record: &T, edits: &Edits) -> Outcome
@@ -65,7 +64,7 @@ where
     let mut bytes = serde_json::to_vec(record).map_err(|error| format!("{error}: {record:?}"))?;
     for (at, byte) in edits {
         let at = at % bytes.len();
-        // Half of them are what texts of records are made of.
+        // Half of the bytes come from the records' own alphabet.
         let likely = LIKELY[usize::from(*byte) % LIKELY.len()];
         bytes[at] = if byte % 2 == 0 { likely } else { *byte };
     }
@@ -91,7 +90,7 @@ fn text(value: &Value) -> String {
     value.to_string()
 }
 
-// What the law refutes
+// Broken implementations
 
 fn without_remaining(value: &Value) -> String {
     let mut value = value.clone();
@@ -103,7 +102,7 @@ fn without_remaining(value: &Value) -> String {
     value.to_string()
 }
 
-/// As a reader does that knows only one kind of number.
+/// Like a parser that reads every number as a float.
 fn in_doubles(value: &Value) -> String {
     let mut value = value.clone();
     on_every_value(&mut value, &mut |value| {

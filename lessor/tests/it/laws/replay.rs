@@ -1,4 +1,4 @@
-//! Laws of replay: equal inputs have equal effects, and time goes one way.
+//! Replay is deterministic, and the lessor's time is monotonic.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -42,10 +42,10 @@ fn canary_diverging_replay() {
     refuted(CASES, "was not early", |life| early_is_harmless(with_a_fast_clock, life));
 }
 
-/// What a host recorded: each input, with what its clock showed. That may go back.
+/// Each input with the host's time, which may go back.
 type Record = Vec<(Instant, Input)>;
 
-/// What can be seen of a lessor after an input.
+/// The observable state of a lessor after an input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Seen {
     result: Result<(), Error>,
@@ -54,7 +54,7 @@ struct Seen {
     digest: Digest,
 }
 
-// The laws
+// Laws
 
 fn replays(
     first: fn(&Record) -> Vec<Seen>,
@@ -97,7 +97,7 @@ fn early_is_harmless(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>
         equal(&seen.effects, &Vec::new(), &format!("input {position} was not early"))?;
     }
     for ((_, found), expected) in others.into_iter().zip(plain) {
-        // How exactly the next deadline is known may differ.
+        // The precision of the next deadline may differ.
         equal(&found.effects, &expected.effects, "a timeout was not early and changed effects")?;
         equal(&(found.result, found.digest), &(expected.result, expected.digest), "and a result")?;
     }
@@ -111,17 +111,17 @@ fn compare(record: &Record, one: &[Seen], other: &[Seen]) -> Outcome {
     equal(&one.len(), &other.len(), "a replay is as long as its record")
 }
 
-// A life that is worth a record
+// Generated runs
 
-/// What happens to a host.
+/// An event at the host.
 #[derive(Clone, Debug)]
 enum Step {
     Call(Input),
     Ahead(Duration),
     Back(Duration),
-    /// It sleeps until the lessor wants to be called.
+    /// Sleeps until the lessor's timer.
     Sleep,
-    /// It applies what the lessor has asked for since it did so last.
+    /// Applies the commands that the lessor's pending effects call for.
     Obey,
 }
 
@@ -138,7 +138,7 @@ impl Draw for Step {
     }
 }
 
-/// A host that does what its lessor asks for, and writes down every call.
+/// A host that executes its lessor's effects, and records every call.
 struct Host {
     lessor: Lessor,
     now: Instant,
@@ -146,7 +146,7 @@ struct Host {
     record: Record,
 }
 
-/// The record of a life that begins with a promotion.
+/// Records a run that begins with a promotion.
 fn live(steps: &[Step]) -> Record {
     let (lessor, now) = (Lessor::new(&config()), Instant::from_secs(10));
     let mut host = Host { lessor, now, asked: Vec::new(), record: Vec::new() };
@@ -172,7 +172,7 @@ fn live(steps: &[Step]) -> Record {
 impl Host {
     fn call(&mut self, input: Input) {
         self.record.push((self.now, input.clone()));
-        // A refusal is as good a result as any.
+        // A rejection is a valid result.
         let _ = self.lessor.handle_input(self.now, input);
         self.asked.extend(std::iter::from_fn(|| self.lessor.poll_effect()));
     }
@@ -241,7 +241,7 @@ fn by_methods(record: &Record) -> Vec<Seen> {
     })
 }
 
-/// Of the record as it would be kept in a file.
+/// Replays the recording after a round trip through text.
 fn as_text(record: &Record) -> Vec<Seen> {
     let text = serde_json::to_string(record).expect("it can be written");
     as_data(&serde_json::from_str(&text).expect("it can be read"))
@@ -251,7 +251,7 @@ fn under_another_key(record: &Record) -> Vec<Seen> {
     replay(&config().with_hash_key(u128::MAX / 3), record, Lessor::handle_input)
 }
 
-// What the laws refute
+// Broken implementations
 
 fn with_two_effects_swapped(record: &Record) -> Vec<Seen> {
     let mut seen = as_data(record);
@@ -278,7 +278,7 @@ fn with_late_wakes(record: &Record) -> Vec<Seen> {
     seen
 }
 
-/// Its state is right in the end, too late.
+/// Reaches the right state one step late.
 fn one_step_behind(record: &Record) -> Vec<Seen> {
     let mut seen = as_data(record);
     for position in (1..seen.len()).rev() {
@@ -287,7 +287,7 @@ fn one_step_behind(record: &Record) -> Vec<Seen> {
     seen
 }
 
-/// As a host counts that takes every step of its clock for time that has passed.
+/// Like a host that counts every clock step as elapsed time.
 fn with_every_step_as_progress(record: &Record) -> Vec<Seen> {
     let (mut sum, mut before) = (Instant::ZERO, Instant::ZERO);
     let counted = record.iter().map(|(now, input)| {

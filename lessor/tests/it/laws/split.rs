@@ -1,7 +1,6 @@
-//! Laws of splits: a log may be cut anywhere, and a member goes on from the state there.
+//! A member can resume from its state at any log index.
 //!
-//! That a core goes on from its snapshot is in random.rs; here it is a member with its store, or
-//! one that was left behind.
+//! `random.rs` tests this for the core. These laws cover a member that restarts from its store or installs a snapshot.
 
 use lessor::backend::{Backend, MemoryBackend, Stored};
 use lessor::{
@@ -27,14 +26,14 @@ fn canary_lossy_restart() {
     refuted(CASES, "is stored as another state", |log| split(installed_over_the_old, log));
 }
 
-/// How a life ends: what the member knows, and what its store holds.
+/// The final state of the member and of its store.
 struct End {
     state: StateAt,
     digest: Digest,
     stored: Stored,
 }
 
-/// At every index of the log somebody else goes on from the state there.
+/// At every log index, a new member resumes from the state there.
 fn split(
     resume: fn(&[Entry], &StateAt, MemoryBackend) -> Life,
     Any(log): &Any<Vec<Entry>>,
@@ -45,7 +44,7 @@ fn split(
         let mut first = Life::new();
         first.apply(&log[..position]);
         let mut second = resume(&log[..position], &first.state(), first.store);
-        // The log may repeat itself.
+        // The log may redeliver entries.
         second.apply(&log[position.saturating_sub(2)..]);
         let end = second.end();
         let broken = format!("who goes on at {position} goes on to another state");
@@ -69,7 +68,7 @@ impl Life {
     }
 
     fn apply(&mut self, entries: &[Entry]) {
-        // In twos, so that commits have one entry or more.
+        // In pairs, so that commits have one entry or more.
         for entries in entries.chunks(2) {
             self.member.handle_committed(Instant::ZERO, entries.to_vec());
             self.commit();
@@ -90,7 +89,7 @@ impl Life {
         }
     }
 
-    /// That of a member which is ahead of this one.
+    /// Installs the snapshot of a member that is further ahead.
     fn install(&mut self, state: &StateAt) {
         self.member.handle_installed(Instant::ZERO, state).expect("it is a member's state");
     }
@@ -107,19 +106,19 @@ impl Life {
     }
 }
 
-/// All of it in one life.
+/// Applies the whole log without a restart.
 fn follow(log: &[Entry]) -> End {
     let mut life = Life::new();
     life.apply(log);
     life.end()
 }
 
-/// The state behind a log.
+/// The state at the end of a log.
 pub(super) fn snapshot(log: &[Entry]) -> Snapshot {
     follow(&numbered(log)).state.snapshot
 }
 
-/// What a member commits that applies a log, one or two entries at a time.
+/// The transactions of a member that applies a log, one or two entries at a time.
 pub(super) fn transactions(log: &[Entry]) -> Vec<Transaction> {
     let mut member = Life::new().member;
     let mut outputs = Vec::new();
@@ -132,7 +131,7 @@ pub(super) fn transactions(log: &[Entry]) -> Vec<Transaction> {
     outputs.into_iter().filter_map(commit).collect()
 }
 
-/// At their indexes in a log, most of them in the term of their proposal.
+/// Turns commands into log entries, a few of them fenced.
 fn numbered(entries: &[Entry]) -> Vec<Entry> {
     let at_index = |(index, entry): (u64, &Entry)| {
         let proposal = entry.proposal.clone();
@@ -142,7 +141,7 @@ fn numbered(entries: &[Entry]) -> Vec<Entry> {
     (1..).zip(entries).map(at_index).collect()
 }
 
-/// Under other settings, on which nothing that is replicated depends.
+/// Uses other settings, on which replicated state does not depend.
 fn restarted(_: &[Entry], state: &StateAt, store: MemoryBackend) -> Life {
     let config = Config::default().with_min_ttl(Ttl::from_secs(60)).with_hash_key(7);
     Life { member: Member::new(&config, state).expect("it is a member's state"), store }
@@ -166,7 +165,7 @@ fn half_as_far(log: &[Entry]) -> Life {
     life
 }
 
-// What the law refutes
+// Broken implementations
 
 fn restarted_without_items(log: &[Entry], state: &StateAt, store: MemoryBackend) -> Life {
     let snapshot = Snapshot { items: Vec::new(), ..state.snapshot.clone() };
@@ -184,7 +183,7 @@ fn installed_one_entry_ahead(log: &[Entry], state: &StateAt, store: MemoryBacken
     installed(log, &state, store)
 }
 
-/// Its store keeps what has gone since.
+/// Its store keeps rows that the snapshot lacks.
 fn installed_over_the_old(log: &[Entry], state: &StateAt, _: MemoryBackend) -> Life {
     let mut life = half_as_far(log);
     life.install(state);

@@ -1,4 +1,4 @@
-//! Laws of the stores: redb holds what memory holds, and no other bytes pass for a store.
+//! The redb store matches the memory store, and rejects random or corrupt files.
 
 use std::fs;
 use std::path::Path;
@@ -44,7 +44,7 @@ fn canary_lossy_or_unchecked_store() {
 
 // Commits
 
-/// Those of a member, and some that no member would make.
+/// A member's transactions, and some invalid ones.
 #[derive(Clone, Debug)]
 struct Commits {
     log: Vec<Entry>,
@@ -81,7 +81,7 @@ fn same_as_memory(stored: fn(Transaction) -> Transaction, commits: &Commits) -> 
     )
 }
 
-/// Most transactions follow the one before, and have the digest of what is then stored.
+/// Most transactions follow the previous one and have the right digest.
 fn follow(memory: &MemoryBackend, transaction: Transaction) -> Transaction {
     let mut memory = memory.clone();
     let stands_at = memory.load().expect("memory can be read").applied;
@@ -109,14 +109,14 @@ fn holds_the_same(redb: &mut RedbBackend, memory: &mut MemoryBackend) -> Outcome
     }
 }
 
-/// If it is a state at all.
+/// Returns a digest only for a consistent state.
 fn digest_of(stored: &Stored) -> Option<Digest> {
     let mut lessor = Lessor::new(&Config::default());
     lessor.recover(Instant::ZERO, &stored.snapshot).ok()?;
     Some(lessor.digest())
 }
 
-// What the law of commits refutes
+// Broken commits
 
 fn without_checkpoints(mut transaction: Transaction) -> Transaction {
     for change in &mut transaction.changes {
@@ -142,10 +142,10 @@ fn one_entry_ahead(transaction: Transaction) -> Transaction {
 
 // Bytes
 
-/// A file of noise behind a beginning that is known.
+/// A file of random bytes after a valid prefix.
 #[derive(Clone, Copy, Debug)]
 struct Noise {
-    /// How much of it is the beginning of a store.
+    /// The length of the prefix taken from a real store.
     head: usize,
     len: usize,
     seed: u64,
@@ -190,20 +190,20 @@ fn means_the_bytes(error: &BackendError) -> Outcome {
     ensure(known, || format!("refused for another reason: {error}"))
 }
 
-/// A store that is closed, and what it holds.
+/// A closed store and its content.
 static STORE: LazyLock<(Vec<u8>, Stored)> = LazyLock::new(|| {
     let (store, stored) = Store::filled();
     (fs::read(&store.path).expect("it was written"), stored)
 });
 
-/// What may happen to a page of a disk.
+/// A corruption of one page.
 #[derive(Clone, Debug)]
 enum Damage {
-    /// Bytes of it are others.
+    /// Some bytes are changed.
     Noise { at: usize, bytes: Vec<u8> },
-    /// It was never written.
+    /// A lost write.
     Zeros { page: usize },
-    /// It was written to the place of another.
+    /// A misdirected write.
     Misplaced { page: usize, to: usize },
 }
 
@@ -254,9 +254,9 @@ fn is_refused_or_unharmed(open: Open, Any(damage): &Any<Vec<Damage>>) -> Outcome
     }
 }
 
-// What the laws of bytes refute
+// Broken ways to open a store
 
-/// What cannot be read is begun anew.
+/// Replaces an unreadable file with a new store.
 fn anew(path: &Path) -> Result<RedbBackend, BackendError> {
     RedbBackend::open(path).or_else(|_| {
         fs::remove_file(path).expect("the folder is ours");
@@ -264,7 +264,7 @@ fn anew(path: &Path) -> Result<RedbBackend, BackendError> {
     })
 }
 
-/// What cannot be read is cut off behind its last whole page.
+/// Truncates an unreadable file to its last whole page.
 fn tidied(path: &Path) -> Result<RedbBackend, BackendError> {
     RedbBackend::open(path).inspect_err(|_| {
         let bytes = fs::read(path).expect("it is there");
@@ -272,7 +272,7 @@ fn tidied(path: &Path) -> Result<RedbBackend, BackendError> {
     })
 }
 
-/// Where pages begin in which something is.
+/// The offsets of the pages in use.
 static USED: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let bytes = &STORE.0;
     let is_used = |page: &usize| bytes[*page..].iter().take(PAGE).any(|byte| *byte != 0);

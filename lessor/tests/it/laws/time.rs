@@ -1,4 +1,4 @@
-//! Laws of moments and ttls: sums saturate, what is stored is rounded up, and nothing overflows.
+//! Time arithmetic: sums saturate, stored TTLs are rounded up, and nothing overflows.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ fn canary_wrong_arithmetic() {
     refuted(CASES, "is less than is left", |look| noted(one_less, look));
 }
 
-// The laws
+// Laws
 
 #[derive(Clone, Copy)]
 struct Arithmetic {
@@ -79,7 +79,7 @@ fn sums(
 fn rounding(convert: fn(Duration) -> Ttl, &Any(asked): &Any<Duration>) -> Outcome {
     let ttl = convert(asked);
     let span = ttl.as_duration();
-    // What does not fit is refused by every lessor, so it may be less.
+    // Every lessor rejects a TTL that does not fit, so the result may be smaller.
     ensure(span >= asked || ttl.as_millis() == u64::MAX, || {
         format!("{ttl} is less than was asked for, {asked:?}")
     })?;
@@ -110,7 +110,7 @@ fn stored(convert: fn(Duration) -> Ttl, &Any(asked): &Any<Duration>) -> Outcome 
     }
 }
 
-/// A lease and a moment of its life.
+/// A lease and a time within its TTL.
 #[derive(Clone, Debug)]
 struct Look {
     ttl: Ttl,
@@ -125,7 +125,7 @@ impl Arbitrary for Look {
     }
 }
 
-/// The interval is the moment itself, so that a checkpoint is due then.
+/// The interval equals that time, so that a checkpoint is due then.
 fn noted(note: fn(Checkpoint) -> Checkpoint, &Look { ttl, at }: &Look) -> Outcome {
     let config = Config::default().with_checkpoint_interval(at);
     let mut lessor = Lessor::new(&config);
@@ -144,7 +144,7 @@ fn noted(note: fn(Checkpoint) -> Checkpoint, &Look { ttl, at }: &Look) -> Outcom
     Ok(())
 }
 
-// What they refute
+// Broken implementations
 
 fn add_wrapping(at: Instant, span: Duration) -> Instant {
     let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
@@ -167,7 +167,7 @@ fn rounded_up_twice(span: Duration) -> Ttl {
     rounded_down(span.saturating_add(MILLI))
 }
 
-/// As a cast does it, for what is too long.
+/// Truncates like a cast.
 fn cut_off(span: Duration) -> Ttl {
     Ttl::from(span.min(Ttl::MAX.as_duration()))
 }

@@ -1,6 +1,6 @@
-//! Scenario files that somebody has worked on: lines and words are moved, exchanged and cut.
+//! Mutated scenario files: lines and words are moved, replaced and deleted.
 //!
-//! Most edits put something where its kind is expected, so that many files are still scenarios.
+//! Most edits keep a token's kind, so that many results are still valid.
 
 use std::fs;
 use std::ops::Range;
@@ -21,15 +21,15 @@ static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
     texts.chain((0..10).map(|seed| generate(seed).to_toml())).collect()
 });
 
-/// A file that somebody has worked on.
+/// A mutated file.
 #[derive(Clone, Debug)]
 pub(super) struct Edited {
-    /// Which of the texts.
+    /// The index of the original text.
     text: usize,
     edits: Vec<Edit>,
 }
 
-/// Places are taken modulo how many there are.
+/// Positions wrap around.
 #[derive(Clone, Debug)]
 enum Edit {
     DeleteLine(usize),
@@ -56,7 +56,7 @@ impl Arbitrary for Edited {
 impl Arbitrary for Edit {
     fn arbitrary(g: &mut Gen) -> Self {
         let (at, from) = (usize::arbitrary(g), usize::arbitrary(g));
-        // The head of a file says more than its steps, which are many.
+        // Favours the file's header, which varies more than its many steps.
         let at = if bool::arbitrary(g) { at % 16 } else { at };
         match u8::arbitrary(g) % 12 {
             0 => Self::DeleteLine(at),
@@ -112,7 +112,7 @@ impl Edit {
     }
 }
 
-/// Each with its end.
+/// The lines, with their terminators.
 fn lines(text: &str) -> Vec<Range<usize>> {
     ranges(text, |start| text[start..].find('\n').map_or(text.len(), |end| start + end + 1))
 }
@@ -138,7 +138,7 @@ fn letters(text: &str) -> Vec<Range<usize>> {
     text.char_indices().map(|(start, letter)| start..start + letter.len_utf8()).collect()
 }
 
-/// One behind the other, each with the end that belongs to its start.
+/// Consecutive ranges, each from a start to its matching end.
 fn ranges(text: &str, end: impl Fn(usize) -> usize) -> Vec<Range<usize>> {
     let mut start = 0;
     let next = || {
@@ -149,7 +149,7 @@ fn ranges(text: &str, end: impl Fn(usize) -> usize) -> Vec<Range<usize>> {
     std::iter::from_fn(next).collect()
 }
 
-/// A file in which single bytes are others.
+/// A file with some bytes replaced.
 #[derive(Clone, Debug)]
 pub(super) struct Bytes {
     edited: Edited,

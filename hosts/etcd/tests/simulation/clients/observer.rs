@@ -1,4 +1,4 @@
-//! A client that observes an election, slowly at times, and asks for its leader.
+//! A client that observes an election, slowly at times, and queries its leader.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Random faults under load. Besides the promises that the workload checks: while a healthy majority is connected, the
-//! group serves, and no keep-alive at a healthy member is lost.
+//! Random faults under load. Besides the workload's checks: while a healthy majority is connected, the cluster serves,
+//! and no keep-alive at a healthy member is lost.
 //!
 //! `TORTURE_ROUNDS` sets the number of faults, and `TORTURE_SEED` picks them.
 
@@ -20,7 +20,7 @@ use crate::timing::eventually;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// So many members at a time.
+    /// The number of members affected at once.
     Kill(usize),
     Pause,
     DiskFull,
@@ -83,7 +83,7 @@ async fn guarantees_hold_under_random_faults() {
     workload.finish().await;
 }
 
-/// One fault at the first of `members`, from its start to its end. Returns those whose keep-alives it excuses.
+/// Injects one fault at the first of `members`, and ends it. Returns the members whose keep-alives may be lost.
 async fn inject(
     cluster: &Cluster,
     fault: Fault,

@@ -1,4 +1,4 @@
-//! Clients that check what they were promised: sessions last their TTL, a lock has one holder, and grants stay.
+//! Clients that check the guarantees: sessions last their TTL, a lock has one holder, and grants are durable.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -29,7 +29,7 @@ impl Workload {
         Self { cluster: cluster.clone(), ledger, clients }
     }
 
-    /// Panics if a promise was broken. Returns what was done so far.
+    /// Panics on a violation. Returns a summary of the work so far.
     pub(super) fn check(&self) -> String {
         assert_eq!(*self.ledger.broken.lock().unwrap(), [""; 0]);
         self.ledger.summary()
@@ -56,14 +56,14 @@ impl Workload {
     }
 }
 
-/// What lessees were promised, and which promises were broken.
+/// What the clients were guaranteed, and the violations.
 #[derive(Default)]
 struct Ledger {
     is_over: AtomicBool,
     renewed: AtomicU64,
-    /// Leases of a day whose grant was answered.
+    /// One-day leases whose grant was acknowledged.
     long: Mutex<Vec<LeaseId>>,
-    /// Who holds the lock: until when, and its fencing token.
+    /// The lock holder's deadline and fencing token.
     holder: Mutex<Option<(Instant, LogIndex)>>,
     turns: AtomicU64,
     broken: Mutex<Vec<String>>,
@@ -74,7 +74,7 @@ impl Ledger {
         self.broken.lock().unwrap().push(what);
     }
 
-    /// A client has the lock from now on until then, by a claim at this index.
+    /// Records that a client holds the lock from now to `until`, by the claim at `index`.
     fn takes_lock(&self, until: Instant, index: LogIndex) {
         let (now, mut holder) = (Instant::now(), self.holder.lock().unwrap());
         if now >= until {
@@ -89,7 +89,7 @@ impl Ledger {
         self.turns.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Who has the lock by this claim does not count on it any more.
+    /// Records that the holder of this claim has released the lock.
     fn lets_go(&self, index: LogIndex) {
         self.holder.lock().unwrap().take_if(|(_, token)| *token == index);
     }
@@ -106,7 +106,7 @@ impl Ledger {
     }
 }
 
-/// Renews one lease after another; none may be gone before its time.
+/// Renews one lease after another; none may expire early.
 async fn keep_sessions(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
     let ttl = Ttl::from_secs(4);
     for id in (1..).map(|id| lease(1_000_000 * (number + 1) + id)) {
@@ -116,7 +116,7 @@ async fn keep_sessions(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) 
         while ledger.goes_on() {
             match answer {
                 Ok(_) => until = Some(asked + ttl.as_duration()),
-                // It was granted, and the answer lost.
+                // The grant was applied, but its response was lost.
                 Err(RequestError::Refused(Error::LeaseExists)) => {}
                 Err(RequestError::Refused(error)) => {
                     if until.is_some_and(|until| Instant::now() < until) {
@@ -137,7 +137,7 @@ async fn keep_sessions(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) 
     }
 }
 
-/// Takes the lock for a moment, again and again; no other client may have it then.
+/// Repeatedly holds the lock for a moment, and checks mutual exclusion.
 async fn take_turns(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
     let ttl = Ttl::from_secs(2);
     for id in (1..).map(|id| lease(1_000_000_000 * (number + 1) + id)) {
@@ -159,7 +159,7 @@ async fn take_turns(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
     }
 }
 
-/// Grants leases that must be there in the end.
+/// Grants leases that must still exist at the end.
 async fn grant_for_long(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
     for id in (1..).map(|id| lease(1_000_000_000_000 * (number + 1) + id)) {
         if !ledger.goes_on() {

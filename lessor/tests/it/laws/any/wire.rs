@@ -1,4 +1,4 @@
-//! What only the laws of records draw: what a lessor tells, and what a member is told and tells.
+//! Generators that only the record laws need: a lessor's effects, and a member's inputs and outputs.
 
 use lessor::{
     Confirmation, Effect, Error, ExpiredBatch, LeaseStatus, MemberId, MemberInput, Output,
@@ -62,7 +62,7 @@ impl Draw for MemberId {
     }
 }
 
-/// It may contradict itself.
+/// It may be inconsistent.
 impl Draw for Snapshot {
     fn draw(g: &mut Gen) -> Self {
         Self { leases: few(g), items: few(g) }
