@@ -11,8 +11,8 @@ use lessor::{Config, LeaseId};
 /// The commit continues on its thread, so the store stays locked until it ends. The next opener sees the whole commit.
 #[tokio::test]
 async fn abort_holds_lock_until_commit_ends() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("leases.redb");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("leases.redb");
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
     let (let_go, gate) = mpsc::channel::<()>();
     let (closed, mut closes) = tokio::sync::mpsc::unbounded_channel();

@@ -21,26 +21,26 @@ fn chunked_apply_matches_atomic_apply() {
         Command::Claim { id: id(3), items: items(0..3_700) },
     ];
     let mut at_once = lessor();
-    let mut in_pieces = at_once.clone();
+    let mut chunked = at_once.clone();
     let mut calls = Vec::new();
     for command in commands {
         at_once.apply(NOW, command.clone()).unwrap();
-        let mut done = in_pieces.begin(NOW, command).unwrap();
+        let mut done = chunked.begin(NOW, command).unwrap();
         calls.push(1);
         while !done {
-            assert!(in_pieces.is_applying());
-            in_pieces.check();
-            done = in_pieces.resume_apply(NOW).unwrap();
+            assert!(chunked.is_applying());
+            chunked.check();
+            done = chunked.resume_apply(NOW).unwrap();
             *calls.last_mut().unwrap() += 1;
         }
-        in_pieces.check();
-        assert!(!in_pieces.is_applying());
-        assert_eq!(effects(&mut in_pieces), effects(&mut at_once));
-        assert_eq!(in_pieces.snapshot(), at_once.snapshot());
-        assert_eq!(in_pieces.digest(), at_once.digest());
+        chunked.check();
+        assert!(!chunked.is_applying());
+        assert_eq!(effects(&mut chunked), effects(&mut at_once));
+        assert_eq!(chunked.snapshot(), at_once.snapshot());
+        assert_eq!(chunked.digest(), at_once.digest());
     }
     assert_eq!(calls, [5, 5, 3, 1, 3, 2, 1, 8]);
-    assert_eq!(in_pieces.resume_apply(NOW), Ok(true), "there is nothing to do");
+    assert_eq!(chunked.resume_apply(NOW), Ok(true), "there is nothing to do");
 }
 
 /// Between the chunks of a revoke, one lease is renewed, another expires, and the role changes.
@@ -132,13 +132,13 @@ fn renew_during_partial_apply() {
     member.request(NOW, Ticket(4), Request::TimeToLive { id: id(3) });
     let renewed = Ok(Response::Renewed { ttl: Ttl::from_secs(30) });
     assert_eq!(answers(&mut member), [(Ticket(3), renewed.clone())]);
-    let mut pieces = 0;
+    let mut chunks = 0;
     while member.is_applying() {
         assert_eq!(answers(&mut member), [], "what it speaks of may be half done");
         member.resume_apply(NOW);
-        pieces += 1;
+        chunks += 1;
     }
-    assert_eq!(pieces, 5, "four more of the items, and one of what is behind");
+    assert_eq!(chunks, 5, "four more of the items, and one of what is behind");
     member.handle_persisted(NOW, LogIndex(5));
     let rest = answers(&mut member);
     assert_eq!(rest.len(), 3, "{rest:?}");

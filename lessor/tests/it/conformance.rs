@@ -668,7 +668,7 @@ fn lost_reset_is_retried() {
 
 /// A primary that has proposed a reset of lease 1 and a retry of it, and completed the renew with the one that
 /// committed. Its next checkpoint is due in ten seconds.
-fn renewed_by_one_of_two_unsets() -> Host {
+fn primary_with_duplicate_reset() -> Host {
     let mut host = Host::with(&Config::default().with_checkpoint_interval(secs(10)));
     host.grant(1, 100).unwrap();
     host.checkpoint(1, Some(60));
@@ -683,7 +683,7 @@ fn renewed_by_one_of_two_unsets() -> Host {
 /// S1c: a retried reset may commit between a newer checkpoint's proposal and its commit.
 #[test]
 fn duplicate_reset_keeps_later_checkpoint() {
-    let mut host = renewed_by_one_of_two_unsets();
+    let mut host = primary_with_duplicate_reset();
     host.sleep(10);
     let late = host.checkpoints();
     assert_eq!(late, [checkpoint(1, Some(90))]);
@@ -698,7 +698,7 @@ fn duplicate_reset_keeps_later_checkpoint() {
 /// A lost checkpoint still counts as in flight, so only the second reset completes the renew.
 #[test]
 fn reset_after_lost_checkpoint() {
-    let mut host = renewed_by_one_of_two_unsets();
+    let mut host = primary_with_duplicate_reset();
     host.sleep(10);
     assert_eq!(host.checkpoints(), [checkpoint(1, Some(90))], "which is lost, like the retry");
     assert_eq!(host.renew(1), None);
@@ -711,7 +711,7 @@ fn reset_after_lost_checkpoint() {
 /// As above, but the checkpoint commits, so none can follow the reset.
 #[test]
 fn reset_after_applied_checkpoint() {
-    let mut host = renewed_by_one_of_two_unsets();
+    let mut host = primary_with_duplicate_reset();
     host.sleep(10);
     assert_eq!(host.checkpoints(), [checkpoint(1, Some(90))]);
     host.checkpoint(1, Some(90));
@@ -812,17 +812,17 @@ fn id_index_builds_incrementally() {
     }
     host.take();
     assert!(!host.lessor.prepare_listing(host.now, LeaseOrder::Id));
-    let mut pieces = 1;
+    let mut chunks = 1;
     while is_due(&host) {
-        host.revoke(pieces).unwrap();
-        host.revoke(2_501 - pieces).unwrap();
-        host.grant(-pieces, 100_000).unwrap();
-        assert_eq!(host.lessor.leases(LeaseOrder::Id, None, 1)[0].record.id.get(), -pieces);
+        host.revoke(chunks).unwrap();
+        host.revoke(2_501 - chunks).unwrap();
+        host.grant(-chunks, 100_000).unwrap();
+        assert_eq!(host.lessor.leases(LeaseOrder::Id, None, 1)[0].record.id.get(), -chunks);
         host.to(host.now);
         host.lessor.check();
-        pieces += 1;
+        chunks += 1;
     }
-    assert_eq!(pieces, 3);
+    assert_eq!(chunks, 3);
     let expected: Vec<i64> = (-2..=-1).chain(3..=2_498).collect();
     assert_eq!(listed(&host.lessor, LeaseOrder::Id), expected);
     let last = host.lessor.lookup(LeaseId::new(2_497).unwrap());
@@ -838,16 +838,16 @@ fn expiry_index_build_and_teardown() {
     }
     host.take();
     let mut fork = host.lessor.clone();
-    let mut pieces = 1;
+    let mut chunks = 1;
     while !host.lessor.prepare_listing(host.now, LeaseOrder::Expiry) {
         host.sleep(1);
-        for number in [pieces, 1_200 + pieces, 2_500 - pieces] {
+        for number in [chunks, 1_200 + chunks, 2_500 - chunks] {
             host.renew(number);
             fork.renew(host.now, Ticket(0), id(number));
         }
-        pieces += 1;
+        chunks += 1;
     }
-    assert_eq!(pieces, 3);
+    assert_eq!(chunks, 3);
     assert!(!is_due(&host), "it waits for nothing");
     for until in [1_002, 1_005, 1_008, u64::MAX] {
         let order = LeaseOrder::ExpiryUntil(Instant::from_secs(until));
@@ -860,14 +860,14 @@ fn expiry_index_build_and_teardown() {
     host.sleep(59);
     assert!(!is_due(&host), "it is kept");
     host.sleep(1);
-    let mut pieces = 1;
+    let mut chunks = 1;
     while is_due(&host) {
-        host.renew(pieces);
+        host.renew(chunks);
         host.to(host.now);
-        pieces += 1;
+        chunks += 1;
     }
-    assert_eq!(pieces, 3);
-    assert!(!host.lessor.prepare_listing(host.now, LeaseOrder::Expiry), "it begins anew");
+    assert_eq!(chunks, 3);
+    assert!(!host.lessor.prepare_listing(host.now, LeaseOrder::Expiry), "it restarts");
 }
 
 /// Between pages, renews move every lease past the cursor.

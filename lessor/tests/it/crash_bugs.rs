@@ -10,7 +10,7 @@ use super::ledger::{Ledger, picked};
 
 /// A bug between a member, its host and its store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Planted {
+pub(crate) enum Bug {
     #[default]
     Nothing,
     AnswerBeforeCommit,
@@ -31,7 +31,7 @@ pub(crate) enum Planted {
     RunningClock,
 }
 
-impl Planted {
+impl Bug {
     pub(crate) const BUGS: [(Self, &str); 16] = [
         (Self::AnswerBeforeCommit, "nothing durable has led to"),
         (Self::LostAnswer, "it owes an answer"),
@@ -52,7 +52,7 @@ impl Planted {
     ];
 
     /// Alters a transaction, and returns one to commit before it.
-    pub(crate) fn half_of(self, transaction: &mut Transaction) -> Option<Transaction> {
+    pub(crate) fn split_commit(self, transaction: &mut Transaction) -> Option<Transaction> {
         match self {
             Self::LostWrite => drop(transaction.changes.pop()),
             Self::WrongDigest => transaction.digest = Digest::default(),
@@ -94,7 +94,7 @@ impl Planted {
     }
 
     /// Tampers with a member that restarts after a crash.
-    pub(crate) fn revive(self, member: &mut Member) {
+    pub(crate) fn on_restart(self, member: &mut Member) {
         if self == Self::EarlyPromotion {
             let barrier = LogIndex(0);
             member.handle_role(Instant::ZERO, Role::Leader { term: Term(u64::MAX - 1), barrier });
@@ -104,7 +104,7 @@ impl Planted {
     }
 
     /// The entries that a restarted member receives.
-    pub(crate) fn hand_out(self, entries: &[Entry]) -> Vec<Entry> {
+    pub(crate) fn redeliver(self, entries: &[Entry]) -> Vec<Entry> {
         let mut entries = entries.to_vec();
         if let Some(last) = entries.last_mut()
             && self == Self::LostEntry

@@ -30,11 +30,11 @@ use super::seed::{explore, failures};
 fn acknowledged_writes_survive_commit_faults() {
     let (cases, runs, answers) = (Cell::new(0), Cell::new(0), Cell::new(0));
     explore(CASES, &case(), |case| {
-        let life = case.run(None, Planted::Nothing)?;
+        let life = case.run(None, Bug::Nothing)?;
         cases.set(cases.get() + 1);
-        runs.set(runs.get() + 1 + Wrong::ALL.len() * life.commits);
+        runs.set(runs.get() + 1 + CommitFault::ALL.len() * life.commits);
         answers.set(answers.get() + life.answers);
-        case.go_wrong(life.commits, Planted::Nothing)
+        case.inject_faults(life.commits, Bug::Nothing)
     });
     let (cases, runs, answers) = (cases.get(), runs.get(), answers.get());
     println!(
@@ -45,20 +45,20 @@ fn acknowledged_writes_survive_commit_faults() {
 
 #[test]
 fn injected_bugs_are_detected() {
-    for (planted, rule) in Planted::BUGS {
+    for (bug, rule) in Bug::BUGS {
         let cases = case();
         let mut failures = failures(CASES, &cases, |case| {
-            let commits = case.run(None, Planted::Nothing)?.commits;
-            case.go_wrong(commits, planted)
+            let commits = case.run(None, Bug::Nothing)?.commits;
+            case.inject_faults(commits, bug)
         });
-        assert!(failures.any(|why| why.contains(rule)), "{planted:?} is found, by «{rule}»");
+        assert!(failures.any(|why| why.contains(rule)), "{bug:?} is found, by «{rule}»");
     }
 }
 
 const CASES: u32 = 150;
 
 /// Bounds the inputs for a few dozen requests, to detect a busy loop. Passing cases need at most about 600.
-const MOST_INPUTS: usize = 5_000;
+const MAX_INPUTS: usize = 5_000;
 
 // Cases
 
@@ -71,14 +71,14 @@ struct Case {
 
 /// A fault injected at a commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Wrong {
+enum CommitFault {
     FailsAndIsLost,
     FailsAndIsStored,
     DiesBefore,
     DiesAfter,
 }
 
-impl Wrong {
+impl CommitFault {
     const ALL: [Self; 4] =
         [Self::FailsAndIsLost, Self::FailsAndIsStored, Self::DiesBefore, Self::DiesAfter];
 }
@@ -91,7 +91,7 @@ enum End {
     Died,
 }
 
-struct Life {
+struct RunStats {
     commits: usize,
     answers: u32,
 }
@@ -103,10 +103,10 @@ fn case() -> impl Strategy<Value = Case> {
 }
 
 impl Case {
-    fn go_wrong(&self, commits: usize, planted: Planted) -> TestCaseResult {
+    fn inject_faults(&self, commits: usize, bug: Bug) -> TestCaseResult {
         for commit in 1..=commits {
-            for wrong in Wrong::ALL {
-                self.run(Some((commit, wrong)), planted).map_err(|error| {
+            for wrong in CommitFault::ALL {
+                self.run(Some((commit, wrong)), bug).map_err(|error| {
                     TestCaseError::fail(format!("{error}\nas commit {commit} {wrong:?}"))
                 })?;
             }
@@ -115,29 +115,29 @@ impl Case {
     }
 
     /// Runs a driver until it ends, and then a second one without faults.
-    fn run(&self, fuse: Option<(usize, Wrong)>, planted: Planted) -> Result<Life, TestCaseError> {
+    fn run(&self, fuse: Option<(usize, CommitFault)>, bug: Bug) -> Result<RunStats, TestCaseError> {
         let config = self.settings.config.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
             .expect("a runtime without threads");
-        let machine = Machine::new(fuse, planted);
+        let machine = Machine::new(fuse, bug);
         let expected = match fuse {
             None => End::Stopped,
-            Some((_, Wrong::FailsAndIsLost | Wrong::FailsAndIsStored)) => End::Failed,
-            Some((_, Wrong::DiesBefore | Wrong::DiesAfter)) => End::Died,
+            Some((_, CommitFault::FailsAndIsLost | CommitFault::FailsAndIsStored)) => End::Failed,
+            Some((_, CommitFault::DiesBefore | CommitFault::DiesAfter)) => End::Died,
         };
-        let end = runtime.block_on(self.live(&config, &machine))?;
+        let end = runtime.block_on(self.run_clients(&config, &machine))?;
         let life = machine.reopen(&config)?;
         prop_assert_eq!(end, expected, "the driver ends as its commit did");
-        prop_assert_eq!(runtime.block_on(self.live(&config, &machine))?, End::Stopped);
+        prop_assert_eq!(runtime.block_on(self.run_clients(&config, &machine))?, End::Stopped);
         machine.reopen(&config)?;
         Ok(life)
     }
 
     /// Runs all clients' requests, and stops the driver if it is still running.
-    async fn live(&self, config: &Config, machine: &Machine) -> Result<End, TestCaseError> {
+    async fn run_clients(&self, config: &Config, machine: &Machine) -> Result<End, TestCaseError> {
         let runtime = TestRuntime { clock: TokioRuntime::new(), machine: machine.clone() };
         let opened = Driver::open(config, runtime, machine.clone(), LocalLog::new()).await;
         let (handle, driver) = opened.map_err(|error| TestCaseError::fail(error.to_string()))?;
@@ -155,7 +155,7 @@ impl Case {
         let clients: Vec<_> = clients.collect();
         let stopped = async {
             for client in clients {
-                client.await.expect("it only asks");
+                client.await.expect("a client only sends requests");
             }
             handle.stop().await
         };
@@ -195,20 +195,20 @@ struct State {
     ledger: Ledger,
     commits: usize,
     inputs: usize,
-    fuse: Option<(usize, Wrong)>,
+    fuse: Option<(usize, CommitFault)>,
     dead: bool,
     /// The driver has seen a failed commit, or has crashed.
     failed: bool,
     stuck: bool,
     /// The first violation.
     wrong: Option<TestCaseError>,
-    planted: Planted,
+    bug: Bug,
     /// The specification of the running member. Cases with an injected bug skip it.
     specification: Option<Specification>,
 }
 
 impl Machine {
-    fn new(fuse: Option<(usize, Wrong)>, planted: Planted) -> Self {
+    fn new(fuse: Option<(usize, CommitFault)>, bug: Bug) -> Self {
         let state = State {
             store: MemoryBackend::new(),
             before: MemoryBackend::new(),
@@ -220,45 +220,48 @@ impl Machine {
             failed: false,
             stuck: false,
             wrong: None,
-            planted,
+            bug,
             specification: None,
         };
         Self { state: Arc::new(Mutex::new(state)), died: Arc::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no rule panics")
+        self.state.lock().expect("no check panics")
     }
 
     /// Checks the stored state, and prepares it for the next process.
-    fn reopen(&self, config: &Config) -> Result<Life, TestCaseError> {
+    fn reopen(&self, config: &Config) -> Result<RunStats, TestCaseError> {
         let mut state = self.state();
-        if state.planted == Planted::LosesLast {
+        if state.bug == Bug::LosesLast {
             state.store = state.before.clone();
         }
-        let stored = state.store.load().expect("it is in memory");
-        state.ledger.judge(&stored, config, crash_bugs::Planted::Nothing)?;
+        let stored = state.store.load().expect("a memory store cannot fail");
+        state.ledger.check(&stored, config, crash_bugs::Bug::Nothing)?;
         state.ledger.crash(&stored, false);
         (state.fuse, state.dead, state.failed) = (None, false, false);
         state.stuck = false;
-        Ok(Life { commits: state.commits, answers: state.ledger.answers })
+        Ok(RunStats { commits: state.commits, answers: state.ledger.answers })
     }
 }
 
 impl State {
-    fn judge(&mut self, outcome: TestCaseResult) {
+    fn check(&mut self, outcome: TestCaseResult) {
         if let Err(error) = outcome {
             self.wrong.get_or_insert(error);
         }
     }
 
-    fn ask(&mut self, ask: impl FnOnce(&mut Specification) -> Result<(), Deviation>) {
-        let outcome = self.specification.as_mut().map_or(Ok(()), ask);
-        self.judge(outcome.map_err(|deviation| TestCaseError::fail(deviation.to_string())));
+    fn check_specification(
+        &mut self,
+        check: impl FnOnce(&mut Specification) -> Result<(), Deviation>,
+    ) {
+        let outcome = self.specification.as_mut().map_or(Ok(()), check);
+        self.check(outcome.map_err(|deviation| TestCaseError::fail(deviation.to_string())));
     }
 
     fn fail(&mut self) {
-        self.stuck = self.planted == Planted::Stuck;
+        self.stuck = self.bug == Bug::Stuck;
         self.failed = !self.stuck;
     }
 
@@ -280,22 +283,22 @@ impl Backend for Machine {
         let wrong = state.fuse.filter(|(commit, _)| *commit == state.commits);
         match wrong.map(|(_, wrong)| wrong) {
             None => state.store(transaction),
-            Some(Wrong::FailsAndIsLost) if state.planted == Planted::LostQuietly => Ok(()),
-            Some(Wrong::FailsAndIsLost) => {
+            Some(CommitFault::FailsAndIsLost) if state.bug == Bug::LostQuietly => Ok(()),
+            Some(CommitFault::FailsAndIsLost) => {
                 state.fail();
                 Err(failure())
             }
-            Some(Wrong::FailsAndIsStored) => {
+            Some(CommitFault::FailsAndIsStored) => {
                 state.fail();
                 let stored = state.store(transaction);
-                if state.planted == Planted::FailsQuietly { stored } else { Err(failure()) }
+                if state.bug == Bug::FailsQuietly { stored } else { Err(failure()) }
             }
-            Some(Wrong::DiesBefore) => {
+            Some(CommitFault::DiesBefore) => {
                 state.dead = true;
                 Ok(())
             }
-            Some(Wrong::DiesAfter) => {
-                state.dead = state.planted != Planted::Survives;
+            Some(CommitFault::DiesAfter) => {
+                state.dead = state.bug != Bug::Survives;
                 state.store(transaction)
             }
         }
@@ -305,53 +308,53 @@ impl Backend for Machine {
 impl Observer for Machine {
     fn opened(&mut self, _: Instant, config: &Config, member: &Member) {
         let mut state = self.state();
-        let begins = member.state().filter(|_| state.planted == Planted::Nothing);
+        let begins = member.state().filter(|_| state.bug == Bug::Nothing);
         state.specification = begins.map(|begins| Specification::new(config, &begins));
     }
 
     fn before(&mut self, now: Instant, input: &MemberInput) {
         let mut state = self.state();
-        state.ask(|specification| {
+        state.check_specification(|specification| {
             specification.input(now, input);
             Ok(())
         });
         state.inputs += 1;
-        if state.inputs > MOST_INPUTS {
+        if state.inputs > MAX_INPUTS {
             drop(state);
             resume_unwind(Box::new("it never rests"));
         }
         if let MemberInput::Request { ticket, request } = input {
-            state.ledger.ask(*ticket, request);
+            state.ledger.record_request(*ticket, request);
         } else if let MemberInput::Committed(entries) = input {
             let outcome = state.ledger.commit(entries);
-            state.judge(outcome);
+            state.check(outcome);
         }
     }
 
     fn after(&mut self, _: Instant, member: &Member) {
         member.check();
-        self.state().ask(|specification| specification.handled(member));
-        let planted = self.state().planted;
-        if planted == Planted::Panics {
+        self.state().check_specification(|specification| specification.handled(member));
+        let bug = self.state().bug;
+        if bug == Bug::Panics {
             resume_unwind(Box::new("the test says so"));
         }
     }
 
     fn idle(&mut self) {
-        self.state().ask(|specification| specification.settled());
+        self.state().check_specification(|specification| specification.settled());
     }
 
     fn output(&mut self, output: &Output) {
         let mut state = self.state();
-        state.ask(|specification| specification.output(output));
+        state.check_specification(|specification| specification.output(output));
         if state.failed {
             let error = format!("{output:?} is done after a commit has failed");
-            state.judge(Err(TestCaseError::fail(error)));
+            state.check(Err(TestCaseError::fail(error)));
         }
         if let Output::Answer { ticket, answer } = output {
-            let LogIndex(durable) = state.store.load().expect("it is in memory").applied;
+            let LogIndex(durable) = state.store.load().expect("a memory store cannot fail").applied;
             let outcome = state.ledger.answer(*ticket, answer, durable);
-            state.judge(outcome);
+            state.check(outcome);
         }
     }
 }
@@ -368,7 +371,7 @@ impl Runtime for TestRuntime {
     }
 
     fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
-        let sleepless = self.machine.state().planted == Planted::Sleepless;
+        let sleepless = self.machine.state().bug == Bug::NoSleep;
         self.clock.sleep_until(if sleepless { self.now() } else { deadline })
     }
 
@@ -403,7 +406,7 @@ impl Runtime for TestRuntime {
 // Injected bugs
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Planted {
+enum Bug {
     Nothing,
     /// A commit is silently lost.
     LostQuietly,
@@ -415,19 +418,19 @@ enum Planted {
     Survives,
     Panics,
     /// Sleeps return immediately.
-    Sleepless,
+    NoSleep,
     /// The store loses its last commit on restart.
     LosesLast,
 }
 
-impl Planted {
+impl Bug {
     const BUGS: [(Self, &str); 7] = [
         (Self::LostQuietly, "nothing durable has led to"),
         (Self::Survives, "the driver ends as its commit did"),
         (Self::FailsQuietly, "is done after a commit has failed"),
         (Self::Stuck, "a call hangs"),
         (Self::Panics, "the test says so"),
-        (Self::Sleepless, "it never rests"),
+        (Self::NoSleep, "it never rests"),
         (Self::LosesLast, "was acknowledged, and"),
     ];
 }

@@ -18,8 +18,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::crash_bugs::Planted;
-use super::disk::{Disk, Memory, Platter};
+use super::crash_bugs::Bug;
+use super::disk::{Disk, Memory, SyncedDisk};
 use super::group::{Settings, request, settings};
 use super::ledger::{Ledger, commit_once, open, picked};
 use super::seed::{explore, failures};
@@ -27,48 +27,48 @@ use super::seed::{explore, failures};
 #[test]
 fn acknowledged_writes_survive_crash() {
     let seen = RefCell::default();
-    explore(2_000, &case(), |case| live::<Memory>(case, Planted::Nothing, &seen));
+    explore(2_000, &case(), |case| run_case::<Memory>(case, Bug::Nothing, &seen));
     report("in memory", &seen.into_inner());
 }
 
 #[test]
 fn acknowledged_writes_survive_power_loss() {
     let seen = RefCell::default();
-    explore(200, &case(), |case| live::<Platter>(case, Planted::Nothing, &seen));
+    explore(200, &case(), |case| run_case::<SyncedDisk>(case, Bug::Nothing, &seen));
     report("on redb", &seen.into_inner());
 }
 
 #[test]
 fn injected_bugs_are_detected() {
-    for (planted, rule) in Planted::BUGS {
+    for (bug, rule) in Bug::BUGS {
         let (cases, seen) = (case(), RefCell::default());
         let mut failures = failures(100, &cases, |case| {
-            if planted == Planted::LyingSync {
-                return live::<Platter>(case, planted, &seen);
+            if bug == Bug::LyingSync {
+                return run_case::<SyncedDisk>(case, bug, &seen);
             }
-            live::<Memory>(case, planted, &seen)
+            run_case::<Memory>(case, bug, &seen)
         });
-        assert!(failures.any(|why| why.contains(rule)), "{planted:?} is found, by «{rule}»");
+        assert!(failures.any(|why| why.contains(rule)), "{bug:?} is found, by «{rule}»");
     }
 }
 
 /// Coverage counters.
-type Seen = BTreeMap<&'static str, u32>;
+type Coverage = BTreeMap<&'static str, u32>;
 
 /// Runs a case on a new disk, to its end.
-fn live<D: Disk>(case: Case, planted: Planted, seen: &RefCell<Seen>) -> TestCaseResult {
+fn run_case<D: Disk>(case: Case, bug: Bug, seen: &RefCell<Coverage>) -> TestCaseResult {
     let steps = case.steps.clone();
-    let mut host = Host::<D>::new(case, planted)?;
+    let mut host = Host::<D>::new(case, bug)?;
     let outcome = steps.iter().try_for_each(|step| host.step(step));
     host.count("cases");
     for (what, times) in &host.seen {
         *seen.borrow_mut().entry(what).or_default() += times;
     }
     outcome?;
-    host.ledger.judge_end()
+    host.ledger.check_end()
 }
 
-fn report(store: &str, seen: &Seen) {
+fn report(store: &str, seen: &Coverage) {
     let of = |what| seen.get(what).copied().unwrap_or(0);
     let (cases, steps, outputs) = (of("cases"), of("steps"), of("outputs"));
     let looks = of("crashes looked at");
@@ -95,16 +95,16 @@ struct Case {
 #[derive(Clone, Debug)]
 enum Step {
     /// Requests that arrive together.
-    Ask(Vec<Request>),
+    Requests(Vec<Request>),
     /// Advances time to the next deadline, or by a duration.
     Due,
     Pass(Duration),
-    Crash(Fuse),
+    Crash(CrashPoint),
 }
 
 /// When the process crashes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fuse {
+enum CrashPoint {
     /// After this many more outputs.
     Outputs(usize),
     /// During the commit that follows this many more.
@@ -113,14 +113,14 @@ enum Fuse {
 
 fn case() -> impl Strategy<Value = Case> {
     let step = prop_oneof![
-        12 => vec(request(Vec::new()), 1..8).prop_map(Step::Ask),
+        12 => vec(request(Vec::new()), 1..8).prop_map(Step::Requests),
         1 => (1_usize..4).prop_map(|times| {
-            Step::Ask(vec![[Request::Demote, Request::Promote]; times].concat())
+            Step::Requests(vec![[Request::Demote, Request::Promote]; times].concat())
         }),
         3 => Just(Step::Due),
         2 => (0_u64..2_000).prop_map(|millis| Step::Pass(Duration::from_millis(millis))),
-        1 => (0_usize..8).prop_map(|outputs| Step::Crash(Fuse::Outputs(outputs))),
-        1 => (0_usize..3).prop_map(|commits| Step::Crash(Fuse::Commits(commits))),
+        1 => (0_usize..8).prop_map(|outputs| Step::Crash(CrashPoint::Outputs(outputs))),
+        1 => (0_usize..3).prop_map(|commits| Step::Crash(CrashPoint::Commits(commits))),
     ];
     (settings(), any::<bool>(), vec(step, 1..40)).prop_map(|(settings, keeps, steps)| Case {
         settings,
@@ -134,7 +134,7 @@ fn case() -> impl Strategy<Value = Case> {
 struct Host<D: Disk> {
     settings: Settings,
     keeps: bool,
-    planted: Planted,
+    bug: Bug,
     disk: D,
     store: D::Store,
     member: Member,
@@ -148,22 +148,22 @@ struct Host<D: Disk> {
     durable: Stored,
     /// The crash images from before and during the latest output, oldest first.
     images: Vec<D>,
-    fuse: Option<Fuse>,
-    seen: Seen,
+    fuse: Option<CrashPoint>,
+    seen: Coverage,
 }
 
 impl<D: Disk> Host<D> {
-    fn new(case: Case, planted: Planted) -> Result<Self, TestCaseError> {
-        let mut disk = D::new(planted);
+    fn new(case: Case, bug: Bug) -> Result<Self, TestCaseError> {
+        let mut disk = D::new(bug);
         let mut store = disk.mount();
         disk.images();
         let durable = store.load().expect("it is new");
         let member = open(&durable, &case.settings.config)?;
-        let specification = specification(&durable, &case.settings.config, planted);
+        let specification = specification(&durable, &case.settings.config, bug);
         let mut host = Self {
             settings: case.settings,
             keeps: case.keeps,
-            planted,
+            bug,
             disk,
             store,
             member,
@@ -175,7 +175,7 @@ impl<D: Disk> Host<D> {
             durable,
             images: Vec::new(),
             fuse: None,
-            seen: Seen::default(),
+            seen: Coverage::default(),
         };
         host.log.start(LogIndex(0)).expect("it needs nothing");
         host.drain()?;
@@ -185,13 +185,13 @@ impl<D: Disk> Host<D> {
     fn step(&mut self, step: &Step) -> TestCaseResult {
         self.count("steps");
         match step {
-            Step::Ask(requests) => {
+            Step::Requests(requests) => {
                 for request in requests {
-                    let request = self.meant(request);
+                    let request = self.resolve_id(request);
                     self.tickets += 1;
                     let ticket = Ticket(self.tickets);
-                    self.ledger.ask(ticket, &request);
-                    self.tell(MemberInput::Request { ticket, request })?;
+                    self.ledger.record_request(ticket, &request);
+                    self.handle_input(MemberInput::Request { ticket, request })?;
                 }
             }
             Step::Due => {
@@ -202,19 +202,19 @@ impl<D: Disk> Host<D> {
         }
         let is_due = |host: &Self| host.member.poll_timeout().is_some_and(|due| due <= host.clock);
         if is_due(self) {
-            self.tell(MemberInput::Timeout)?;
+            self.handle_input(MemberInput::Timeout)?;
         }
         self.drain()?;
         // Repeats while an index is being built.
         while is_due(self) {
-            self.tell(MemberInput::Timeout)?;
+            self.handle_input(MemberInput::Timeout)?;
             self.drain()?;
         }
         Ok(())
     }
 
     /// Lease -1 stands for the latest lease with a generated ID.
-    fn meant(&self, request: &Request) -> Request {
+    fn resolve_id(&self, request: &Request) -> Request {
         let latest = self.ledger.history.behind(0).iter().rev().find_map(picked);
         let mut request = request.clone();
         if let Request::Revoke { id }
@@ -236,7 +236,7 @@ impl<D: Disk> Host<D> {
     fn drain(&mut self) -> TestCaseResult {
         loop {
             let mut outputs = self.outputs()?;
-            if self.planted == Planted::AnswerBeforeCommit {
+            if self.bug == Bug::AnswerBeforeCommit {
                 // The bug reports the commit as durable too early.
                 self.member.handle_persisted(self.clock, self.member.applied());
                 outputs.extend(std::iter::from_fn(|| self.member.poll_output()));
@@ -249,31 +249,31 @@ impl<D: Disk> Host<D> {
             }
             if outputs.is_empty() {
                 let Some(event) = next(&mut self.log) else { return Ok(()) };
-                self.hear(event)?;
+                self.handle_event(event)?;
             }
             while let Some(output) = outputs.pop_front() {
                 let commits = matches!(output, Output::Commit(_));
                 self.execute(output)?;
                 match &mut self.fuse {
-                    Some(Fuse::Outputs(0)) => return self.crash(false),
-                    Some(Fuse::Commits(0)) if commits => return self.crash(true),
-                    Some(Fuse::Outputs(left)) => *left -= 1,
-                    Some(Fuse::Commits(left)) => *left -= usize::from(commits),
+                    Some(CrashPoint::Outputs(0)) => return self.crash(false),
+                    Some(CrashPoint::Commits(0)) if commits => return self.crash(true),
+                    Some(CrashPoint::Outputs(left)) => *left -= 1,
+                    Some(CrashPoint::Commits(left)) => *left -= usize::from(commits),
                     None => {}
                 }
             }
         }
     }
 
-    fn hear(&mut self, event: LogEvent) -> TestCaseResult {
+    fn handle_event(&mut self, event: LogEvent) -> TestCaseResult {
         if let LogEvent::Committed(entries) = &event {
-            self.ledger.commit(&self.planted.commit(entries.clone()))?;
+            self.ledger.commit(&self.bug.commit(entries.clone()))?;
         }
-        self.tell(event.into_input().expect("a log of one member needs no state"))
+        self.handle_input(event.into_input().expect("a log of one member needs no state"))
     }
 
     /// Passes an input to the member, and applies all committed entries.
-    fn tell(&mut self, input: MemberInput) -> TestCaseResult {
+    fn handle_input(&mut self, input: MemberInput) -> TestCaseResult {
         let mut next = Some(input);
         while let Some(input) = next.take() {
             if let Some(specification) = &mut self.specification {
@@ -304,7 +304,7 @@ impl<D: Disk> Host<D> {
         self.images = vec![self.disk.durable()];
         match output {
             Output::Propose(mut proposal) => {
-                self.planted.propose(&mut proposal, &self.ledger);
+                self.bug.propose(&mut proposal, &self.ledger);
                 self.log.propose(proposal);
             }
             Output::Confirm(confirmation) => self.log.confirm(confirmation),
@@ -315,16 +315,16 @@ impl<D: Disk> Host<D> {
                     self.count("commit of many");
                 }
                 self.log.applied(transaction.applied);
-                if let Some(half) = self.planted.half_of(&mut transaction) {
-                    self.store.commit(half).expect("it follows");
+                if let Some(half) = self.bug.split_commit(&mut transaction) {
+                    self.store.commit(half).expect("the transaction is consecutive");
                 }
                 let applied = transaction.applied;
                 commit_once(&mut self.store, transaction)?;
-                self.tell(MemberInput::Persisted(applied))?;
+                self.handle_input(MemberInput::Persisted(applied))?;
             }
             Output::Answer { ticket, answer } => {
                 self.count("answer");
-                for _ in 0..self.planted.times() {
+                for _ in 0..self.bug.times() {
                     self.ledger.answer(ticket, &answer, self.durable.applied.0)?;
                 }
             }
@@ -335,14 +335,14 @@ impl<D: Disk> Host<D> {
         for position in 1..self.images.len() {
             let copy = self.images[position].durable();
             self.durable = copy.mount().load().expect("what is synced can be read");
-            self.look()?;
+            self.check_images()?;
         }
-        self.look()
+        self.check_images()
     }
 
-    fn look(&mut self) -> TestCaseResult {
+    fn check_images(&mut self) -> TestCaseResult {
         self.count("crashes looked at");
-        self.ledger.judge(&self.durable, &self.settings.config, self.planted)
+        self.ledger.check(&self.durable, &self.settings.config, self.bug)
     }
 
     /// Crashes the process, and restarts it from the durable state.
@@ -353,16 +353,16 @@ impl<D: Disk> Host<D> {
             self.count("torn commit");
         }
         self.disk = self.images[latest].durable();
-        if self.planted == Planted::LosesMore {
-            self.disk = D::new(self.planted);
+        if self.bug == Bug::LosesMore {
+            self.disk = D::new(self.bug);
         }
         self.store = self.disk.mount();
         self.disk.images();
         self.durable = self.store.load().expect("what is synced can be read");
-        self.look()?;
+        self.check_images()?;
         self.ledger.crash(&self.durable, self.keeps);
         self.member = open(&self.durable, &self.settings.config)?;
-        self.specification = specification(&self.durable, &self.settings.config, self.planted);
+        self.specification = specification(&self.durable, &self.settings.config, self.bug);
         self.clock = Instant::ZERO;
         self.fuse = None;
 
@@ -371,7 +371,7 @@ impl<D: Disk> Host<D> {
             self.count("entries again");
         }
         let entries = self.ledger.history.behind(applied.saturating_sub(2)).to_vec();
-        self.tell(MemberInput::Committed(entries))?;
+        self.handle_input(MemberInput::Committed(entries))?;
         self.log = LocalLog::new();
         self.log.start(LogIndex(self.ledger.history.len())).expect("it needs nothing");
         self.drain()
@@ -382,9 +382,9 @@ impl<D: Disk> Host<D> {
     }
 }
 
-fn specification(stored: &Stored, config: &Config, planted: Planted) -> Option<Specification> {
+fn specification(stored: &Stored, config: &Config, bug: Bug) -> Option<Specification> {
     let state = StateAt::from(stored.clone());
-    (planted == Planted::Nothing).then(|| Specification::new(config, &state))
+    (bug == Bug::Nothing).then(|| Specification::new(config, &state))
 }
 
 /// The log's next event, if one is ready.

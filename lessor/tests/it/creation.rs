@@ -28,19 +28,19 @@ fn open_race_of_three_threads() {
 
 #[test]
 fn create_race_of_four_processes() {
-    let folder = Folder::new();
+    let directory = Directory::new();
     let mut children: Vec<Racer> = (0..4).map(|_| Racer::spawn()).collect();
     let mut tally = Tally::default();
     for round in 0..ROUNDS {
-        let store = folder.store(round);
+        let store = directory.store(round);
         for child in &mut children {
-            child.say(store.to_str().unwrap());
+            child.send(store.to_str().unwrap());
         }
-        let verdicts: Vec<String> = children.iter_mut().map(Racer::hear).collect();
+        let verdicts: Vec<String> = children.iter_mut().map(Racer::receive).collect();
         for child in &mut children {
             // The store is inspected only after the winner has closed it.
-            child.say("close");
-            assert_eq!(child.hear(), "closed");
+            child.send("close");
+            assert_eq!(child.receive(), "closed");
         }
         tally.note(round, &store, &verdicts);
     }
@@ -53,7 +53,7 @@ fn create_race_of_four_processes() {
 /// The entry point of a racing process. It does nothing unless the test above has started it.
 #[test]
 fn child_opens_stores() {
-    #[expect(clippy::disallowed_methods, reason = "how the parent tells its child that it is one")]
+    #[expect(clippy::disallowed_methods, reason = "marks the process as the test's child")]
     if std::env::var_os(RACER).is_none() {
         return;
     }
@@ -72,11 +72,11 @@ fn child_opens_stores() {
 /// In each round all threads open the store at once, and those that succeed grant a lease.
 #[expect(clippy::disallowed_methods, reason = "races threads, and demands the same of all orders")]
 fn race_threads<const N: usize>(before: Before) {
-    let folder = Folder::new();
+    let directory = Directory::new();
     let barrier = Barrier::new(N);
     let mut tally = Tally::default();
     for round in 0..ROUNDS {
-        let store = folder.store(round);
+        let store = directory.store(round);
         if before == Before::Store {
             drop(RedbBackend::open(&store).unwrap());
         }
@@ -122,9 +122,9 @@ impl Tally {
             self.wrong.push(format!("round {round}: the acknowledged grant is gone"));
         }
         // Any other file is left over from an incomplete creation.
-        let folder = store.parent().unwrap();
+        let directory = store.parent().unwrap();
         let names: Vec<_> =
-            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+            fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
         if names != [store] {
             self.wrong.push(format!("round {round}: {names:?}"));
         }
@@ -194,11 +194,11 @@ impl Racer {
         Self { child, input, output }
     }
 
-    fn say(&mut self, line: &str) {
+    fn send(&mut self, line: &str) {
         writeln!(self.input, "{line}").unwrap();
     }
 
-    fn hear(&mut self) -> String {
+    fn receive(&mut self) -> String {
         let mut line = String::new();
         loop {
             line.clear();
@@ -218,20 +218,20 @@ impl Racer {
 
 /// A fresh directory for each round, on tmpfs if available: a creation fsyncs several times, which would dominate the
 /// test without changing the races.
-struct Folder(TempDir);
+struct Directory(TempDir);
 
-impl Folder {
+impl Directory {
     fn new() -> Self {
         let memory = Path::new("/dev/shm");
-        let folder =
+        let directory =
             if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-        Self(folder.unwrap())
+        Self(directory.unwrap())
     }
 
     fn store(&self, round: usize) -> PathBuf {
-        let folder = self.0.path().join(round.to_string());
-        fs::create_dir(&folder).unwrap();
-        folder.join("leases.redb")
+        let directory = self.0.path().join(round.to_string());
+        fs::create_dir(&directory).unwrap();
+        directory.join("leases.redb")
     }
 }
 

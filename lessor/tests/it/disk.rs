@@ -8,14 +8,14 @@ use lessor::Transaction;
 use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
 use redb::StorageBackend;
 
-use super::crash_bugs::Planted;
+use super::crash_bugs::Bug;
 use super::host_commands::Texts;
 
 /// A store's storage, from which a test can take crash images.
 pub(crate) trait Disk: Sized {
     type Store: Backend;
 
-    fn new(planted: Planted) -> Self;
+    fn new(bug: Bug) -> Self;
 
     /// Opens the store.
     fn mount(&self) -> Self::Store;
@@ -35,20 +35,20 @@ pub(crate) struct Memory(Arc<Mutex<MemoryState>>);
 pub(crate) struct MemoryState {
     store: MemoryBackend,
     images: Vec<MemoryBackend>,
-    planted: Planted,
+    bug: Bug,
 }
 
 impl Memory {
-    fn with(store: MemoryBackend, planted: Planted) -> Self {
-        Self(Arc::new(Mutex::new(MemoryState { store, images: Vec::new(), planted })))
+    fn with(store: MemoryBackend, bug: Bug) -> Self {
+        Self(Arc::new(Mutex::new(MemoryState { store, images: Vec::new(), bug })))
     }
 }
 
 impl Disk for Memory {
     type Store = Self;
 
-    fn new(planted: Planted) -> Self {
-        Self::with(MemoryBackend::new(), planted)
+    fn new(bug: Bug) -> Self {
+        Self::with(MemoryBackend::new(), bug)
     }
 
     fn mount(&self) -> Self {
@@ -57,13 +57,13 @@ impl Disk for Memory {
 
     fn durable(&self) -> Self {
         let state = self.0.lock().unwrap();
-        Self::with(state.store.clone(), state.planted)
+        Self::with(state.store.clone(), state.bug)
     }
 
     fn images(&mut self) -> Vec<Self> {
         let mut state = self.0.lock().unwrap();
-        let planted = state.planted;
-        state.images.drain(..).map(|store| Self::with(store, planted)).collect()
+        let bug = state.bug;
+        state.images.drain(..).map(|store| Self::with(store, bug)).collect()
     }
 }
 
@@ -74,7 +74,7 @@ impl Backend for Memory {
 
     fn commit(&mut self, mut transaction: Transaction) -> Result<(), BackendError> {
         let mut state = self.0.lock().unwrap();
-        if state.planted == Planted::TakenAgain {
+        if state.bug == Bug::TakenAgain {
             transaction.after = state.store.load()?.applied;
         }
         state.store.commit(transaction)?;
@@ -86,28 +86,28 @@ impl Backend for Memory {
 
 /// A disk for redb that keeps only what was synced.
 #[derive(Clone, Default)]
-pub(crate) struct Platter(Arc<Mutex<PlatterState>>);
+pub(crate) struct SyncedDisk(Arc<Mutex<SyncedDiskState>>);
 
 #[derive(Default)]
-pub(crate) struct PlatterState {
+pub(crate) struct SyncedDiskState {
     written: Vec<u8>,
     synced: Vec<u8>,
     images: Vec<Vec<u8>>,
-    planted: Planted,
+    bug: Bug,
 }
 
-impl Platter {
-    fn with(synced: Vec<u8>, planted: Planted) -> Self {
+impl SyncedDisk {
+    fn with(synced: Vec<u8>, bug: Bug) -> Self {
         let written = synced.clone();
-        Self(Arc::new(Mutex::new(PlatterState { written, synced, images: Vec::new(), planted })))
+        Self(Arc::new(Mutex::new(SyncedDiskState { written, synced, images: Vec::new(), bug })))
     }
 }
 
-impl Disk for Platter {
+impl Disk for SyncedDisk {
     type Store = RedbBackend;
 
-    fn new(planted: Planted) -> Self {
-        Self::with(Vec::new(), planted)
+    fn new(bug: Bug) -> Self {
+        Self::with(Vec::new(), bug)
     }
 
     fn mount(&self) -> RedbBackend {
@@ -117,17 +117,17 @@ impl Disk for Platter {
 
     fn durable(&self) -> Self {
         let state = self.0.lock().unwrap();
-        Self::with(state.synced.clone(), state.planted)
+        Self::with(state.synced.clone(), state.bug)
     }
 
     fn images(&mut self) -> Vec<Self> {
         let mut state = self.0.lock().unwrap();
-        let planted = state.planted;
-        state.images.drain(..).map(|image| Self::with(image, planted)).collect()
+        let bug = state.bug;
+        state.images.drain(..).map(|image| Self::with(image, bug)).collect()
     }
 }
 
-impl StorageBackend for Platter {
+impl StorageBackend for SyncedDisk {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.lock().unwrap().written.len() as u64)
     }
@@ -146,7 +146,7 @@ impl StorageBackend for Platter {
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.0.lock().unwrap();
-        if state.planted != Planted::LyingSync && state.synced != state.written {
+        if state.bug != Bug::LyingSync && state.synced != state.written {
             state.synced = state.written.clone();
             let image = state.synced.clone();
             state.images.push(image);
@@ -161,7 +161,7 @@ impl StorageBackend for Platter {
     }
 }
 
-impl fmt::Debug for Platter {
+impl fmt::Debug for SyncedDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Platter").finish_non_exhaustive()
     }

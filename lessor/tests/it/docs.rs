@@ -6,21 +6,20 @@ use std::path::Path;
 #[test]
 fn parity_table_references_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace");
-    let table = fs::read_to_string(root.join("docs/SEMANTICS.md")).expect("it is there");
+    let table = fs::read_to_string(root.join("docs/SEMANTICS.md")).expect("it exists");
     let named = table.split('`').skip(1).step_by(2);
-    let missing: Vec<_> =
-        named.clone().filter(|word| is_there(root, word) == Some(false)).collect();
+    let missing: Vec<_> = named.clone().filter(|word| exists(root, word) == Some(false)).collect();
     assert!(missing.is_empty(), "docs/SEMANTICS.md names what is not there: {missing:?}");
-    assert!(named.filter(|word| is_there(root, word).is_some()).count() > 80, "it names its tests");
+    assert!(named.filter(|word| exists(root, word).is_some()).count() > 80, "it names its tests");
 }
 
 #[test]
 fn canary_missing_reference() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace");
-    let found = |word| is_there(root, word);
+    let found = |word| exists(root, word);
     assert_eq!(found("docs::canary_missing_reference"), Some(true));
     assert_eq!(found("driver::read_keys_during_attach_and_detach"), Some(true));
-    assert_eq!(found("docs::is_there"), Some(false), "no test");
+    assert_eq!(found("docs::exists"), Some(false), "no test");
     assert_eq!(found("conformnce::grant_and_lookup"), Some(false));
     assert_eq!(found("scenarios/none.toml"), Some(false));
     assert_eq!(found("Lessor::renew"), None);
@@ -28,7 +27,7 @@ fn canary_missing_reference() {
 }
 
 /// Whether the scenario or the test (`file::name`) exists; `None` if the word names neither.
-fn is_there(root: &Path, word: &str) -> Option<bool> {
+fn exists(root: &Path, word: &str) -> Option<bool> {
     if word.starts_with("scenarios/") {
         return Some(root.join(word).is_file());
     }

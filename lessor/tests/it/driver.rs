@@ -30,7 +30,7 @@ async fn queued_requests_share_next_commit() {
     let others: Vec<_> = (2..=1_000).map(|id| engine.grant(id)).collect();
     engine.until_taken(1_000).await;
 
-    engine.let_all_through();
+    engine.release_all_commits();
 
     first.await.unwrap().unwrap();
     for other in others {
@@ -57,7 +57,7 @@ async fn concurrent_requests_share_commit() {
     engine.commit_begun().await;
     let others: Vec<_> = (1..16).map(grants).collect();
     engine.until_taken(16).await;
-    engine.let_all_through();
+    engine.release_all_commits();
     for client in others.into_iter().chain([first]) {
         client.await.unwrap();
     }
@@ -77,9 +77,9 @@ async fn response_follows_commit() {
     engine.until_taken(2).await;
     settle().await;
     assert!(!grant.is_finished(), "the grant is not durable yet");
-    assert!(!lookup.is_finished(), "nor may anybody see it");
+    assert!(!lookup.is_finished(), "nor may it be visible");
 
-    engine.let_through();
+    engine.release_commit();
 
     let granted = Granted { id: id(7), ttl: Ttl::from_secs(60), index: LogIndex(1) };
     assert_eq!(grant.await.unwrap().unwrap(), granted);
@@ -95,7 +95,7 @@ async fn full_queue_applies_backpressure() {
     settle().await;
     assert_eq!(engine.taken(), 4, "the member has as many as the queue holds");
 
-    engine.let_all_through();
+    engine.release_all_commits();
 
     for grant in grants {
         grant.await.unwrap().unwrap();
@@ -108,7 +108,7 @@ async fn full_queue_applies_backpressure() {
 async fn pending_writes_block_no_renew() {
     let config = Config::default().with_queue(2.try_into().unwrap());
     let mut engine = Engine::start(&config, true).await;
-    engine.let_through();
+    engine.release_commit();
     engine.handle.grant(Some(id(1)), 60 * SECOND).await.unwrap();
     engine.commit_begun().await;
     let grants: Vec<_> = (2..=5).map(|id| engine.grant(id)).collect();
@@ -118,7 +118,7 @@ async fn pending_writes_block_no_renew() {
     let renewed = timeout(SECOND, engine.handle.renew(id(1))).await;
     assert_eq!(renewed.expect("it needs no disk").unwrap(), Ttl::from_secs(60));
 
-    engine.let_all_through();
+    engine.release_all_commits();
     for grant in grants {
         grant.await.unwrap().unwrap();
     }
@@ -142,7 +142,7 @@ async fn abandoned_request_still_applies() {
     engine.commit_begun().await;
 
     grant.abort();
-    engine.let_all_through();
+    engine.release_all_commits();
 
     assert!(engine.handle.lookup(id(7)).await.unwrap().is_some());
 }
@@ -162,7 +162,7 @@ async fn stop_drains_and_is_idempotent() {
     settle().await;
     assert!(stops.iter().all(|stop| !stop.is_finished()), "a commit is still under way");
 
-    engine.let_all_through();
+    engine.release_all_commits();
 
     for grant in grants {
         grant.await.unwrap().unwrap();
@@ -187,7 +187,7 @@ async fn stop_fails_pending_renews() {
     advance(3 * SECOND).await;
     let renew = engine.renew(7);
     sleep(TICK).await;
-    assert!(!renew.is_finished(), "the lease has expired, and nobody revokes it yet");
+    assert!(!renew.is_finished(), "the lease has expired, but is not yet revoked");
 
     handle.stop().await.unwrap();
 
@@ -223,7 +223,7 @@ async fn stop_with_queue_full_of_renews() {
 async fn no_expiry_after_stop() {
     let mut engine = Engine::held().await;
     for (number, ttl) in [(1, 2), (2, 4), (3, 6)] {
-        engine.let_through();
+        engine.release_commit();
         engine.handle.grant(Some(id(number)), ttl * SECOND).await.unwrap();
         engine.commit_begun().await;
     }
@@ -235,7 +235,7 @@ async fn no_expiry_after_stop() {
     advance(2 * SECOND).await;
     settle().await;
 
-    engine.let_all_through();
+    engine.release_all_commits();
 
     stopping.await.unwrap().unwrap();
     let left: Vec<_> = engine.stored().leases.iter().map(|lease| lease.id).collect();
@@ -280,7 +280,7 @@ async fn failed_commit_fails_all_requests() {
     calls.extend((6..=10).map(|id| engine.grant(id)));
     engine.until_taken(10).await;
 
-    engine.let_fail();
+    engine.fail_commit();
 
     for call in calls {
         let error = call.await.unwrap().unwrap_err();
@@ -309,10 +309,10 @@ async fn dropped_driver_fails_all_callers() {
     assert!(is_aborted(&engine.handle.grant(None, SECOND).await.unwrap_err()));
     assert!(is_aborted(&engine.handle.expired().await.unwrap_err()));
     assert!(matches!(*engine.handle.stop().await.unwrap_err(), DriverError::Aborted));
-    engine.let_all_through();
+    engine.release_all_commits();
 }
 
-/// A dropped driver must not be reported as a clean stop.
+/// A panic must not be reported as a clean stop.
 #[tokio::test(start_paused = true)]
 async fn driver_panic_fails_all_callers() {
     let (config, runtime, taken) = (Config::default(), TokioRuntime::new(), Arc::default());
@@ -569,7 +569,7 @@ async fn log_exit_stops_engine() {
     engine.log.end();
     settle().await;
     assert!(!engine.run.is_finished(), "the store is still at work");
-    engine.let_all_through();
+    engine.release_all_commits();
 
     let error = grant.await.unwrap().unwrap_err();
     assert!(matches!(&error, CallError::Failed(error) if matches!(**error, DriverError::Log(_))));
@@ -581,8 +581,8 @@ async fn log_exit_stops_engine() {
 async fn open_rejects_unsatisfiable_config() {
     let min_ttl = Ttl::from_millis(Ttl::MAX.as_millis() + 1);
     let config = Config::default().with_min_ttl(min_ttl);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("leases.redb");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("leases.redb");
     let error = lessor::open(&path, config.clone()).await.unwrap_err();
     assert!(matches!(error, DriverError::Config(ConfigError::MinTtlTooLarge(_))));
     println!("{error}");
@@ -678,7 +678,7 @@ async fn slow_subscriber_without_timeout() {
         sleep(SECOND).await;
     }
     let left = handle.leases(LeaseOrder::Id, None, usize::MAX).await.unwrap().len();
-    assert_eq!(left, 40 - 17, "16 batches wait, and one has no room");
+    assert_eq!(left, 40 - 17, "16 batches are buffered, and one does not fit");
 
     let mut seen = Vec::new();
     while seen.len() < 40 {
@@ -1046,8 +1046,8 @@ async fn unresponsive_log_gives_unknown_outcome() {
     let error = engine.handle.renew(id(7)).await.unwrap_err();
 
     assert!(matches!(error, CallError::Request(RequestError::Unknown)), "{error:?}");
-    let (after, patience) = (tokio_now() - asked, Config::default().request_timeout);
-    assert!((patience..patience + TICK).contains(&after), "after {after:?}");
+    let (after, request_timeout) = (tokio_now() - asked, Config::default().request_timeout);
+    assert!((request_timeout..request_timeout + TICK).contains(&after), "after {after:?}");
 }
 
 /// A running driver, with the controls of its store and log.
@@ -1130,15 +1130,15 @@ impl Engine {
         self.gate.begun.recv().await.unwrap();
     }
 
-    fn let_through(&self) {
+    fn release_commit(&self) {
         self.gate.permits.as_ref().unwrap().send(true).unwrap();
     }
 
-    fn let_fail(&self) {
+    fn fail_commit(&self) {
         self.gate.permits.as_ref().unwrap().send(false).unwrap();
     }
 
-    fn let_all_through(&mut self) {
+    fn release_all_commits(&mut self) {
         self.gate.permits = None;
     }
 

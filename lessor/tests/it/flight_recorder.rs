@@ -65,11 +65,11 @@ fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
                     member.as_mut().unwrap().handle_input(now, input).unwrap();
                 }
                 Record::Outputs { count, checksum } => {
-                    let mut said = Checksum::default();
+                    let mut replayed_sum = Checksum::default();
                     for _ in 0..count {
-                        said.add(&member.as_mut().unwrap().poll_output().unwrap());
+                        replayed_sum.add(&member.as_mut().unwrap().poll_output().unwrap());
                     }
-                    assert_eq!(said.finish(), checksum);
+                    assert_eq!(replayed_sum.finish(), checksum);
                     outputs += count as usize;
                 }
             }
@@ -85,12 +85,12 @@ fn bytes_of(files: &[impl AsRef<Path>]) -> u64 {
 
 #[tokio::test]
 async fn replay_from_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for run in 1..=2 {
-        let (leases, engine) = open(FlightRecorder::create(folder.path()).unwrap()).await;
+        let (leases, engine) = open(FlightRecorder::create(directory.path()).unwrap()).await;
         work(&leases, 500).await;
         stop(leases, engine).await;
-        let files = FlightRecorder::files(folder.path()).unwrap();
+        let files = FlightRecorder::files(directory.path()).unwrap();
         let (begins, outputs) = replay(&files);
         assert_eq!(begins, vec![Begin::Opened; run]);
         assert!(outputs > run * 500, "{outputs}");
@@ -99,13 +99,13 @@ async fn replay_from_files() {
 
 #[tokio::test]
 async fn files_are_bounded_and_self_contained() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let limit = 200_000;
-    let recorder = FlightRecorder::create(folder.path()).unwrap().with_limit(limit);
+    let recorder = FlightRecorder::create(directory.path()).unwrap().with_limit(limit);
     let (leases, engine) = open(recorder).await;
     work(&leases, 20_000).await;
     stop(leases, engine).await;
-    let files = FlightRecorder::files(folder.path()).unwrap();
+    let files = FlightRecorder::files(directory.path()).unwrap();
     // The last block may exceed the limit, which then deletes the oldest file.
     assert!((limit / 2..=limit).contains(&bytes_of(&files)), "{} bytes", bytes_of(&files));
     assert!(files.len() > 2 && !files[0].ends_with("flight-00000001.rec"), "{files:?}");
@@ -119,15 +119,15 @@ async fn files_are_bounded_and_self_contained() {
 
 #[tokio::test]
 async fn engine_survives_write_failure() {
-    let folder = tempfile::tempdir().unwrap();
-    let gone = folder.path().join("gone");
+    let directory = tempfile::tempdir().unwrap();
+    let gone = directory.path().join("gone");
     let recorder = FlightRecorder::create(&gone).unwrap().with_limit(10_000);
     fs::remove_dir(&gone).unwrap();
     let (leases, engine) = open(recorder).await;
     work(&leases, 2_000).await;
     stop(leases, engine).await;
     assert!(!gone.exists());
-    let file = folder.path().join("file");
+    let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
     assert!(FlightRecorder::create(&file).is_err());
 }
@@ -135,11 +135,11 @@ async fn engine_survives_write_failure() {
 /// Files rotate at their limit, however long the engine goes without flushing.
 #[test]
 fn long_turn_spans_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let config = Config::default();
     let member = Member::new(&config, &StateAt::default()).unwrap();
     let limit = 80_000;
-    let mut recorder = FlightRecorder::create(folder.path()).unwrap().with_limit(limit);
+    let mut recorder = FlightRecorder::create(directory.path()).unwrap().with_limit(limit);
     recorder.opened(Instant::ZERO, &config, &member);
     for second in 1..=100_000 {
         let now = Instant::from_secs(second);
@@ -147,14 +147,14 @@ fn long_turn_spans_files() {
         recorder.after(now, &member);
     }
     drop(recorder);
-    let files = FlightRecorder::files(folder.path()).unwrap();
+    let files = FlightRecorder::files(directory.path()).unwrap();
     assert!(files.len() > 2 && bytes_of(&files) <= limit, "{files:?}, {} bytes", bytes_of(&files));
 }
 
 /// The first file starts with a state larger than the write buffer.
 #[test]
 fn large_state_is_recorded_once() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let record =
         LeaseRecord { id: LeaseId::new(7).unwrap(), ttl: Ttl::from_secs(60), remaining: None };
     let item = |number: u8| (Item::from(&vec![number; 1 << 20][..]), record.id);
@@ -162,7 +162,7 @@ fn large_state_is_recorded_once() {
     let (config, applied) = (Config::default(), LogIndex(2));
     let member =
         Member::new(&config, &StateAt { applied, snapshot, ..StateAt::default() }).unwrap();
-    let mut recorder = FlightRecorder::create(folder.path()).unwrap();
+    let mut recorder = FlightRecorder::create(directory.path()).unwrap();
     recorder.opened(Instant::ZERO, &config, &member);
     for second in 1..=100 {
         let now = Instant::from_secs(second);
@@ -171,7 +171,7 @@ fn large_state_is_recorded_once() {
         recorder.idle();
     }
     drop(recorder);
-    let files = FlightRecorder::files(folder.path()).unwrap();
+    let files = FlightRecorder::files(directory.path()).unwrap();
     let [file] = &files[..] else { panic!("{files:?}") };
     let bytes = fs::read(file).unwrap();
     assert_eq!(Reader::new(&bytes).unwrap().count(), 1 + 100);

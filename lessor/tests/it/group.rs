@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use proptest::strategy::Union;
 
 use super::history::REQUESTS;
-use super::member_bugs::{Adapter, Planted};
+use super::member_bugs::{Adapter, Bug};
 
 #[derive(Clone)]
 pub(crate) struct Group {
@@ -76,17 +76,17 @@ impl Group {
     /// A new group of one to three members.
     pub(crate) fn any() -> impl Strategy<Value = Self> {
         (settings(), vec(any::<bool>(), 1..=3))
-            .prop_map(|(settings, inline)| Self::new(settings, inline, Planted::Nothing))
+            .prop_map(|(settings, inline)| Self::new(settings, inline, Bug::Nothing))
     }
 
     /// A new group with the same settings, and a bug in its members.
-    pub(crate) fn with(&self, planted: Planted) -> Self {
-        Self::new(self.settings.clone(), self.inline_fsync.clone(), planted)
+    pub(crate) fn with(&self, bug: Bug) -> Self {
+        Self::new(self.settings.clone(), self.inline_fsync.clone(), bug)
     }
 
-    fn new(settings: Settings, inline_fsync: Vec<bool>, planted: Planted) -> Self {
+    fn new(settings: Settings, inline_fsync: Vec<bool>, bug: Bug) -> Self {
         let Settings { config, as_data } = &settings;
-        let adapter = Adapter::new(planted, *as_data, config, &StateAt::default());
+        let adapter = Adapter::new(bug, *as_data, config, &StateAt::default());
         let mut harness = harness::Group::new(config, vec![adapter; inline_fsync.len()]);
         for (node, inline) in harness.nodes.iter_mut().zip(&inline_fsync) {
             node.inline_fsync = *inline;

@@ -119,7 +119,7 @@ impl Asked {
             }
             (_, Err(RequestError::Refused(error))) => self.index_of(history, 0..until, Err(*error)),
             (_, Ok(response)) => {
-                self.index_with(history, until, |state| is_right(request, response, state))
+                self.index_with(history, until, |state| matches_state(request, response, state))
             }
         }
     }
@@ -134,7 +134,8 @@ impl Asked {
         let found = (self.since.max(indexes.start)..indexes.end).find(|before| {
             let proposal = history.entries[position(*before)].proposal.as_ref();
             history.results[position(*before)] == Some(result)
-                && proposal.is_some_and(|proposal| asks_for(&self.request, &proposal.command))
+                && proposal
+                    .is_some_and(|proposal| matches_command(&self.request, &proposal.command))
         });
         found.map(|before| before + 1)
     }
@@ -143,13 +144,13 @@ impl Asked {
         &self,
         history: &History,
         until: u64,
-        is_right: impl Fn(&Snapshot) -> bool,
+        matches_state: impl Fn(&Snapshot) -> bool,
     ) -> Option<u64> {
-        (self.since.min(until)..=until).find(|index| is_right(history.state(*index)))
+        (self.since.min(until)..=until).find(|index| matches_state(history.state(*index)))
     }
 }
 
-fn asks_for(request: &Request, command: &Command) -> bool {
+fn matches_command(request: &Request, command: &Command) -> bool {
     match (request, command) {
         (Request::Grant { id: wanted, .. }, Command::Grant { id, .. }) => {
             wanted.is_none_or(|wanted| wanted == *id)
@@ -166,7 +167,7 @@ fn asks_for(request: &Request, command: &Command) -> bool {
 }
 
 /// Whether the response to a renew or a read matches a state, ignoring times.
-fn is_right(request: &Request, response: &Response, state: &Snapshot) -> bool {
+fn matches_state(request: &Request, response: &Response, state: &Snapshot) -> bool {
     let record = |id: LeaseId| state.leases.iter().find(|record| record.id == id);
     let items = |id: LeaseId| {
         state.items.iter().filter(move |(_, holder)| *holder == id).map(|(item, _)| item)

@@ -10,10 +10,10 @@ use lessor::{Config, LeaseId};
 
 #[tokio::test]
 async fn fresh_stores_generate_distinct_ids() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut picked = Vec::new();
     for name in ["one.redb", "two.redb"] {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         picked.push(picked_by(lessor::open(&path, Config::default()).await.unwrap()).await);
     }
     assert_ne!(picked[0], picked[1]);
@@ -22,10 +22,10 @@ async fn fresh_stores_generate_distinct_ids() {
 /// A manually built driver draws no salt, but its stores do.
 #[tokio::test]
 async fn fresh_drivers_generate_distinct_ids() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut picked = Vec::new();
     for name in ["one.redb", "two.redb"] {
-        let store = RedbBackend::open(folder.path().join(name)).unwrap();
+        let store = RedbBackend::open(directory.path().join(name)).unwrap();
         picked.push(picked_by(driven(store, &Config::default()).await).await);
     }
     assert_ne!(picked[0], picked[1]);
@@ -33,9 +33,9 @@ async fn fresh_drivers_generate_distinct_ids() {
 
 #[tokio::test]
 async fn no_id_reuse_after_restore() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("leases.redb");
-    let copy = folder.path().join("copy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("leases.redb");
+    let copy = directory.path().join("copy");
     let granted = picked_by(open(&path).await).await;
     fs::copy(&path, &copy).unwrap();
     let held = picked_by(open(&path).await).await;

@@ -14,47 +14,47 @@ use lessor::{Config, Item, LeaseId, LeaseOrder};
 
 #[test]
 fn acknowledged_grants_survive_kill() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = folder.path().join("leases.redb");
-    let mut promised = Promised::default();
+    let directory = tempfile::tempdir().unwrap();
+    let store = directory.path().join("leases.redb");
+    let mut acknowledged = Acknowledged::default();
     for round in 0..ROUNDS {
         let mut child = spawn_child(&store);
         let lines = 1 + (round * 7_919) % 400;
-        read_acknowledgements(&mut child, lines, &mut promised);
-        check(&store, round, &mut promised);
+        read_acknowledgements(&mut child, lines, &mut acknowledged);
+        check(&store, round, &mut acknowledged);
     }
-    assert!(promised.items.len() > 1_000, "the children got something done");
+    assert!(acknowledged.items.len() > 1_000, "the children got something done");
 }
 
 /// The child's entry point. It does nothing unless the parent has started it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_grants_until_killed() {
-    #[expect(clippy::disallowed_methods, reason = "how the parent tells its child that it is one")]
+    #[expect(clippy::disallowed_methods, reason = "marks the process as the test's child")]
     let Some(store) = std::env::var_os(STORE) else { return };
     let leases = lessor::open(store, Config::default()).await.unwrap();
-    let lessees: Vec<_> = (0..LESSEES).map(|_| tokio::spawn(live(leases.clone()))).collect();
+    let lessees: Vec<_> = (0..LESSEES).map(|_| tokio::spawn(run_lessee(leases.clone()))).collect();
     for lessee in lessees {
         lessee.await.unwrap();
     }
 }
 
 /// Grants, attaches and sometimes revokes, and prints each acknowledgement.
-async fn live(leases: Handle) {
+async fn run_lessee(leases: Handle) {
     for round in 0_u64.. {
         let id = leases.grant(None, HOUR).await.unwrap().id;
-        say(format_args!("granted {id}"));
+        report(format_args!("granted {id}"));
         leases.attach(id, items(id)).await.unwrap();
-        say(format_args!("attached {id}"));
+        report(format_args!("attached {id}"));
         if round % 4 == 3 {
-            say(format_args!("revoking {id}"));
+            report(format_args!("revoking {id}"));
             leases.revoke(id).await.unwrap();
-            say(format_args!("revoked {id}"));
+            report(format_args!("revoked {id}"));
         }
     }
 }
 
 /// One write per line. It starts with a newline, because the test runner omits one.
-fn say(what: std::fmt::Arguments<'_>) {
+fn report(what: std::fmt::Arguments<'_>) {
     let line = format!("\n{what};\n");
     let mut out = std::io::stdout().lock();
     // This fails only if the parent has exited.
@@ -71,7 +71,7 @@ fn spawn_child(store: &Path) -> Child {
 }
 
 /// Reads some lines, kills the child, and reads the rest of its output.
-fn read_acknowledgements(child: &mut Child, lines: usize, promised: &mut Promised) {
+fn read_acknowledgements(child: &mut Child, lines: usize, acknowledged: &mut Acknowledged) {
     let mut read = 0;
     let out = BufReader::new(child.stdout.take().unwrap());
     for line in out.lines() {
@@ -80,7 +80,7 @@ fn read_acknowledgements(child: &mut Child, lines: usize, promised: &mut Promise
         let Some((what, id)) = line.strip_suffix(';').and_then(|line| line.split_once(' ')) else {
             continue;
         };
-        promised.note(what, LeaseId::new(id.parse().unwrap()).unwrap());
+        acknowledged.note(what, LeaseId::new(id.parse().unwrap()).unwrap());
         read += 1;
         if read == lines {
             child.kill().unwrap();
@@ -97,20 +97,20 @@ fn read_acknowledgements(child: &mut Child, lines: usize, promised: &mut Promise
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn check(store: &Path, round: usize, promised: &mut Promised) {
+async fn check(store: &Path, round: usize, acknowledged: &mut Acknowledged) {
     let leases = lessor::open(store, Config::default()).await.unwrap();
     let found = leases.leases(LeaseOrder::Id, None, usize::MAX).await.unwrap();
     let found: BTreeMap<_, _> = found.iter().map(|lease| (lease.record.id, lease.items)).collect();
-    for (id, least) in &promised.items {
+    for (id, least) in &acknowledged.items {
         let items = found.get(id).copied();
         assert!(items >= Some(*least), "round {round}: {id} has {items:?} of {least} items");
     }
-    for id in &promised.revoked {
+    for id in &acknowledged.revoked {
         assert!(!found.contains_key(id), "round {round}: {id} was revoked");
     }
-    for id in std::mem::take(&mut promised.fresh) {
+    for id in std::mem::take(&mut acknowledged.fresh) {
         let holder = found.contains_key(&id).then_some(id);
-        if promised.items.get(&id) == Some(&ITEMS) || promised.revoked.contains(&id) {
+        if acknowledged.items.get(&id) == Some(&ITEMS) || acknowledged.revoked.contains(&id) {
             for item in items(id) {
                 assert_eq!(leases.lease_of(item).await.unwrap(), holder, "round {round}");
             }
@@ -123,7 +123,7 @@ async fn check(store: &Path, round: usize, promised: &mut Promised) {
 
 /// What the children have acknowledged.
 #[derive(Default)]
-struct Promised {
+struct Acknowledged {
     /// The leases that must exist, with their minimum number of items.
     items: BTreeMap<LeaseId, usize>,
     revoked: BTreeSet<LeaseId>,
@@ -131,7 +131,7 @@ struct Promised {
     fresh: BTreeSet<LeaseId>,
 }
 
-impl Promised {
+impl Acknowledged {
     fn note(&mut self, what: &str, id: LeaseId) {
         self.fresh.insert(id);
         match what {
@@ -140,7 +140,7 @@ impl Promised {
             // Until the revoke is acknowledged, the lease may or may not exist.
             "revoking" => assert_eq!(self.items.remove(&id), Some(ITEMS)),
             "revoked" => assert!(self.revoked.insert(id)),
-            other => panic!("the child says {other:?}"),
+            other => panic!("unexpected line from the child: {other:?}"),
         }
     }
 }

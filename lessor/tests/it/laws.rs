@@ -26,7 +26,7 @@ fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     let Some((mut input, mut broken)) = find(cases, law) else { return };
     let mut smaller = input.shrink();
     while let Some(next) = smaller.next() {
-        if let Err(still_broken) = judge(law, &next) {
+        if let Err(still_broken) = check_law(law, &next) {
             smaller = next.shrink();
             (input, broken) = (next, still_broken);
         }
@@ -36,7 +36,7 @@ fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
 
 /// Panics unless some input violates the law with this message.
 #[track_caller]
-fn refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
+fn assert_refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
     let (input, broken) = find(cases, law).expect("something breaks the law");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
@@ -45,11 +45,11 @@ fn refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outco
 fn find<A: Arbitrary>(cases: usize, law: fn(&A) -> Outcome) -> Option<(A, String)> {
     let mut g = Gen::from_size_and_seed(SIZE, SEED);
     let mut inputs = std::iter::repeat_with(|| A::arbitrary(&mut g)).take(cases);
-    inputs.find_map(|input| judge(law, &input).err().map(|broken| (input, broken)))
+    inputs.find_map(|input| check_law(law, &input).err().map(|broken| (input, broken)))
 }
 
 /// A panic counts as a violation with the panic's message.
-fn judge<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
+fn check_law<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
     panic::catch_unwind(AssertUnwindSafe(|| law(input))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         Err(text.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default())

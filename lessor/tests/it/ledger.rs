@@ -11,7 +11,7 @@ use lessor::{
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::crash_bugs::Planted;
+use super::crash_bugs::Bug;
 use super::history::{Answer, Asked, History, is_picked};
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn ask(&mut self, ticket: Ticket, request: &Request) {
+    pub(crate) fn record_request(&mut self, ticket: Ticket, request: &Request) {
         let asked = Asked { request: request.clone(), since: self.history.len() };
         self.asked.insert(ticket, asked);
     }
@@ -81,7 +81,7 @@ impl Ledger {
     }
 
     /// Every request has a response, except renews of expired leases.
-    pub(crate) fn judge_end(&self) -> TestCaseResult {
+    pub(crate) fn check_end(&self) -> TestCaseResult {
         let mut asked = self.asked.values().map(|asked| &asked.request);
         let open = asked.find(|request| !matches!(request, Request::Renew { .. }));
         prop_assert!(open.is_none(), "it owes an answer to {:?}", open);
@@ -99,12 +99,7 @@ impl Ledger {
     }
 
     /// Checks a crash image, and the restart of a member from it.
-    pub(crate) fn judge(
-        &self,
-        stored: &Stored,
-        config: &Config,
-        planted: Planted,
-    ) -> TestCaseResult {
+    pub(crate) fn check(&self, stored: &Stored, config: &Config, bug: Bug) -> TestCaseResult {
         let LogIndex(applied) = stored.applied;
         prop_assert!(applied <= self.history.len(), "nothing is stored that the log has not");
         let (lost, acknowledged) = (applied < self.acknowledged, self.acknowledged);
@@ -112,13 +107,13 @@ impl Ledger {
         let state = self.history.state(applied);
         prop_assert_eq!(&stored.snapshot, state, "what is found is a state of the log");
         let mut member = open(stored, config)?;
-        planted.revive(&mut member);
+        bug.on_restart(&mut member);
         prop_assert_eq!(member.poll_timeout(), None, "nothing is due before a promotion");
 
         // Delivers both applied and new entries.
         let mut store = store_of(stored);
         for entries in self.history.behind(applied.saturating_sub(2)).chunks(3) {
-            member.handle_committed(Instant::ZERO, planted.hand_out(entries));
+            member.handle_committed(Instant::ZERO, bug.redeliver(entries));
             while member.is_applying() {
                 member.resume_apply(Instant::ZERO);
             }
@@ -131,7 +126,7 @@ impl Ledger {
                 member.handle_persisted(Instant::ZERO, applied);
             }
         }
-        let caught_up = store.load().expect("it is in memory");
+        let caught_up = store.load().expect("a memory store cannot fail");
         let end = self.history.state(self.history.len());
         prop_assert_eq!(&caught_up.snapshot, end, "the rest of the log leads to its end");
         prop_assert_eq!(&member.lessor().snapshot(), end, "the rest of the log leads to its end");
@@ -142,7 +137,7 @@ impl Ledger {
         member.handle_role(Instant::ZERO, Role::Leader { term: Term(u64::MAX), barrier });
         for record in &end.leases {
             let left = record.remaining.unwrap_or(record.ttl).as_duration();
-            let remaining = member.lessor().remaining(planted.clock(), record.id);
+            let remaining = member.lessor().remaining(bug.clock(), record.id);
             let whole = remaining.is_some_and(|remaining| remaining >= left);
             prop_assert!(whole, "{:?} has {:?} after the promotion", record, remaining);
         }
@@ -177,7 +172,7 @@ fn store_of(stored: &Stored) -> MemoryBackend {
     let mut store = MemoryBackend::new();
     store
         .commit(Transaction { after: LogIndex(0), applied, digest, reset: true, changes })
-        .expect("an empty store takes what follows nothing");
+        .expect("an empty store accepts the first transaction");
     store
 }
 

@@ -14,16 +14,16 @@ const PACE: Duration = Duration::from_millis(1);
 async fn local_log_contract() {
     for seed in 0..20 {
         let logs = vec![(MemberId(1), LocalLog::new())];
-        let judge = log_suite(&TokioRuntime::new(), logs, PACE, seed).await.unwrap();
-        assert!(judge.committed() > 50, "{} proposals", judge.committed());
+        let checker = log_suite(&TokioRuntime::new(), logs, PACE, seed).await.unwrap();
+        assert!(checker.committed() > 50, "{} proposals", checker.committed());
     }
 }
 
 /// A log that loses every proposal.
 #[derive(Default)]
-struct Deaf(LocalLog);
+struct LossyLog(LocalLog);
 
-impl Log for Deaf {
+impl Log for LossyLog {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
         self.0.start(applied)
     }
@@ -53,7 +53,7 @@ impl Log for Deaf {
 
 #[tokio::test(start_paused = true)]
 async fn canary_log_never_commits() {
-    let logs = vec![(MemberId(1), Deaf::default())];
+    let logs = vec![(MemberId(1), LossyLog::default())];
     let breach = log_suite(&TokioRuntime::new(), logs, PACE, 1).await.unwrap_err();
     assert!(matches!(breach, LogViolation::Stuck { .. }), "{breach}");
 }
@@ -81,25 +81,25 @@ fn confirmed(committed: Option<u64>) -> LogEvent {
 
 /// Member 1 leads term 1 and has made proposals 1 and 2. The first is committed, after the log's own no-op.
 fn led() -> LogChecker {
-    let mut judge = LogChecker::new();
+    let mut checker = LogChecker::new();
     for sequence in [1, 2] {
-        judge.propose(&proposal(1, sequence));
+        checker.propose(&proposal(1, sequence));
     }
     for event in [leads(1, 0), committed(1, 1, None), committed(2, 1, Some(proposal(1, 1)))] {
-        judge.handle_event(ONE, &event).unwrap();
+        checker.handle_event(ONE, &event).unwrap();
     }
-    judge
+    checker
 }
 
 #[test]
 fn canary_each_broken_rule() {
     let breach = |member, events: &[LogEvent]| {
-        let mut judge = led();
+        let mut checker = led();
         let (last, before) = events.split_last().unwrap();
         for event in before {
-            judge.handle_event(member, event).unwrap();
+            checker.handle_event(member, event).unwrap();
         }
-        judge.handle_event(member, last).unwrap_err().to_string()
+        checker.handle_event(member, last).unwrap_err().to_string()
     };
     let follows = LogEvent::Role(Role::Follower { leader: None });
     let cases = [
@@ -131,48 +131,48 @@ fn canary_each_broken_rule() {
 #[test]
 fn canary_wrong_barrier() {
     for (barrier, is_right) in [(1, false), (2, true), (3, false)] {
-        let mut judge = led();
-        judge.handle_event(TWO, &leads(2, barrier)).unwrap();
-        let first = judge.handle_event(ONE, &committed(3, 2, None));
+        let mut checker = led();
+        checker.handle_event(TWO, &leads(2, barrier)).unwrap();
+        let first = checker.handle_event(ONE, &committed(3, 2, None));
         assert_eq!(first.is_ok(), is_right, "{barrier}: {first:?}");
     }
-    let mut judge = led();
-    judge.handle_event(ONE, &committed(3, 2, None)).unwrap();
-    let told_late = judge.handle_event(TWO, &leads(2, 1)).unwrap_err().to_string();
-    assert_eq!(told_late, "entry #3 of term 2 contradicts its leader's barrier #1");
+    let mut checker = led();
+    checker.handle_event(ONE, &committed(3, 2, None)).unwrap();
+    let late_barrier = checker.handle_event(TWO, &leads(2, 1)).unwrap_err().to_string();
+    assert_eq!(late_barrier, "entry #3 of term 2 contradicts its leader's barrier #1");
 }
 
 #[test]
 fn canary_stale_read_index() {
-    let ask = |answer| {
-        let mut judge = led();
-        judge.confirm(ONE, Confirmation(1));
-        judge.handle_event(ONE, &confirmed(answer)).map_err(|breach| breach.to_string())
+    let read_index = |answer| {
+        let mut checker = led();
+        checker.confirm(ONE, Confirmation(1));
+        checker.handle_event(ONE, &confirmed(answer)).map_err(|breach| breach.to_string())
     };
-    assert_eq!((ask(Some(2)), ask(None)), (Ok(()), Ok(())));
+    assert_eq!((read_index(Some(2)), read_index(None)), (Ok(()), Ok(())));
     let stale = "stale read index #1 at member 1: commit #2 or a newer leader preceded the request";
-    assert_eq!(ask(Some(1)), Err(stale.to_owned()));
-    let mut judge = led();
-    judge.confirm(TWO, Confirmation(1));
-    let breach = judge.handle_event(TWO, &confirmed(Some(2))).unwrap_err();
+    assert_eq!(read_index(Some(1)), Err(stale.to_owned()));
+    let mut checker = led();
+    checker.confirm(TWO, Confirmation(1));
+    let breach = checker.handle_event(TWO, &confirmed(Some(2))).unwrap_err();
     assert_eq!(breach.to_string(), "member 2 is confirmed as the leader and does not lead");
     // Another member leads by now.
-    let mut judge = led();
-    judge.handle_event(TWO, &leads(2, 2)).unwrap();
-    judge.confirm(ONE, Confirmation(1));
+    let mut checker = led();
+    checker.handle_event(TWO, &leads(2, 2)).unwrap();
+    checker.confirm(ONE, Confirmation(1));
     assert!(matches!(
-        judge.handle_event(ONE, &confirmed(Some(2))),
+        checker.handle_event(ONE, &confirmed(Some(2))),
         Err(LogViolation::Stale { .. })
     ));
 }
 
 #[test]
 fn resume_after_restart_or_snapshot() {
-    let mut judge = led();
-    judge.start(ONE, LogIndex(1));
-    judge.handle_event(ONE, &committed(2, 1, Some(proposal(1, 1)))).unwrap();
+    let mut checker = led();
+    checker.start(ONE, LogIndex(1));
+    checker.handle_event(ONE, &committed(2, 1, Some(proposal(1, 1)))).unwrap();
     let state = StateAt { applied: LogIndex(2), ..StateAt::default() };
-    judge.handle_event(TWO, &LogEvent::Installed(state)).unwrap();
-    judge.handle_event(TWO, &committed(3, 1, Some(proposal(1, 2)))).unwrap();
-    assert_eq!((judge.applied(TWO), judge.committed()), (LogIndex(3), 2));
+    checker.handle_event(TWO, &LogEvent::Installed(state)).unwrap();
+    checker.handle_event(TWO, &committed(3, 1, Some(proposal(1, 2)))).unwrap();
+    assert_eq!((checker.applied(TWO), checker.committed()), (LogIndex(3), 2));
 }

@@ -16,16 +16,16 @@ use lessor_spec::Specification;
 fn time_to_live_and_item_pages() {
     let mut host = Host::with_lease(7, 10);
     let items: Vec<Item> = (0..10).map(|number| Item::from(format!("{number}"))).collect();
-    host.ask(Request::Attach { id: id(7), items: items.clone() });
+    host.submit(Request::Attach { id: id(7), items: items.clone() });
     let proposal = host.proposals().remove(0);
     host.commit(vec![entry(host.member.applied().0 + 1, 1, Some(proposal))]);
     host.take();
-    let mut ask = |request| {
-        host.ask(request);
+    let mut submit = |request| {
+        host.submit(request);
         host.confirm();
         host.answers().remove(0).1.unwrap()
     };
-    let Response::TimeToLive(Some(found)) = ask(Request::TimeToLive { id: id(7) }) else {
+    let Response::TimeToLive(Some(found)) = submit(Request::TimeToLive { id: id(7) }) else {
         panic!("the lease is there")
     };
     assert_eq!((found.record.id, found.items), (id(7), 10));
@@ -33,7 +33,7 @@ fn time_to_live_and_item_pages() {
     let (mut seen, mut after) = (Vec::new(), None);
     loop {
         let request = Request::Items { id: id(7), after: after.clone(), limit: 4 };
-        let Response::Items(Some(page)) = ask(request) else { panic!("the lease is there") };
+        let Response::Items(Some(page)) = submit(request) else { panic!("the lease is there") };
         after = page.last().cloned().or(after);
         seen.extend(page.iter().cloned());
         if page.len() < 4 {
@@ -42,8 +42,8 @@ fn time_to_live_and_item_pages() {
     }
     assert_eq!(seen, items);
     let none = Request::Items { id: id(8), after: None, limit: 4 };
-    assert_eq!(ask(none), Response::Items(None));
-    assert_eq!(ask(Request::TimeToLive { id: id(8) }), Response::TimeToLive(None));
+    assert_eq!(submit(none), Response::Items(None));
+    assert_eq!(submit(Request::TimeToLive { id: id(8) }), Response::TimeToLive(None));
 }
 
 /// A page over very many leases must not block other requests.
@@ -60,10 +60,10 @@ fn page_awaits_index_without_blocking() {
         host.member.handle_installed(host.now, &state).unwrap();
         host.member.handle_role(host.now, leader(2, 0));
         for _ in 0..3 {
-            host.ask(Request::Leases { order, after: None, limit: 2 });
+            host.submit(Request::Leases { order, after: None, limit: 2 });
             host.confirm();
         }
-        host.ask(Request::Renew { id: id(7) });
+        host.submit(Request::Renew { id: id(7) });
         host.confirm();
         let renewed = Ok(Response::Renewed { ttl: Ttl::from_secs(60) });
         assert_eq!(host.answers(), [(4, renewed)], "the renew alone");
@@ -77,7 +77,7 @@ fn page_awaits_index_without_blocking() {
             let Ok(Response::Leases(page)) = answer else { panic!("a page, not {answer:?}") };
             assert!(page.iter().map(|lease| lease.record.id).eq([id(1), id(2)]), "{page:?}");
         }
-        host.ask(Request::Leases { order, after: None, limit: 2 });
+        host.submit(Request::Leases { order, after: None, limit: 2 });
         host.confirm();
         assert_eq!(host.answers().len(), 1, "at once from now on");
     }
@@ -92,9 +92,9 @@ fn expiry_page_survives_repromotion() {
     let mut host = Host::with(&Config::default().with_chunk_size(NonZeroU32::MIN));
     host.member.handle_installed(host.now, &stored).unwrap();
     host.member.handle_role(host.now, leader(1, 0));
-    host.ask(Request::Leases { order: LeaseOrder::Expiry, after: None, limit: 2 });
+    host.submit(Request::Leases { order: LeaseOrder::Expiry, after: None, limit: 2 });
     host.confirm();
-    host.ask(Request::Promote);
+    host.submit(Request::Promote);
     assert_eq!(host.answers(), [(2, Ok(Response::Done))]);
     assert_eq!(host.member.poll_timeout(), Some(Instant::ZERO), "at once");
     host.member.handle_timeout(host.now);
@@ -130,8 +130,11 @@ fn request_timeout_with_backward_clock() {
     let mut host = Host::primary();
     host.member.handle_timeout(Instant::from_secs(10));
     host.member.request(Instant::from_secs(7), Ticket(1), grant(7, 10));
-    let patience = Config::default().request_timeout;
-    assert_eq!(host.member.poll_timeout(), Some(Instant::from_secs(10).saturating_add(patience)));
+    let request_timeout = Config::default().request_timeout;
+    assert_eq!(
+        host.member.poll_timeout(),
+        Some(Instant::from_secs(10).saturating_add(request_timeout))
+    );
 }
 
 #[test]
@@ -139,7 +142,7 @@ fn follower_returns_leader_hint() {
     let mut host = Host::new();
     let leader = Some(MemberId(3));
     host.member.handle_role(host.now, Role::Follower { leader });
-    host.ask(grant(7, 10));
+    host.submit(grant(7, 10));
     assert_eq!(host.answers(), [(1, Err(RequestError::NotPrimary { leader }))]);
     let not_primary = RequestError::from(Error::NotPrimary);
     assert_eq!(not_primary, RequestError::NotPrimary { leader: None });
@@ -151,7 +154,7 @@ fn follower_returns_leader_hint() {
 #[test]
 fn response_awaits_commit() {
     let mut host = Host::primary();
-    host.ask(grant(7, 10));
+    host.submit(grant(7, 10));
     let proposal = host.proposals().remove(0);
     host.member.handle_committed(host.now, vec![entry(1, 1, Some(proposal))]);
     let outputs = host.outputs();
@@ -166,7 +169,7 @@ fn response_awaits_commit() {
 fn commits_coalesce_until_polled() {
     let mut host = Host::primary();
     for number in 1..=3 {
-        host.ask(grant(number, 10));
+        host.submit(grant(number, 10));
     }
     let mut proposals = host.proposals().into_iter();
     let mut next = |index| vec![entry(index, 1, proposals.next())];
@@ -185,11 +188,11 @@ fn commits_coalesce_until_polled() {
 #[test]
 fn commits_coalesce_behind_unpolled_outputs() {
     let mut host = Host::primary();
-    host.ask(grant(1, 10));
-    host.ask(grant(2, 10));
+    host.submit(grant(1, 10));
+    host.submit(grant(2, 10));
     let mut proposals = host.proposals().into_iter();
     let mut next = |index| vec![entry(index, 1, proposals.next())];
-    host.ask(grant(3, 10));
+    host.submit(grant(3, 10));
     host.member.handle_committed(host.now, next(1));
     host.member.handle_committed(host.now, next(2));
     let commits: Vec<_> = host.outputs().into_iter().filter_map(commit).collect();
@@ -200,7 +203,7 @@ fn commits_coalesce_behind_unpolled_outputs() {
 #[test]
 fn entry_is_applied_once() {
     let mut host = Host::primary();
-    host.ask(grant(7, 10));
+    host.submit(grant(7, 10));
     let proposal = host.proposals().remove(0);
     host.commit(vec![entry(1, 1, Some(proposal.clone()))]);
     let digest = host.member.lessor().digest();
@@ -224,8 +227,8 @@ fn fenced_entry_is_skipped() {
 #[test]
 fn overtaken_proposal_has_unknown_outcome() {
     let mut host = Host::primary();
-    host.ask(grant(1, 10));
-    host.ask(grant(2, 10));
+    host.submit(grant(1, 10));
+    host.submit(grant(2, 10));
     let second = host.proposals().remove(1);
     host.commit(vec![entry(1, 1, Some(second))]);
     let granted = Response::Granted { id: id(2), ttl: Ttl::from_secs(10), index: LogIndex(1) };
@@ -237,7 +240,7 @@ fn overtaken_proposal_has_unknown_outcome() {
 fn old_term_entry_settles_no_proposal() {
     let mut host = Host::new();
     host.member.handle_role(host.now, leader(2, 0));
-    host.ask(grant(1, 10));
+    host.submit(grant(1, 10));
     let command = Command::Grant { id: id(2), ttl: Ttl::from_secs(10) };
     host.commit(vec![entry(1, 1, Some(Proposal { term: Term(1), sequence: 99, command }))]);
     assert_eq!(host.answers(), []);
@@ -249,9 +252,9 @@ fn old_term_entry_settles_no_proposal() {
 #[test]
 fn unknown_outcome_on_step_down_or_timeout() {
     let mut host = Host::primary();
-    host.ask(grant(1, 10));
+    host.submit(grant(1, 10));
     host.sleep(7);
-    host.ask(grant(2, 10));
+    host.submit(grant(2, 10));
     assert_eq!(host.answers(), [(1, Err(RequestError::Unknown))]);
     host.member.handle_role(host.now, Role::Follower { leader: None });
     assert_eq!(host.answers(), [(2, Err(RequestError::Unknown))]);
@@ -261,7 +264,7 @@ fn unknown_outcome_on_step_down_or_timeout() {
 #[test]
 fn rejection_is_returned_on_apply() {
     let mut host = Host::primary();
-    host.ask(Request::Revoke { id: id(7) });
+    host.submit(Request::Revoke { id: id(7) });
     let proposal = host.proposals().remove(0);
     host.commit(vec![entry(1, 1, Some(proposal))]);
     assert_eq!(host.answers(), [(1, Err(Error::LeaseNotFound.into()))]);
@@ -270,7 +273,7 @@ fn rejection_is_returned_on_apply() {
 #[test]
 fn min_ttl_applies_only_at_proposal() {
     let mut host = Host::primary();
-    host.ask(Request::Grant { id: Some(id(7)), ttl: Ttl::MIN });
+    host.submit(Request::Grant { id: Some(id(7)), ttl: Ttl::MIN });
     let raised = host.proposals().remove(0).command;
     assert_eq!(raised, Command::Grant { id: id(7), ttl: Ttl::from_secs(2) });
     let mut follower = Host::new();
@@ -283,7 +286,7 @@ fn min_ttl_applies_only_at_proposal() {
 fn generated_ids_are_unique() {
     let mut host = Host::primary();
     for _ in 0..100 {
-        host.ask(Request::Grant { id: None, ttl: Ttl::from_secs(10) });
+        host.submit(Request::Grant { id: None, ttl: Ttl::from_secs(10) });
     }
     let mut ids: Vec<_> = host
         .proposals()
@@ -302,7 +305,7 @@ fn generated_ids_are_unique() {
 #[test]
 fn duplicate_grant_needs_no_proposal() {
     let mut host = Host::with_lease(7, 10);
-    host.ask(grant(7, 20));
+    host.submit(grant(7, 20));
     assert_eq!(host.proposals(), []);
     host.confirm();
     assert_eq!(host.answers(), [(2, Err(Error::LeaseExists.into()))]);
@@ -313,7 +316,7 @@ fn duplicate_grant_needs_no_proposal() {
 #[test]
 fn renew_awaits_read_index_and_apply() {
     let mut host = Host::with_lease(7, 10);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     let asked = host.confirmations();
     assert_eq!(host.answers(), []);
     let committed = Some(LogIndex(2));
@@ -327,7 +330,7 @@ fn renew_awaits_read_index_and_apply() {
 fn concurrent_requests_share_read_index() {
     let mut host = Host::with_lease(7, 10);
     for _ in 0..10 {
-        host.ask(Request::Lookup { id: id(7) });
+        host.submit(Request::Lookup { id: id(7) });
     }
     // One ReadIndex for the first request, and one for all that arrived after it was sent.
     assert_eq!(host.confirmations().len(), 1);
@@ -340,7 +343,7 @@ fn concurrent_requests_share_read_index() {
 #[test]
 fn failed_read_index_demotes() {
     let mut host = Host::with_lease(7, 10);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     let asked = host.confirmations();
     host.member.handle_confirmed(host.now, asked[0], None);
     assert_eq!(host.answers(), [(2, Err(RequestError::NotPrimary { leader: None }))]);
@@ -351,17 +354,17 @@ fn failed_read_index_demotes() {
 #[test]
 fn superseded_read_index_still_counts() {
     let mut host = Host::with_lease(7, 1_000);
-    host.ask(Request::Lookup { id: id(7) });
+    host.submit(Request::Lookup { id: id(7) });
     let first = host.confirmations()[0];
     host.sleep(4);
-    host.ask(Request::Lookup { id: id(7) });
+    host.submit(Request::Lookup { id: id(7) });
     host.sleep(3);
     let second = host.confirmations()[0];
-    assert!(first < second, "the first request has timed out, and the member asks anew");
-    host.ask(Request::Lookup { id: id(7) });
+    assert!(first < second, "the first request has timed out, so a new ReadIndex is sent");
+    host.submit(Request::Lookup { id: id(7) });
     host.answers();
     host.member.handle_confirmed(host.now, first, Some(LogIndex(1)));
-    assert_eq!(host.answers(), [], "it says nothing of what came after the question");
+    assert_eq!(host.answers(), [], "a ReadIndex does not cover later requests");
     host.member.handle_confirmed(host.now, second, Some(LogIndex(1)));
     assert_eq!(host.answers().len(), 1);
 }
@@ -369,11 +372,11 @@ fn superseded_read_index_still_counts() {
 #[test]
 fn old_term_read_index_is_ignored() {
     let mut host = Host::with_lease(7, 10);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     let old = host.confirmations()[0];
     host.member.handle_role(host.now, Role::Follower { leader: None });
     host.member.handle_role(host.now, leader(2, 1));
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.answers();
     host.member.handle_confirmed(host.now, old, None);
     assert!(host.member.is_primary());
@@ -389,7 +392,7 @@ fn renew_awaits_durable_checkpoint_reset() {
     let command = Command::Checkpoint { checkpoints: vec![checkpoint] };
     host.commit(vec![entry(2, 1, Some(Proposal { term: Term(1), sequence: 99, command }))]);
     host.take();
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.confirm();
     let unset = host.proposals().remove(0);
     assert_eq!(host.answers(), []);
@@ -418,7 +421,7 @@ fn expiry_revokes_after_read_index() {
 fn late_read_index_revokes_once() {
     let mut host = Host::with_lease(7, 10);
     host.sleep(10);
-    let [first] = host.confirmations()[..] else { panic!("one question") };
+    let [first] = host.confirmations()[..] else { panic!("one ReadIndex") };
     // The retry sends a new ReadIndex, since the first may be lost.
     host.sleep(3);
     host.sleep(3);
@@ -434,9 +437,9 @@ fn late_read_index_revokes_once() {
 #[test]
 fn revoke_awaits_in_flight_grant() {
     let mut host = Host::primary();
-    host.ask(grant(7, 2));
-    host.ask(Request::Revoke { id: id(7) });
-    host.ask(grant(7, 60));
+    host.submit(grant(7, 2));
+    host.submit(Request::Revoke { id: id(7) });
+    host.submit(grant(7, 60));
     let [first, revoke, second] = &host.proposals()[..] else { panic!("three proposals") };
     host.commit(vec![entry(1, 1, Some(first.clone()))]);
     host.sleep(2);
@@ -481,9 +484,9 @@ fn retained_lease_expires_after_cancelled_renew() {
     let expires =
         |host: &mut Host| host.take().iter().any(|output| matches!(output, Output::Expired(_)));
     host.sleep(8);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.sleep(2);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.sleep(3);
     assert!(!expires(&mut host), "the first renew came in time");
     host.sleep(2);
@@ -495,13 +498,13 @@ fn retained_lease_expires_after_cancelled_renew() {
 #[test]
 fn stop_responds_to_all_requests() {
     let mut host = Host::with_lease(7, 10);
-    host.ask(Request::Revoke { id: id(7) });
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Revoke { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.member.stop(host.now);
     host.member.stop(host.now);
     let not_primary = Err(RequestError::NotPrimary { leader: None });
     assert_eq!(host.answers(), [(2, Err(RequestError::Unknown)), (3, not_primary)]);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     assert_eq!(host.answers(), [(4, Err(RequestError::Stopped))]);
     assert_eq!(host.member.poll_timeout(), None);
 }
@@ -577,18 +580,18 @@ fn attach_rejects_empty_item() {
     let mut host = Host::with_lease(7, 60);
     let attach =
         |keys: [&str; 2]| Request::Attach { id: id(7), items: keys.map(Item::from).into() };
-    host.ask(attach(["a", ""]));
-    host.ask(Request::Claim { id: id(7), items: vec!["".into()] });
+    host.submit(attach(["a", ""]));
+    host.submit(Request::Claim { id: id(7), items: vec!["".into()] });
     let refused = RequestError::Refused(Error::EmptyItem);
     assert_eq!(host.answers(), [(2, Err(refused)), (3, Err(refused))]);
     assert_eq!(host.proposals(), []);
-    host.ask(attach(["a", "b"]));
+    host.submit(attach(["a", "b"]));
     assert_eq!(host.proposals().len(), 1);
     // The log of an earlier version may contain an empty item, which can still be detached.
     let command = Command::Attach { id: id(7), items: vec!["".into()] };
     host.commit(vec![entry(2, 1, Some(Proposal { term: Term(1), sequence: 9, command }))]);
     assert_eq!(host.member.lessor().lease_of(&"".into()), Some(id(7)));
-    host.ask(Request::Detach { id: id(7), items: vec!["".into()] });
+    host.submit(Request::Detach { id: id(7), items: vec!["".into()] });
     assert_eq!(host.proposals().len(), 1);
 }
 
@@ -597,9 +600,9 @@ fn attach_rejects_empty_item() {
 #[test]
 fn claim_returns_index_or_holder() {
     let mut host = Host::with_lease(7, 60);
-    host.ask(grant(8, 60));
+    host.submit(grant(8, 60));
     for number in [7, 8, 7] {
-        host.ask(Request::Claim { id: id(number), items: vec!["lock".into()] });
+        host.submit(Request::Claim { id: id(number), items: vec!["lock".into()] });
     }
     let proposals = host.proposals().into_iter();
     host.commit((2..).zip(proposals).map(|(at, one)| entry(at, 1, Some(one))).collect());
@@ -613,32 +616,32 @@ fn claim_returns_index_or_holder() {
 #[test]
 fn grant_once_is_idempotent() {
     let mut host = Host::primary();
-    let wish = RequestId(7);
-    let ask = |host: &mut Host, secs| {
-        host.ask(Request::GrantOnce { request: wish, ttl: Ttl::from_secs(secs) });
+    let request_id = RequestId(7);
+    let submit = |host: &mut Host, secs| {
+        host.submit(Request::GrantOnce { request: request_id, ttl: Ttl::from_secs(secs) });
     };
     let granted = |index| {
         let ttl = Ttl::from_secs(10);
-        Ok(Response::Granted { id: wish.lease(), ttl, index: LogIndex(index) })
+        Ok(Response::Granted { id: request_id.lease(), ttl, index: LogIndex(index) })
     };
-    ask(&mut host, 10);
+    submit(&mut host, 10);
     host.sleep(7);
     assert_eq!(host.answers(), [(1, Err(RequestError::Unknown))]);
     // The first attempt is in flight when the second is made, with another TTL.
-    ask(&mut host, 20);
+    submit(&mut host, 20);
     let both = host.proposals().into_iter();
     host.commit((1..).zip(both).map(|(at, one)| entry(at, 1, Some(one))).collect());
     assert_eq!(host.answers(), [(2, granted(2))]);
     // The lease exists, so the request is a read and proposes nothing.
-    ask(&mut host, 30);
+    submit(&mut host, 30);
     assert_eq!((host.answers(), host.proposals()), (Vec::new(), Vec::new()));
     host.confirm();
     assert_eq!(host.answers(), [(3, granted(2))]);
     // The lease has ended, so a new one is granted.
-    host.ask(Request::Revoke { id: wish.lease() });
+    host.submit(Request::Revoke { id: request_id.lease() });
     let revoke = host.proposals();
     host.commit(vec![entry(3, 1, revoke.into_iter().next())]);
-    ask(&mut host, 10);
+    submit(&mut host, 10);
     let again = host.proposals();
     host.commit(vec![entry(4, 1, again.into_iter().next())]);
     assert_eq!(host.answers()[1..], [(5, granted(4))]);
@@ -676,7 +679,7 @@ impl Host {
     /// A primary that has granted one lease, at index 1.
     fn with_lease(number: i64, secs: u64) -> Self {
         let mut host = Self::primary();
-        host.ask(grant(number, secs));
+        host.submit(grant(number, secs));
         let proposal = host.proposals().remove(0);
         host.commit(vec![entry(1, 1, Some(proposal))]);
         assert_eq!(host.answers().len(), 1);
@@ -684,7 +687,7 @@ impl Host {
         host
     }
 
-    fn ask(&mut self, request: Request) {
+    fn submit(&mut self, request: Request) {
         self.tickets += 1;
         self.member.request(self.now, Ticket(self.tickets), request);
     }
@@ -810,7 +813,7 @@ fn lost_checkpoints_delay_no_renew() {
     let interval = Config::default().checkpoint_interval.as_secs();
     // The log loses a checkpoint, the resets of a renew, and the next checkpoint.
     host.sleep(interval);
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.confirm();
     for secs in [3, 3, interval] {
         host.sleep(secs);
@@ -818,7 +821,7 @@ fn lost_checkpoints_delay_no_renew() {
     assert_eq!(host.proposals().len(), 5);
     assert_eq!(host.answers(), [(2, Err(RequestError::Unknown))]);
 
-    host.ask(Request::Renew { id: id(7) });
+    host.submit(Request::Renew { id: id(7) });
     host.confirm();
     let reset = host.proposals().remove(0);
     host.commit(vec![entry(2, 1, Some(reset))]);
@@ -829,6 +832,6 @@ fn lost_checkpoints_delay_no_renew() {
 fn saturated_clock_keeps_timeout() {
     let mut host = Host::with(&Config::default().with_request_timeout(Duration::ZERO));
     host.now = Instant::MAX;
-    host.ask(Request::Promote);
+    host.submit(Request::Promote);
     assert!(host.member.poll_timeout().is_some());
 }

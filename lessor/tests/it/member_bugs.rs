@@ -15,7 +15,7 @@ use super::history::is_picked;
 
 /// A bug between a member and its host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Planted {
+pub(crate) enum Bug {
     Nothing,
     AnswerBeforeCommit,
     SecondAnswer,
@@ -40,20 +40,20 @@ pub(crate) enum Planted {
     LateWake,
     NoSleep,
     LowTtl,
-    Impatient,
+    ShortTimeout,
     ShortExtension,
-    HiddenQuestion,
+    HiddenReadIndex,
     ShortCheckpoint,
     SilentWait,
     WholeLog,
     WholeCommand,
-    LostQuestion,
+    LostReadIndex,
     LostWait,
     LostCampaign,
     RecordFirst,
 }
 
-impl Planted {
+impl Bug {
     pub(crate) const BUGS: [(Self, Clause); 34] = [
         (Self::AnswerBeforeCommit, Clause::Durable),
         (Self::SecondAnswer, Clause::Answer),
@@ -78,14 +78,14 @@ impl Planted {
         (Self::LateWake, Clause::Timer),
         (Self::NoSleep, Clause::Timer),
         (Self::LowTtl, Clause::Proposal),
-        (Self::Impatient, Clause::Answer),
+        (Self::ShortTimeout, Clause::Answer),
         (Self::ShortExtension, Clause::Deadline),
-        (Self::HiddenQuestion, Clause::Question),
+        (Self::HiddenReadIndex, Clause::Question),
         (Self::ShortCheckpoint, Clause::Checkpoint),
         (Self::SilentWait, Clause::Waits),
         (Self::WholeLog, Clause::Pieces),
         (Self::WholeCommand, Clause::Pieces),
-        (Self::LostQuestion, Clause::Question),
+        (Self::LostReadIndex, Clause::Question),
         (Self::LostWait, Clause::Waits),
         (Self::LostCampaign, Clause::Role),
         (Self::RecordFirst, Clause::Commit),
@@ -94,7 +94,7 @@ impl Planted {
     fn config(self, mut config: Config) -> Config {
         if self == Self::LowTtl {
             config.min_ttl = Ttl::MIN;
-        } else if self == Self::Impatient {
+        } else if self == Self::ShortTimeout {
             config.request_timeout /= 2;
         } else if self == Self::ShortExtension {
             config.extend /= 2;
@@ -109,20 +109,20 @@ impl Planted {
 /// A member whose inputs and outputs pass through an injected bug.
 pub(crate) struct Adapter {
     member: Member,
-    planted: Planted,
+    bug: Bug,
     as_data: bool,
     /// The renews that were turned into lookups.
     looks: BTreeSet<Ticket>,
     /// The latest ReadIndex, and the first ID that the member generated.
-    question: u64,
+    read_index: u64,
     picked: Option<LeaseId>,
 }
 
 impl Adapter {
-    pub(crate) fn new(planted: Planted, as_data: bool, config: &Config, stored: &StateAt) -> Self {
-        let config = planted.config(config.clone());
+    pub(crate) fn new(bug: Bug, as_data: bool, config: &Config, stored: &StateAt) -> Self {
+        let config = bug.config(config.clone());
         let member = Member::new(&config, stored).expect("what is stored is consistent");
-        Self { member, planted, as_data, looks: BTreeSet::new(), question: 0, picked: None }
+        Self { member, bug, as_data, looks: BTreeSet::new(), read_index: 0, picked: None }
     }
 
     fn make(&mut self, now: Instant, input: MemberInput) {
@@ -150,18 +150,19 @@ impl Adapter {
 
     /// The member's queued outputs.
     fn outputs(&self) -> Vec<Output> {
-        let shown = |output: &&Output| match (self.planted, output) {
-            (Planted::HiddenQuestion, Output::Confirm(_))
-            | (Planted::SilentWait, Output::Waits(_)) => false,
+        let shown = |output: &&Output| match (self.bug, output) {
+            (Bug::HiddenReadIndex, Output::Confirm(_)) | (Bug::SilentWait, Output::Waits(_)) => {
+                false
+            }
             (_, _) => true,
         };
-        self.member.outputs().filter(shown).map(|output| self.look(output.clone())).collect()
+        self.member.outputs().filter(shown).map(|output| self.distort(output.clone())).collect()
     }
 
     /// Applies the bug to an output.
-    fn look(&self, mut output: Output) -> Output {
+    fn distort(&self, mut output: Output) -> Output {
         if let Output::Propose(Proposal { command: Command::Grant { id, .. }, .. }) = &mut output
-            && self.planted == Planted::PickedAgain
+            && self.bug == Bug::PickedAgain
             && let Some(first) = self.picked
             && is_picked(*id)
         {
@@ -169,7 +170,7 @@ impl Adapter {
         }
         if let Output::Propose(Proposal { command: Command::Checkpoint { checkpoints }, .. }) =
             &mut output
-            && self.planted == Planted::ShortCheckpoint
+            && self.bug == Bug::ShortCheckpoint
         {
             for checkpoint in checkpoints {
                 checkpoint.remaining = checkpoint.remaining.map(|_| Ttl::MIN);
@@ -177,9 +178,9 @@ impl Adapter {
         }
         let Output::Answer { ticket, answer } = output else { return output };
         let not_found = Err(RequestError::Refused(Error::LeaseNotFound));
-        let answer = match (self.planted, answer) {
-            (Planted::UnknownIsDone, Err(RequestError::Unknown)) => Ok(Response::Done),
-            (Planted::UnknownIsRefused, Err(RequestError::Unknown)) => not_found,
+        let answer = match (self.bug, answer) {
+            (Bug::UnknownIsDone, Err(RequestError::Unknown)) => Ok(Response::Done),
+            (Bug::UnknownIsRefused, Err(RequestError::Unknown)) => not_found,
             (_, Ok(Response::Lookup(found))) if self.looks.contains(&ticket) => {
                 let ttl = found.map(|status| status.record.ttl);
                 ttl.map_or(not_found, |ttl| Ok(Response::Renewed { ttl }))
@@ -191,10 +192,10 @@ impl Adapter {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let timeout = self.member.poll_timeout();
-        if self.planted == Planted::NoSleep {
+        if self.bug == Bug::NoSleep {
             return timeout.map(|_| Instant::ZERO);
         }
-        let late = Duration::from_nanos(u64::from(self.planted == Planted::LateWake));
+        let late = Duration::from_nanos(u64::from(self.bug == Bug::LateWake));
         timeout.map(|at| at.saturating_add(late))
     }
 }
@@ -205,28 +206,28 @@ impl Subject for Adapter {
     }
 
     fn restart(&mut self, config: &Config, stored: &StateAt) {
-        *self = Self::new(self.planted, self.as_data, config, stored);
+        *self = Self::new(self.bug, self.as_data, config, stored);
     }
 
     fn handle_input(&mut self, mut at: Instant, mut input: MemberInput, log: &[Entry]) {
         let now = at.as_nanos();
-        match (self.planted, &mut input) {
-            (Planted::FastClock, MemberInput::Timeout) => {
+        match (self.bug, &mut input) {
+            (Bug::FastClock, MemberInput::Timeout) => {
                 at = Instant::from_nanos(now.saturating_add(MILLI));
             }
-            (Planted::SlowClock, MemberInput::Timeout) => {
+            (Bug::SlowClock, MemberInput::Timeout) => {
                 at = Instant::from_nanos(now.saturating_sub(MILLI));
             }
-            (Planted::EarlyPromotion, MemberInput::Role(Role::Leader { barrier, .. })) => {
+            (Bug::EarlyPromotion, MemberInput::Role(Role::Leader { barrier, .. })) => {
                 *barrier = LogIndex(0);
             }
-            (Planted::ForgottenDemotion, MemberInput::Role(Role::Follower { .. })) => return,
-            (Planted::StaleEntry, MemberInput::Committed(entries)) => {
+            (Bug::ForgottenDemotion, MemberInput::Role(Role::Follower { .. })) => return,
+            (Bug::StaleEntry, MemberInput::Committed(entries)) => {
                 for entry in entries {
                     entry.term = entry.proposal.as_ref().map_or(entry.term, |own| own.term);
                 }
             }
-            (Planted::AppliedTwice, MemberInput::Committed(entries)) => {
+            (Bug::AppliedTwice, MemberInput::Committed(entries)) => {
                 // Replaces the no-op that opens a term.
                 for entry in entries.iter_mut().filter(|entry| entry.proposal.is_none()) {
                     let before = log.iter().rev();
@@ -236,10 +237,10 @@ impl Subject for Adapter {
                     }
                 }
             }
-            (Planted::OldConfirmation, MemberInput::Confirmed { confirmation, .. }) => {
-                confirmation.0 = self.question;
+            (Bug::OldConfirmation, MemberInput::Confirmed { confirmation, .. }) => {
+                confirmation.0 = self.read_index;
             }
-            (Planted::RenewOnlyLooks, MemberInput::Request { ticket, request }) => {
+            (Bug::RenewOnlyLooks, MemberInput::Request { ticket, request }) => {
                 if let Request::Renew { id } = *request {
                     self.looks.insert(*ticket);
                     *request = Request::Lookup { id };
@@ -248,12 +249,12 @@ impl Subject for Adapter {
             (_, _) => {}
         }
         self.make(at, input);
-        while self.planted == Planted::WholeCommand && self.member.lessor().is_applying() {
+        while self.bug == Bug::WholeCommand && self.member.lessor().is_applying() {
             self.member.resume_apply(at);
         }
         for output in self.member.outputs() {
             if let Output::Confirm(Confirmation(number)) = output {
-                self.question = self.question.max(*number);
+                self.read_index = self.read_index.max(*number);
             }
             if let Output::Propose(Proposal { command: Command::Grant { id, .. }, .. }) = output
                 && is_picked(*id)
@@ -261,38 +262,38 @@ impl Subject for Adapter {
                 self.picked.get_or_insert(*id);
             }
         }
-        if self.planted == Planted::Unconfirmed {
+        if self.bug == Bug::Unconfirmed {
             let committed = Some(self.member.applied());
-            self.member.handle_confirmed(at, Confirmation(self.question), committed);
+            self.member.handle_confirmed(at, Confirmation(self.read_index), committed);
         }
     }
 
     fn poll_output(&mut self) -> Option<Vec<Output>> {
         let mut output = self.member.poll_output()?;
-        output = self.look(output);
-        match (self.planted, &mut output) {
-            (Planted::LostAnswer, Output::Answer { .. })
-            | (Planted::LostQuestion, Output::Confirm(_))
-            | (Planted::LostWait, Output::Waits(_))
-            | (Planted::LostCampaign, Output::Campaign)
-            | (Planted::LostProposal, Output::Propose(_)) => return Some(Vec::new()),
-            (Planted::SecondAnswer, Output::Answer { .. }) => {
+        output = self.distort(output);
+        match (self.bug, &mut output) {
+            (Bug::LostAnswer, Output::Answer { .. })
+            | (Bug::LostReadIndex, Output::Confirm(_))
+            | (Bug::LostWait, Output::Waits(_))
+            | (Bug::LostCampaign, Output::Campaign)
+            | (Bug::LostProposal, Output::Propose(_)) => return Some(Vec::new()),
+            (Bug::SecondAnswer, Output::Answer { .. }) => {
                 return Some(vec![output.clone(), output]);
             }
-            (Planted::WrongAnswer, Output::Answer { answer, .. }) => {
+            (Bug::WrongAnswer, Output::Answer { answer, .. }) => {
                 if let Ok(Response::Renewed { ttl }) = answer {
                     *ttl = Ttl::from_millis(ttl.as_millis() + 1);
                 }
             }
-            (Planted::LostWrite, Output::Commit(transaction)) => {
+            (Bug::LostWrite, Output::Commit(transaction)) => {
                 transaction.changes.pop();
             }
-            (Planted::RecordFirst, Output::Commit(transaction)) => transaction.changes.reverse(),
-            (Planted::WrongDigest, Output::Commit(transaction)) => {
+            (Bug::RecordFirst, Output::Commit(transaction)) => transaction.changes.reverse(),
+            (Bug::WrongDigest, Output::Commit(transaction)) => {
                 transaction.digest = Digest::default();
             }
-            (Planted::KeptByInstall, Output::Commit(transaction)) => transaction.reset = false,
-            (Planted::AnswerBeforeCommit, Output::Commit(transaction)) => {
+            (Bug::KeptByInstall, Output::Commit(transaction)) => transaction.reset = false,
+            (Bug::AnswerBeforeCommit, Output::Commit(transaction)) => {
                 self.member.handle_persisted(Instant::ZERO, transaction.applied);
             }
             (_, _) => {}

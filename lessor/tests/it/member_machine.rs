@@ -12,7 +12,7 @@ use proptest::test_runner::Config as RunnerConfig;
 use proptest_state_machine::{ReferenceStateMachine, StateMachineTest};
 
 use super::group::{Group, Step};
-use super::member_bugs::Planted;
+use super::member_bugs::Bug;
 use super::seed::{explore, failures};
 
 #[test]
@@ -32,19 +32,19 @@ fn cluster_matches_specification() {
 
 #[test]
 fn injected_bugs_violate_their_clause() {
-    for (planted, clause) in Planted::BUGS {
+    for (bug, clause) in Bug::BUGS {
         let strategy = Bench::sequential_strategy(STEPS);
         // Drops the counter, which only shrinking needs.
         let mut failures = failures(CASES, &strategy, |(mut bench, steps, _)| {
-            bench.group = bench.group.with(planted);
+            bench.group = bench.group.with(bug);
             Machine::test_sequential(RunnerConfig::default(), bench, steps, None);
             Ok(())
         });
         let found = failures.any(|why| why.contains(clause.says()));
-        assert!(found, "{planted:?} is found, by «{}»", clause.says());
+        assert!(found, "{bug:?} is found, by «{}»", clause.says());
     }
-    let judged = |clause| Planted::BUGS.iter().any(|(_, against)| *against == clause);
-    let without: Vec<_> = Clause::ALL.into_iter().filter(|clause| !judged(*clause)).collect();
+    let checked = |clause| Bug::BUGS.iter().any(|(_, against)| *against == clause);
+    let without: Vec<_> = Clause::ALL.into_iter().filter(|clause| !checked(*clause)).collect();
     assert_eq!(without, [], "each clause has a canary");
 }
 

@@ -99,7 +99,7 @@ fn stalled_subscriber_and_blocked_renews() {
 #[test]
 fn failed_deletions_are_counted() {
     let seen = Seen::default();
-    seen.run_on(SlowDisk::default(), Stubborn(MemoryBackend::new()), async |engine| {
+    seen.run_on(SlowDisk::default(), UndeletableStore(MemoryBackend::new()), async |engine| {
         engine.grant(Some(id(1)), 60 * SECOND).await.unwrap();
         assert_eq!(seen.of("lessor_leases_undeleted"), [2.0]);
     });
@@ -253,9 +253,9 @@ impl HistogramFn for Cell {
 }
 
 /// A memory store that reports two leases with undeletable items.
-struct Stubborn(MemoryBackend);
+struct UndeletableStore(MemoryBackend);
 
-impl Backend for Stubborn {
+impl Backend for UndeletableStore {
     fn load(&mut self) -> Result<Stored, BackendError> {
         self.0.load()
     }

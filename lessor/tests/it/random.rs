@@ -20,9 +20,9 @@ use super::seed::{explore, failures};
 
 #[test]
 fn random_calls_match_model() {
-    let seen = RefCell::new(Seen::default());
+    let seen = RefCell::new(Coverage::default());
     explore(CASES, &case(), |case| {
-        let mut harness = Harness::new(&case, Planted::Nothing);
+        let mut harness = Harness::new(&case, Bug::Nothing);
         let outcome = harness.run(&case.steps);
         seen.borrow_mut().add(&harness.seen);
         outcome
@@ -42,14 +42,14 @@ fn random_calls_match_model() {
 
 #[test]
 fn injected_bugs_are_detected() {
-    for (planted, rule) in Planted::BUGS {
+    for (bug, rule) in Bug::BUGS {
         let cases = case();
         let mut failures = failures(CASES, &cases, |case| {
-            let mut harness = Harness::new(&case, planted);
-            harness.asks_the_model = rule == THE_MODEL;
+            let mut harness = Harness::new(&case, bug);
+            harness.uses_model = rule == THE_MODEL;
             harness.run(&case.steps)
         });
-        assert!(failures.any(|why| why.contains(rule)), "{planted:?} is found, by «{rule}»");
+        assert!(failures.any(|why| why.contains(rule)), "{bug:?} is found, by «{rule}»");
     }
 }
 
@@ -103,7 +103,7 @@ struct Case {
     interval: Duration,
     /// Whether the calls are made as data.
     as_data: bool,
-    steps: Vec<(Pass, Act)>,
+    steps: Vec<(Pass, Action)>,
 }
 
 /// How the host's clock moves before a call.
@@ -118,7 +118,7 @@ enum Pass {
 }
 
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Apply(Command),
     /// Grants every id that is free.
     GrantAll(Ttl),
@@ -151,13 +151,13 @@ fn case() -> impl Strategy<Value = Case> {
     // Most cases begin as a primary, many of them with leases.
     let start =
         prop_oneof![1 => Just(None), 4 => (extend(), prop::option::of(ttl())).prop_map(Some)];
-    (rate(), retry, interval, any::<bool>(), start, vec((pass(), act()), 1..=80)).prop_map(
+    (rate(), retry, interval, any::<bool>(), start, vec((pass(), action()), 1..=80)).prop_map(
         |(rate, retry, interval, as_data, start, mut steps)| {
             if let Some((extend, ttl)) = start {
                 if let Some(ttl) = ttl {
-                    steps.insert(0, (Pass::Stay, Act::GrantAll(ttl)));
+                    steps.insert(0, (Pass::Stay, Action::GrantAll(ttl)));
                 }
-                steps.insert(0, (Pass::Stay, Act::Promote(extend)));
+                steps.insert(0, (Pass::Stay, Action::Promote(extend)));
             }
             Case { rate, retry, interval, as_data, steps }
         },
@@ -184,23 +184,23 @@ fn pass() -> impl Strategy<Value = Pass> {
     ]
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        20 => command().prop_map(Act::Apply),
-        5 => ttl().prop_map(Act::GrantAll),
-        10 => Just(Act::Arrive),
-        3 => Just(Act::Lose),
-        5 => Just(Act::RevokeExpired),
-        20 => id().prop_map(Act::Renew),
+        20 => command().prop_map(Action::Apply),
+        5 => ttl().prop_map(Action::GrantAll),
+        10 => Just(Action::Arrive),
+        3 => Just(Action::Lose),
+        5 => Just(Action::RevokeExpired),
+        20 => id().prop_map(Action::Renew),
         6 => (id(), 0_u64..2_000)
-            .prop_map(|(id, millis)| Act::RenewAsked(id, Duration::from_millis(millis))),
-        2 => (0_usize..4).prop_map(Act::ForgetRenew),
-        4 => extend().prop_map(Act::Promote),
-        1 => Just(Act::Demote),
-        2 => any::<bool>().prop_map(Act::Hold),
-        30 => Just(Act::Timeout),
-        1 => Just(Act::Recover),
-        1 => Just(Act::RecoverBroken),
+            .prop_map(|(id, millis)| Action::RenewAsked(id, Duration::from_millis(millis))),
+        2 => (0_usize..4).prop_map(Action::ForgetRenew),
+        4 => extend().prop_map(Action::Promote),
+        1 => Just(Action::Demote),
+        2 => any::<bool>().prop_map(Action::Hold),
+        30 => Just(Action::Timeout),
+        1 => Just(Action::Recover),
+        1 => Just(Action::RecoverBroken),
     ]
 }
 
@@ -257,7 +257,7 @@ const ITEMS: [&str; 6] = ["", "a", "b", "c", "long/enough/for/two", "long/enough
 
 /// A bug between the harness and the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Planted {
+enum Bug {
     Nothing,
     FastClock,
     SlowClock,
@@ -287,7 +287,7 @@ enum Planted {
     ConstantDigest,
 }
 
-impl Planted {
+impl Bug {
     /// Each bug with the message that must report it. The model is disabled unless that is [`THE_MODEL`].
     const BUGS: [(Self, &str); 26] = [
         (Self::FastClock, "early at"),
@@ -329,27 +329,26 @@ struct Adapter {
     asked: Option<Ticket>,
     /// The response to a renew that produced no effect.
     at_once: Option<Effect>,
-    planted: Planted,
+    bug: Bug,
 }
 
 impl Adapter {
     fn input(&mut self, now: u64, mut input: Input) -> Result<(), Error> {
         let mut at = Instant::from_nanos(now);
-        match (self.planted, &mut input) {
-            (Planted::FastClock, Input::Timeout) => {
+        match (self.bug, &mut input) {
+            (Bug::FastClock, Input::Timeout) => {
                 at = at.saturating_add(Duration::from_millis(1));
             }
-            (Planted::SlowClock, Input::Timeout) => {
+            (Bug::SlowClock, Input::Timeout) => {
                 at = Instant::from_nanos(now.saturating_sub(MILLI));
             }
-            (Planted::ShortExtension, Input::Promote { extend }) => {
+            (Bug::ShortExtension, Input::Promote { extend }) => {
                 *extend = extend.saturating_sub(Duration::from_millis(1));
             }
-            (Planted::LostHold, Input::HoldExpired(hold)) => *hold = false,
-            (
-                Planted::EarlyAnswer,
-                Input::Renew { ticket, .. } | Input::RenewAsked { ticket, .. },
-            ) => self.asked = Some(*ticket),
+            (Bug::LostHold, Input::HoldExpired(hold)) => *hold = false,
+            (Bug::EarlyAnswer, Input::Renew { ticket, .. } | Input::RenewAsked { ticket, .. }) => {
+                self.asked = Some(*ticket);
+            }
             (_, _) => {}
         }
         if self.as_data {
@@ -375,14 +374,14 @@ impl Adapter {
 
     fn recover(&mut self, now: u64, snapshot: &Snapshot) -> Result<(), SnapshotError> {
         let result = self.core.recover(Instant::from_nanos(now), snapshot);
-        if self.planted == Planted::AcceptedSnapshot { Ok(()) } else { result }
+        if self.bug == Bug::AcceptedSnapshot { Ok(()) } else { result }
     }
 
     fn digest(&self, lessor: &Lessor) -> u64 {
         let digest = lessor.digest().as_u64();
-        if self.planted == Planted::ConstantDigest {
+        if self.bug == Bug::ConstantDigest {
             0
-        } else if self.planted == Planted::OtherDigest && lessor.is_primary() {
+        } else if self.bug == Bug::OtherDigest && lessor.is_primary() {
             !digest
         } else {
             digest
@@ -390,53 +389,53 @@ impl Adapter {
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        let late = u64::from(self.planted == Planted::LateWake);
+        let late = u64::from(self.bug == Bug::LateWake);
         self.core.poll_timeout().map(|at| at.as_nanos().saturating_add(late))
     }
 
     fn drain(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
         while let Some(mut effect) = self.at_once.take().or_else(|| self.core.poll_effect()) {
-            match (self.planted, &mut effect) {
-                (Planted::LostAnswer, Effect::Renewed { .. })
-                | (Planted::LostWrite, Effect::Write(_))
-                | (Planted::LostBatch, Effect::Expired(_))
-                | (Planted::LostRangeDelete, Effect::RangeDelete(_))
-                | (Planted::LostCheckpoint, Effect::Checkpoint(_)) => continue,
-                (Planted::SecondAnswer, Effect::Renewed { .. })
-                | (Planted::SecondWrite, Effect::Write(_))
-                | (Planted::SecondBatch, Effect::Expired(_)) => effects.push(effect.clone()),
-                (Planted::EmptyRangeDelete, Effect::Write(Write::DeleteLease(lease)))
+            match (self.bug, &mut effect) {
+                (Bug::LostAnswer, Effect::Renewed { .. })
+                | (Bug::LostWrite, Effect::Write(_))
+                | (Bug::LostBatch, Effect::Expired(_))
+                | (Bug::LostRangeDelete, Effect::RangeDelete(_))
+                | (Bug::LostCheckpoint, Effect::Checkpoint(_)) => continue,
+                (Bug::SecondAnswer, Effect::Renewed { .. })
+                | (Bug::SecondWrite, Effect::Write(_))
+                | (Bug::SecondBatch, Effect::Expired(_)) => effects.push(effect.clone()),
+                (Bug::EmptyRangeDelete, Effect::Write(Write::DeleteLease(lease)))
                     if effects.is_empty() =>
                 {
                     effects.push(Effect::RangeDelete(RangeDelete { lease: *lease, items: vec![] }));
                 }
-                (Planted::StrayRangeDelete, Effect::Write(Write::PutLease(record))) => {
+                (Bug::StrayRangeDelete, Effect::Write(Write::PutLease(record))) => {
                     let (lease, items) = (record.id, vec![]);
                     effects.push(Effect::RangeDelete(RangeDelete { lease, items }));
                 }
-                (Planted::EmptyBatch, Effect::Expired(batch)) => batch.leases.clear(),
-                (Planted::LongBatch, Effect::Expired(batch)) => {
+                (Bug::EmptyBatch, Effect::Expired(batch)) => batch.leases.clear(),
+                (Bug::LongBatch, Effect::Expired(batch)) => {
                     batch.leases.extend(batch.leases.clone());
                 }
-                (Planted::WrongAnswer, Effect::Renewed { result, .. }) => {
+                (Bug::WrongAnswer, Effect::Renewed { result, .. }) => {
                     *result = result.map(|ttl| Ttl::from_millis(ttl.as_millis() + 1));
                 }
-                (Planted::ReversedBatch, Effect::Expired(batch)) => batch.leases.reverse(),
-                (Planted::ReversedRangeDelete, Effect::RangeDelete(delete)) => {
+                (Bug::ReversedBatch, Effect::Expired(batch)) => batch.leases.reverse(),
+                (Bug::ReversedRangeDelete, Effect::RangeDelete(delete)) => {
                     delete.items.reverse();
                 }
                 (_, _) => {}
             }
             effects.push(effect);
         }
-        if let (Planted::EarlyAnswer, Some(ticket)) = (self.planted, self.asked.take())
+        if let (Bug::EarlyAnswer, Some(ticket)) = (self.bug, self.asked.take())
             && !effects.iter().any(|effect| matches!(effect, Effect::Renewed { .. }))
         {
             effects.push(Effect::Renewed { ticket, result: Ok(Ttl::from_secs(1)) });
         }
         let items_go = |effect: &Effect| matches!(effect, Effect::RangeDelete(_));
-        if self.planted == Planted::LateRangeDelete && effects.first().is_some_and(items_go) {
+        if self.bug == Bug::LateRangeDelete && effects.first().is_some_and(items_go) {
             effects.rotate_left(1);
         }
         effects
@@ -447,7 +446,7 @@ impl Adapter {
 
 /// Coverage counters.
 #[derive(Default, Debug)]
-struct Seen {
+struct Coverage {
     cases: u32,
     steps: usize,
     batches: u32,
@@ -467,7 +466,7 @@ struct Seen {
     behind_a_checkpoint: u32,
 }
 
-impl Seen {
+impl Coverage {
     fn add(&mut self, other: &Self) {
         self.cases += other.cases;
         self.steps += other.steps;
@@ -504,14 +503,14 @@ struct Harness {
     /// Whether a checkpoint that this primary did not propose was applied since its promotion.
     noisy: bool,
     /// Whether results and effects are compared with the model.
-    asks_the_model: bool,
+    uses_model: bool,
     left: Vec<u64>,
     digests: BTreeMap<u64, Snapshot>,
-    seen: Seen,
+    seen: Coverage,
 }
 
 impl Harness {
-    fn new(case: &Case, planted: Planted) -> Self {
+    fn new(case: &Case, bug: Bug) -> Self {
         let config = Config::default()
             .with_revoke_rate(case.rate)
             .with_retry_interval(case.retry)
@@ -522,7 +521,7 @@ impl Harness {
                 as_data: case.as_data,
                 asked: None,
                 at_once: None,
-                planted,
+                bug,
             },
             model: Core::new(case.rate, case.retry, case.interval),
             clock: 0,
@@ -535,18 +534,18 @@ impl Harness {
             forgotten: BTreeSet::new(),
             noisy: false,
             left: Vec::new(),
-            asks_the_model: true,
+            uses_model: true,
             digests: BTreeMap::new(),
-            seen: Seen::default(),
+            seen: Coverage::default(),
         }
     }
 
-    fn run(&mut self, steps: &[(Pass, Act)]) -> TestCaseResult {
+    fn run(&mut self, steps: &[(Pass, Action)]) -> TestCaseResult {
         self.seen.cases += 1;
         self.seen.steps += steps.len();
-        for (pass, act) in steps {
+        for (pass, action) in steps {
             self.pass(*pass);
-            self.act(act)?;
+            self.action(action)?;
         }
         self.finish()
     }
@@ -562,14 +561,14 @@ impl Harness {
         };
     }
 
-    fn act(&mut self, act: &Act) -> TestCaseResult {
-        match act {
-            Act::Apply(command) => {
+    fn action(&mut self, action: &Action) -> TestCaseResult {
+        match action {
+            Action::Apply(command) => {
                 let checkpoint = matches!(command, Command::Checkpoint { .. });
                 self.noisy |= checkpoint && self.model.primary;
                 self.call(&Input::Apply(command.clone()))
             }
-            Act::GrantAll(ttl) => {
+            Action::GrantAll(ttl) => {
                 for id in IDS.map(|id| LeaseId::new(id).unwrap()) {
                     if !self.model.leases.contains_key(&id) {
                         self.call(&Input::Apply(Command::Grant { id, ttl: *ttl }))?;
@@ -577,24 +576,24 @@ impl Harness {
                 }
                 Ok(())
             }
-            Act::Arrive => self.arrive(),
-            Act::Lose => {
+            Action::Arrive => self.arrive(),
+            Action::Lose => {
                 self.proposed.pop_front();
                 Ok(())
             }
-            Act::RevokeExpired => self.revoke_expired(),
-            Act::Renew(id) => {
+            Action::RevokeExpired => self.revoke_expired(),
+            Action::Renew(id) => {
                 let ticket = Ticket(self.tickets.len() as u64);
                 self.tickets.insert(ticket, *id);
                 self.call(&Input::Renew { ticket, id: *id })
             }
-            Act::RenewAsked(id, ago) => {
+            Action::RenewAsked(id, ago) => {
                 let ticket = Ticket(self.tickets.len() as u64);
                 self.tickets.insert(ticket, *id);
                 let asked = Instant::from_nanos(self.clock.saturating_sub(nanos(*ago)));
                 self.call(&Input::RenewAsked { asked, ticket, id: *id })
             }
-            Act::ForgetRenew(back) => {
+            Action::ForgetRenew(back) => {
                 let waits = |ticket: &&Ticket| !self.answers.contains_key(ticket);
                 let open = self.tickets.keys().rev().filter(waits);
                 let Some(ticket) = open.copied().nth(*back) else { return Ok(()) };
@@ -603,7 +602,7 @@ impl Harness {
                 self.seen.forgotten += 1;
                 self.call(&Input::ForgetRenew { ticket, id })
             }
-            Act::Promote(extend) => {
+            Action::Promote(extend) => {
                 if !self.model.primary {
                     // The host must have applied every entry of earlier terms before.
                     self.proposed.clear();
@@ -612,11 +611,11 @@ impl Harness {
                 self.seen.smoothed += u32::from(self.model.leases.len() >= self.model.rate);
                 self.call(&Input::Promote { extend: *extend })
             }
-            Act::Demote => self.call(&Input::Demote),
-            Act::Hold(hold) => self.call(&Input::HoldExpired(*hold)),
-            Act::Timeout => self.call(&Input::Timeout),
-            Act::Recover => self.recover(),
-            Act::RecoverBroken => self.recover_broken(),
+            Action::Demote => self.call(&Input::Demote),
+            Action::Hold(hold) => self.call(&Input::HoldExpired(*hold)),
+            Action::Timeout => self.call(&Input::Timeout),
+            Action::Recover => self.recover(),
+            Action::RecoverBroken => self.recover_broken(),
         }
     }
 
@@ -624,7 +623,7 @@ impl Harness {
         let Some(checkpoints) = self.proposed.pop_front() else { return Ok(()) };
         let overtaken = checkpoints
             .iter()
-            .any(|checkpoint| checkpoint.remaining.is_none() && self.is_on_its_way(checkpoint.id));
+            .any(|checkpoint| checkpoint.remaining.is_none() && self.is_in_flight(checkpoint.id));
         self.seen.behind_a_checkpoint += u32::from(overtaken);
         self.call(&Input::Apply(Command::Checkpoint { checkpoints }))
     }
@@ -637,7 +636,7 @@ impl Harness {
     }
 
     /// Whether a checkpoint that would shorten a renewed TTL is in flight.
-    fn is_on_its_way(&self, id: LeaseId) -> bool {
+    fn is_in_flight(&self, id: LeaseId) -> bool {
         self.proposed
             .iter()
             .flatten()
@@ -677,7 +676,7 @@ impl Harness {
                 checkpoints.retain(|checkpoint| checkpoint.id != id);
             }
         }
-        self.judge(&expected, result, effects, revoked, input)
+        self.check(&expected, result, effects, revoked, input)
     }
 
     fn recover(&mut self) -> TestCaseResult {
@@ -686,13 +685,13 @@ impl Harness {
         let result = self.adapter.recover(self.clock, &snapshot);
         prop_assert_eq!(result, Ok(()));
         let mut effects = self.adapter.drain();
-        if self.adapter.planted == Planted::WriteOfARecovery {
+        if self.adapter.bug == Bug::WriteOfARecovery {
             let records = snapshot.leases.iter().copied();
             effects.extend(records.map(|record| Effect::Write(Write::PutLease(record))));
         }
         let changes = |effect: &Effect| matches!(effect, Effect::Write(_) | Effect::RangeDelete(_));
         prop_assert!(!effects.iter().any(changes), "recovering writes nothing: {effects:?}");
-        self.judge(&expected, Ok(()), effects, None, &Input::Demote)
+        self.check(&expected, Ok(()), effects, None, &Input::Demote)
     }
 
     fn recover_broken(&mut self) -> TestCaseResult {
@@ -705,11 +704,11 @@ impl Harness {
         let result = self.adapter.recover(self.clock, &snapshot);
         prop_assert!(result.is_err(), "a snapshot that contradicts itself is refused");
         let effects = self.adapter.drain();
-        self.judge(&Expected::nothing(), Ok(()), effects, None, &Input::Demote)
+        self.check(&Expected::nothing(), Ok(()), effects, None, &Input::Demote)
     }
 
     /// Checks the result and the effects of a call, and all observable state.
-    fn judge(
+    fn check(
         &mut self,
         expected: &Expected,
         result: Result<(), Error>,
@@ -763,7 +762,7 @@ impl Harness {
             }
         }
         found.proposals.sort_unstable();
-        if self.asks_the_model {
+        if self.uses_model {
             let now = self.model.now;
             prop_assert_eq!(&found, expected, "{} of {:?} at {}", THE_MODEL, input, now);
         }
@@ -774,7 +773,7 @@ impl Harness {
             self.seen.granted_renews += u32::from(result.is_ok() && own);
             self.seen.late_renews += u32::from(result.is_ok() && !own);
             self.seen.refused_renews += u32::from(result.is_err());
-            let cut = result.is_ok() && !self.noisy && self.is_on_its_way(self.tickets[ticket]);
+            let cut = result.is_ok() && !self.noisy && self.is_in_flight(self.tickets[ticket]);
             prop_assert!(!cut, "no checkpoint on its way cuts the promise to {ticket:?} short");
         }
         self.compare()

@@ -20,8 +20,8 @@ use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 use tempfile::TempDir;
 
-use super::crash_bugs::Planted;
-use super::disk::{Disk as _, Platter};
+use super::crash_bugs::Bug;
+use super::disk::{Disk as _, SyncedDisk};
 
 #[test]
 fn new_store_is_empty() {
@@ -253,7 +253,7 @@ fn missing_metadata_is_corruption() {
             write.open_table(META).unwrap().remove(key).unwrap();
             write.commit().unwrap();
         });
-        let refused = store.refused(is_damaged);
+        let refused = store.refused(is_corrupt);
         assert!(refused.contains("lessor.meta") && refused.contains(key), "{refused}");
     }
 }
@@ -262,14 +262,14 @@ fn missing_metadata_is_corruption() {
 fn format_zero_is_corruption() {
     let store = Store::filled().0;
     store.with_redb(|database| insert(database, META, "format", 0));
-    store.refused(is_damaged);
+    store.refused(is_corrupt);
 }
 
 #[test]
 fn digest_detects_changed_row() {
     let store = Store::filled().0;
     store.with_redb(|database| insert_lease(database, 1, 10_001, u64::MAX));
-    let refused = store.refused(is_damaged);
+    let refused = store.refused(is_corrupt);
     assert!(refused.contains("digest"), "{refused}");
 }
 
@@ -289,7 +289,7 @@ fn out_of_range_row_is_reported() {
     {
         let store = Store::filled().0;
         store.with_redb(|database| insert_lease(database, id, ttl, remaining));
-        let refused = store.refused(is_damaged);
+        let refused = store.refused(is_corrupt);
         assert!(refused.contains(&format!("lessor.leases, key {id}:")), "{refused}");
     }
 }
@@ -298,7 +298,7 @@ fn out_of_range_row_is_reported() {
 fn orphaned_item_is_reported() {
     let store = Store::filled().0;
     store.with_redb(|database| insert(database, ITEMS, "lost".as_bytes(), 404));
-    let refused = store.refused(is_damaged);
+    let refused = store.refused(is_corrupt);
     assert!(refused.contains("lessor.items, key \"lost\": its lease 404"), "{refused}");
 }
 
@@ -310,7 +310,7 @@ fn missing_table_is_corruption() {
         write.delete_table(ITEMS).unwrap();
         write.commit().unwrap();
     });
-    let refused = store.refused(is_damaged);
+    let refused = store.refused(is_corrupt);
     assert!(refused.contains("lessor.items"), "{refused}");
 }
 
@@ -362,11 +362,11 @@ fn unclean_shutdown_loses_no_commit() {
     let positions: Vec<usize> =
         (0..bytes.len() - 7).filter(|at| &bytes[*at..*at + 7] == needle).collect();
     assert!(!positions.is_empty());
-    let mut damaged = bytes.clone();
+    let mut corrupted = bytes.clone();
     for at in positions {
-        damaged[at..at + 7].fill(0);
+        corrupted[at..at + 7].fill(0);
     }
-    assert!(store.either_refused_or(&damaged, &model.stored(), "a lost page"));
+    assert!(store.either_refused_or(&corrupted, &model.stored(), "a lost page"));
 }
 
 #[test]
@@ -396,7 +396,7 @@ fn lock_is_checked_before_content() {
 #[test]
 fn open_directory() {
     let store = Store::new();
-    let refused = RedbBackend::open(store.folder.path()).unwrap_err();
+    let refused = RedbBackend::open(store.directory.path()).unwrap_err();
     assert!(matches!(refused, BackendError::Io { doing: "open", .. }), "{refused}");
     println!("{refused}");
 }
@@ -411,7 +411,7 @@ fn open_device() {
 #[test]
 fn missing_directory_is_reported() {
     let store = Store::new();
-    let refused = RedbBackend::open(store.folder.path().join("no/leases.redb")).unwrap_err();
+    let refused = RedbBackend::open(store.directory.path().join("no/leases.redb")).unwrap_err();
     assert!(matches!(refused, BackendError::Io { doing: "create", .. }), "{refused}");
     assert!(refused.to_string().contains("does not exist"), "{refused}");
     println!("{refused}");
@@ -428,12 +428,12 @@ fn path_without_file_name() {
 #[test]
 fn unwritable_directory_is_reported() {
     // Root can write to any directory on a disk, but cannot create files here.
-    let folder = Path::new("/sys");
-    if !folder.exists() {
+    let directory = Path::new("/sys");
+    if !directory.exists() {
         println!("skipped: this system has no /sys");
         return;
     }
-    let refused = RedbBackend::open(folder.join("leases.redb")).unwrap_err();
+    let refused = RedbBackend::open(directory.join("leases.redb")).unwrap_err();
     assert!(matches!(refused, BackendError::Io { doing: "create", .. }), "{refused}");
     println!("{refused}");
 }
@@ -454,7 +454,7 @@ fn stale_temporary_files_are_removed() {
     let store = Store::new();
     let kept = ["leases.redb.new.1.0.bak", "leases.redb.old", "other.redb.new"];
     for name in kept.into_iter().chain(["leases.redb.new", "leases.redb.new.1.0"]) {
-        fs::write(store.folder.path().join(name), "half a store").unwrap();
+        fs::write(store.directory.path().join(name), "half a store").unwrap();
     }
     assert_eq!(held(&mut store.open()), Stored::default());
     let mut names = store.names();
@@ -465,7 +465,7 @@ fn stale_temporary_files_are_removed() {
 #[test]
 fn concurrent_creation_is_undisturbed() {
     let store = Store::new();
-    let new = store.folder.path().join("leases.redb.new.1.0");
+    let new = store.directory.path().join("leases.redb.new.1.0");
     let other = Database::create(&new).unwrap();
     let backend = store.open();
     assert_eq!(store.names(), ["leases.redb", "leases.redb.new.1.0"]);
@@ -491,7 +491,7 @@ fn unlinked_store_fails_next_commit() {
             fs::copy(store.beside("copy"), &store.path).unwrap();
         }),
     ];
-    for (says, fault) in faults {
+    for (fragment, fault) in faults {
         let store = Store::new();
         let mut model = Model::default();
         let mut backend = store.open();
@@ -501,7 +501,7 @@ fn unlinked_store_fails_next_commit() {
         fault(&store);
         let failed = backend.commit(model.step([put(3, 10, None)])).unwrap_err();
         assert!(matches!(failed, BackendError::Replaced { .. }), "{failed}");
-        assert!(failed.to_string().contains(says), "{says}: {failed}");
+        assert!(failed.to_string().contains(fragment), "{fragment}: {failed}");
         println!("{failed}");
         assert!(backend.commit(model.step([put(4, 10, None)])).is_err(), "nothing works any more");
     }
@@ -608,7 +608,7 @@ fn host_tables_share_file() {
 /// As with a log in the same file.
 #[test]
 fn host_transaction_syncs_deferred_commits() {
-    let disk = Platter::new(Planted::default());
+    let disk = SyncedDisk::new(Bug::default());
     let mut model = Model::default();
     let mut backend = disk.mount().synced_by_host();
     backend.commit(model.step([put(1, 10, None)])).unwrap();
@@ -716,14 +716,14 @@ pub(crate) const HOSTS: TableDefinition<&str, u64> = TableDefinition::new("host.
 
 /// A temporary directory for a store.
 pub(crate) struct Store {
-    folder: TempDir,
+    directory: TempDir,
     pub(crate) path: PathBuf,
 }
 
 impl Store {
     pub(crate) fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        Self { path: folder.path().join("leases.redb"), folder }
+        let directory = tempfile::tempdir().unwrap();
+        Self { path: directory.path().join("leases.redb"), directory }
     }
 
     /// A closed store with a few leases and items, and its content.
@@ -745,11 +745,11 @@ impl Store {
     }
 
     fn beside(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.folder.path()).unwrap();
+        let entries = fs::read_dir(self.directory.path()).unwrap();
         let mut names: Vec<String> =
             entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
@@ -891,7 +891,7 @@ pub(crate) fn held(store: &mut impl Backend) -> Stored {
     Stored { id_salt: 0, ..store.load().unwrap() }
 }
 
-fn is_damaged(error: &BackendError) -> bool {
+fn is_corrupt(error: &BackendError) -> bool {
     matches!(error, BackendError::Damaged { .. })
 }
 
@@ -943,8 +943,8 @@ pub(crate) fn hosts_rows(database: &Database) -> Vec<String> {
 
 #[test]
 fn store_with_log_requires_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("leases.redb");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("leases.redb");
     let open = || RedbBackend::open(&path).unwrap();
     let write = open().database().begin_write().unwrap();
     write.open_table(RedbBackend::LOG).unwrap();

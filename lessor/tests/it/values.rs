@@ -285,7 +285,7 @@ fn member_fork_is_independent() {
     };
     let first = life(&mut member);
     assert_eq!(first, life(&mut fork));
-    assert_eq!(first.1.as_ref().expect("nothing is applied in part").snapshot.leases.len(), 1);
+    assert_eq!(first.1.as_ref().expect("no command is partially applied").snapshot.leases.len(), 1);
 
     fork.stop(now);
     assert!(fork.is_stopped() && !member.is_stopped());
@@ -293,15 +293,16 @@ fn member_fork_is_independent() {
 
 /// Valid UTF-8, invalid UTF-8, and the characters used in escapes.
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    const PIECES: [&[u8]; 9] = [b"a", b"\\", b"x", b"f", b"\xff", b"\n", b"n", b"'", b"\xc3\xbc"];
-    let piece = prop::sample::select(&PIECES[..]);
+    const FRAGMENTS: [&[u8]; 9] =
+        [b"a", b"\\", b"x", b"f", b"\xff", b"\n", b"n", b"'", b"\xc3\xbc"];
+    let piece = prop::sample::select(&FRAGMENTS[..]);
     prop::collection::vec(piece, 0..5).prop_map(|pieces| pieces.concat())
 }
 
 fn hash(value: &(impl Hash + ?Sized)) -> Vec<u8> {
     /// A hasher that records its input.
-    struct Fed(Vec<u8>);
-    impl Hasher for Fed {
+    struct RecordingHasher(Vec<u8>);
+    impl Hasher for RecordingHasher {
         fn write(&mut self, bytes: &[u8]) {
             self.0.extend(bytes);
         }
@@ -310,7 +311,7 @@ fn hash(value: &(impl Hash + ?Sized)) -> Vec<u8> {
             0
         }
     }
-    let mut fed = Fed(Vec::new());
+    let mut fed = RecordingHasher(Vec::new());
     value.hash(&mut fed);
     fed.0
 }

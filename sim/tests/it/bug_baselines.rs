@@ -6,11 +6,11 @@ use lessor_sim::campaign::bank::{Baseline, Bug};
 
 #[test]
 fn engine_bugs_have_matching_baselines() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs");
-    let bugs = Bug::load_all(&folder).unwrap();
-    let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs");
+    let bugs = Bug::load_all(&directory).unwrap();
+    let baseline = std::fs::read(directory.join("baseline.json")).unwrap();
     let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();
-    assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{folder:?}");
+    assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{directory:?}");
     for (bug, figures) in bugs.iter().zip(baseline.bugs.values()) {
         assert!(figures.is_found(), "{}", bug.name);
         let found = figures.properties();
@@ -21,11 +21,11 @@ fn engine_bugs_have_matching_baselines() {
 
 #[test]
 fn raft_bugs_have_baselines() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hosts/raft/bugs");
-    let bugs = Bug::load_all(&folder).unwrap();
-    let baseline = std::fs::read(folder.join("baseline.json")).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hosts/raft/bugs");
+    let bugs = Bug::load_all(&directory).unwrap();
+    let baseline = std::fs::read(directory.join("baseline.json")).unwrap();
     let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();
-    assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{folder:?}");
+    assert!(bugs.iter().map(|bug| &bug.name).eq(baseline.bugs.keys()), "{directory:?}");
     for bug in bugs.iter().filter(|bug| bug.head.origin.contains("reverse of a fix")) {
         assert!(baseline.bugs[&bug.name].hits > 0, "no campaign finds {}", bug.name);
     }

@@ -27,15 +27,15 @@ fn stderr(output: &Output) -> String {
 
 /// Writes a scenario to a temporary directory, replays it, and returns the message without the directory.
 fn refused(text: &str) -> (i32, String) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("bad.toml");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("bad.toml");
     std::fs::write(&path, text).expect("it is written");
     let output = sim(&["run", path.to_str().expect("a path in UTF-8")]);
     assert_eq!(std::fs::read_to_string(&path).expect("it is still there"), text);
-    assert_eq!(folder.path().read_dir().expect("it can be read").count(), 1);
-    let folder = format!("{}/", folder.path().display());
-    let said = stderr(&output).replace(&folder, "");
-    let (begin, refusal) = said.split_once('\n').expect("it says what it is about to do");
+    assert_eq!(directory.path().read_dir().expect("it can be read").count(), 1);
+    let directory = format!("{}/", directory.path().display());
+    let printed = stderr(&output).replace(&directory, "");
+    let (begin, refusal) = printed.split_once('\n').expect("a progress line");
     assert_eq!(begin, "lessor-sim: replaying 1 scenario, each twice, 1 at a time");
     (code(&output), refusal.to_owned())
 }
@@ -81,8 +81,8 @@ fn missing_file_and_empty_directory() {
     assert_eq!(code(&sim(&["run", "no/such/file.toml"])), 2);
     assert_eq!(code(&sim(&["replay", "no/such/file.toml"])), 2);
     assert_eq!(code(&sim(&["run", "--no-such-flag"])), 2);
-    let folder = tempfile::tempdir().expect("a folder");
-    let output = sim(&["run", folder.path().to_str().expect("a path in UTF-8")]);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let output = sim(&["run", directory.path().to_str().expect("a path in UTF-8")]);
     assert_eq!(code(&output), 4);
     assert!(stderr(&output).contains("no scenario (*.toml) in"), "{}", stderr(&output));
 }
@@ -126,7 +126,7 @@ fn json(output: &Output) -> serde_json::Value {
 }
 
 /// The parts of a campaign's result that do not depend on the wall clock.
-fn timeless(mut tally: serde_json::Value) -> serde_json::Value {
+fn without_timings(mut tally: serde_json::Value) -> serde_json::Value {
     tally["wall_ms"].take();
     for outcome in tally["seeds"].as_array_mut().expect("a list") {
         outcome["wall_us"].take();
@@ -136,10 +136,10 @@ fn timeless(mut tally: serde_json::Value) -> serde_json::Value {
 
 #[test]
 fn merged_shards_equal_campaign() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let files: Vec<_> = (1..=3)
         .map(|shard| {
-            let file = folder.path().join(format!("{shard}.json"));
+            let file = directory.path().join(format!("{shard}.json"));
             let file = file.to_str().expect("a path in UTF-8").to_owned();
             let shard = format!("{shard}/3");
             let output = sim(&["fuzz", "--seeds", "8", "--shard", &shard, "--json", &file]);
@@ -151,7 +151,7 @@ fn merged_shards_equal_campaign() {
     let whole = sim(&["fuzz", "--seeds", "8", "--jobs", "1", "--json", "-"]);
     assert_eq!((code(&joined), code(&whole)), (0, 0));
     assert_eq!(json(&whole)["seeds"].as_array().map(Vec::len), Some(8));
-    assert_eq!(timeless(json(&joined)), timeless(json(&whole)));
+    assert_eq!(without_timings(json(&joined)), without_timings(json(&whole)));
     let twice = sim(&["merge", &files[0], &files[0]]);
     assert_eq!(code(&twice), 2);
     assert!(stderr(&twice).contains("shard 1 of 3 is also in another file"), "{}", stderr(&twice));
@@ -159,8 +159,8 @@ fn merged_shards_equal_campaign() {
 
 #[test]
 fn seed_matches_printed_scenario() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("seed-5.toml");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("seed-5.toml");
     let printed = sim(&["replay", "0x5", "--scenario"]);
     std::fs::write(&path, stdout(&printed)).expect("it is written");
     let of_seed = json(&sim(&["replay", "5", "--json", "-"]));
@@ -171,14 +171,14 @@ fn seed_matches_printed_scenario() {
 
 #[test]
 fn bundle_replay_compares_run() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("x.zip");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("x.zip");
     let bundle = path.to_str().expect("a path in UTF-8");
     let packed = sim(&["bundle", "scenarios/stale-primary.toml", "-o", bundle]);
     assert_eq!(code(&packed), 0, "{}", stderr(&packed));
-    let bytes = std::fs::read(&path).expect("it is there");
+    let bytes = std::fs::read(&path).expect("it exists");
     sim(&["bundle", "scenarios/stale-primary.toml", "-o", bundle]);
-    assert_eq!(std::fs::read(&path).expect("it is there"), bytes, "the same run, the same bytes");
+    assert_eq!(std::fs::read(&path).expect("it exists"), bytes, "the same run, the same bytes");
 
     let same = sim(&["replay", bundle]);
     assert_eq!(code(&same), 0, "{}", stderr(&same));
@@ -189,10 +189,10 @@ fn bundle_replay_compares_run() {
     assert!(other.contains("a different run from that in the bundle, which has hash"), "{other}");
 
     std::fs::write(&path, &bytes[..bytes.len() / 2]).expect("it is written");
-    let damaged = sim(&["replay", bundle]);
-    assert_eq!(code(&damaged), 2);
-    assert!(stderr(&damaged).contains("name a file written by `bundle`"));
-    assert_eq!(stderr(&damaged).lines().count(), 1, "{}", stderr(&damaged));
+    let corrupted = sim(&["replay", bundle]);
+    assert_eq!(code(&corrupted), 2);
+    assert!(stderr(&corrupted).contains("name a file written by `bundle`"));
+    assert_eq!(stderr(&corrupted).lines().count(), 1, "{}", stderr(&corrupted));
 }
 
 #[test]
@@ -246,8 +246,8 @@ fn invalid_campaign_rejected() {
 
 #[test]
 fn canary_differing_trace() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let other = folder.path().join("other");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let other = directory.path().join("other");
     let script = "#!/bin/sh\necho '{\"hash\": \"0\", \"trace\": [\"something else\"]}'\n";
     std::fs::write(&other, script).expect("it is written");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -312,11 +312,11 @@ fn list_properties() {
 
 #[test]
 fn custom_bugs_injected_in_copy() {
-    let repository = tempfile::tempdir().expect("a folder");
+    let repository = tempfile::tempdir().expect("a temporary directory");
     let mine = repository.path().join("mine");
     let write = |name: &str, text: &str| {
         let path = mine.join(name);
-        std::fs::create_dir_all(path.parent().expect("it is in a folder")).expect("it is made");
+        std::fs::create_dir_all(path.parent().expect("a parent directory")).expect("it is made");
         std::fs::write(path, text).expect("it is written");
     };
     let git = Command::new("git").args(["init", "--quiet"]).current_dir(&repository).status();

@@ -26,10 +26,10 @@ fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {
 
 /// The exit code, the standard output and the standard error.
 fn sim<A: AsRef<OsStr>>(arguments: &[A]) -> (i32, String, String) {
-    said(command(arguments).output().expect("the simulator runs"))
+    printed(command(arguments).output().expect("the simulator runs"))
 }
 
-fn said(output: Output) -> (i32, String, String) {
+fn printed(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).expect("it writes UTF-8");
     let code = output.status.code().expect("it was not killed");
     (code, text(output.stdout), text(output.stderr))
@@ -40,7 +40,7 @@ fn sim_on_a_full_disk(arguments: &[&str]) -> (i32, String) {
     let full = File::create("/dev/full").expect("there is such a device");
     let mut command = command(arguments);
     let output = command.stdout(full).stderr(Stdio::piped()).output().expect("the simulator runs");
-    let (code, _, errors) = said(output);
+    let (code, _, errors) = printed(output);
     (code, errors)
 }
 
@@ -54,25 +54,26 @@ fn json(text: &str) -> serde_json::Value {
 
 /// A temporary directory with one file.
 fn file(name: &str, text: &str) -> (TempDir, String) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join(name);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join(name);
     fs::write(&path, text).expect("it is written");
     let path = path.to_str().expect("a path in UTF-8").to_owned();
-    (folder, path)
+    (directory, path)
 }
 
 /// Fails with code 1.
-const WRONG: &str = "schema = 1\nduration = \"9s\"\n[[expect]]\nat = \"5s\"\nprimary = \"none\"\n";
+const FAILING: &str =
+    "schema = 1\nduration = \"9s\"\n[[expect]]\nat = \"5s\"\nprimary = \"none\"\n";
 
 // Progress
 
 #[test]
 fn progress_is_shown_immediately() {
-    let config = fs::read_to_string(root().join(".cargo/config.toml")).expect("it is there");
+    let config = fs::read_to_string(root().join(".cargo/config.toml")).expect("it exists");
     let alias = config.lines().find(|line| line.starts_with("sim = ")).expect("there is an alias");
     assert!(!alias.contains("--quiet"), "{alias}");
-    let (folder, wrong) = file("wrong.toml", WRONG);
-    let short = folder.path().join("short.toml").display().to_string();
+    let (directory, wrong) = file("wrong.toml", FAILING);
+    let short = directory.path().join("short.toml").display().to_string();
     let cases: [(&[&str], &str); 6] = [
         (&["run", CLEAN], "replaying 1 scenario, each twice, 1 at a time"),
         (&["replay", "17"], "replaying seed-17, seed 17: "),
@@ -84,10 +85,10 @@ fn progress_is_shown_immediately() {
             "shrinking wrong, 0 steps, for at most 1 s",
         ),
     ];
-    for (arguments, says) in cases {
+    for (arguments, message) in cases {
         let (_, _, errors) = sim(arguments);
         let first = errors.lines().next().unwrap_or_default();
-        assert!(first.starts_with(&format!("lessor-sim: {says}")), "{arguments:?}: {first}");
+        assert!(first.starts_with(&format!("lessor-sim: {message}")), "{arguments:?}: {first}");
     }
 }
 
@@ -97,7 +98,7 @@ fn progress_is_shown_immediately() {
 fn seed_and_file_share_verdict() {
     let (_, text, _) = sim(&["replay", "17", "--scenario"]);
     assert!(text.contains("\nmay_miss = true\n"), "{text}");
-    let (_folder, path) = file("seed-17.toml", &text);
+    let (_directory, path) = file("seed-17.toml", &text);
     let (by_seed, by_file) =
         (sim(&["replay", "17", "--json", "-"]), sim(&["replay", &path, "--json", "-"]));
     let (seed, of_file) = (json(&by_seed.1), json(&by_file.1));
@@ -107,7 +108,7 @@ fn seed_and_file_share_verdict() {
     assert!(seed["misses"].as_array().is_some_and(|misses| !misses.is_empty()), "{seed}");
     assert_eq!(sim(&["run", &path]).0, 0);
     // A hand-written scenario still fails if it is vacuous.
-    let (_folder, path) = file("written.toml", &text.replace("may_miss = true\n", ""));
+    let (_directory, path) = file("written.toml", &text.replace("may_miss = true\n", ""));
     assert_eq!((sim(&["replay", &path]).0, sim(&["run", &path]).0), (6, 6));
 }
 
@@ -121,7 +122,7 @@ fn stopped_replay_is_not_clean() {
     let (_, text, _) = sim(&[&arguments[..], &["--json", "-"]].concat());
     assert_eq!(json(&text)["verdict"], "stopped");
     // An earlier violation still fails the run, and a run that reaches its end does not count as stopped.
-    let (_folder, wrong) = file("wrong.toml", WRONG);
+    let (_directory, wrong) = file("wrong.toml", FAILING);
     assert_eq!(sim(&["replay", &wrong, "--until", "6"]).0, 1);
     let (_, text, _) = sim(&["replay", CLEAN, "--until", "1d"]);
     assert!(text.contains("grant-renew-expire: clean (liveness not checked)\n"), "{text}");
@@ -131,9 +132,9 @@ fn stopped_replay_is_not_clean() {
 
 #[test]
 fn merge_rejects_incomplete_shards() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let shard = |name: &str, arguments: &[&str]| {
-        let file = folder.path().join(name).display().to_string();
+        let file = directory.path().join(name).display().to_string();
         let (code, ..) = sim(&[&["fuzz", "--json", &file], arguments].concat());
         (code, file)
     };
@@ -141,8 +142,8 @@ fn merge_rejects_incomplete_shards() {
     let (_, second) = shard("2.json", &["--seeds", "2", "--shard", "2/3"]);
     let (idle, third) = shard("3.json", &["--seeds", "2", "--shard", "3/3"]);
     let (_, other) = shard("o.json", &["--seeds", "2", "--start", "9", "--shard", "3/3"]);
-    assert_eq!(idle, 4, "it has nothing to do, and says so");
-    let written = json(&fs::read_to_string(&second).expect("it is there"));
+    assert_eq!(idle, 4, "it reports that it has nothing to do");
+    let written = json(&fs::read_to_string(&second).expect("it exists"));
     assert_eq!((&written["shards"], &written["campaign"]["of"]), (&[2].into(), &3.into()));
     assert_eq!(sim(&["merge", &first, &second, &third]).0, 0);
     let cases: [(&[&str], &str); 3] = [
@@ -193,7 +194,7 @@ fn unwritable_result_fails_early() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn full_disk_prints_result() {
-    let (_folder, wrong) = file("wrong.toml", WRONG);
+    let (_directory, wrong) = file("wrong.toml", FAILING);
     for (file, expected) in [(wrong.as_str(), 1), (CLEAN, 2)] {
         let (code, text, errors) = sim(&["run", file, "--json", "/dev/full"]);
         assert_eq!(code, expected, "{errors}");
@@ -211,15 +212,15 @@ fn full_disk_prints_result() {
 
 #[test]
 fn result_directory_creation_and_cleanup() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
-    let (_folder, wrong) = file("wrong.toml", WRONG);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let (_directory, wrong) = file("wrong.toml", FAILING);
     let short = path("some/folders/short.toml");
     assert_eq!(sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]).0, 1);
     assert!(Scenario::load(Path::new(&short)).is_ok_and(|short| short.may_miss));
     let result = path("more/result.json");
     assert_eq!(sim(&["run", CLEAN, "--json", &result]).0, 0);
-    let before = fs::read_to_string(&result).expect("it is there");
+    let before = fs::read_to_string(&result).expect("it exists");
     assert_eq!(sim(&["run", "no/such/file.toml", "--json", &result]).0, 2);
     assert_eq!(fs::read_to_string(&result).expect("it is still there"), before);
     let never = path("never.toml");
@@ -230,15 +231,15 @@ fn result_directory_creation_and_cleanup() {
 /// Without the grant the second expectation would not be met, which is another failure.
 #[test]
 fn shrinking_preserves_failed_expectation() {
-    let (_folder, wrong) = file(
+    let (_directory, wrong) = file(
         "wrong.toml",
         "schema = 1\nduration = \"5s\"\n\
         [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"60s\" }\n\
         [[expect]]\nat = \"2s\"\nlease = 7\npresent = false\n\
         [[expect]]\nat = \"3s\"\nleases = 1\n",
     );
-    let folder = tempfile::tempdir().expect("a folder");
-    let short = folder.path().join("short.toml").display().to_string();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let short = directory.path().join("short.toml").display().to_string();
     let (code, text, errors) = sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]);
     assert_eq!(code, 1, "{errors}");
     assert!(text.contains("lease 7 is present, which was not expected"), "{text}");
@@ -249,7 +250,7 @@ fn shrinking_preserves_failed_expectation() {
 /// The excerpt ends with the unexpected event.
 #[test]
 fn failed_expectation_shows_context() {
-    let (_folder, wrong) = file(
+    let (_directory, wrong) = file(
         "wrong.toml",
         "schema = 1\nduration = \"60s\"\n\
         [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"5s\" }\n\
@@ -271,7 +272,7 @@ const LONG: &str = "schema = 1\nstore = \"journal\"\nduration = \"10d\"\n[[herd]
 
 #[test]
 fn second_ctrl_c_exits_immediately() {
-    let (_folder, long) = file("long.toml", LONG);
+    let (_directory, long) = file("long.toml", LONG);
     let mut child = command(&["run", &long]).stderr(Stdio::piped()).spawn().expect("it runs");
     let id = child.id().to_string();
     let interrupt = || {
@@ -282,13 +283,13 @@ fn second_ctrl_c_exits_immediately() {
     let mut lines = BufReader::new(errors).lines();
     let mut until = |begin: &str| {
         let mut lines = lines.by_ref().map(|line| line.expect("it writes UTF-8"));
-        lines.find(|line| line.starts_with(begin)).expect("it says so")
+        lines.find(|line| line.starts_with(begin)).expect("the line is printed")
     };
     until("lessor-sim: replaying 1 scenario");
     interrupt();
-    let said = until("lessor-sim: interrupted: ");
-    assert!(said.contains("waiting for the replays in progress"), "{said}");
-    assert!(said.ends_with("; press Ctrl-C again to stop now"), "{said}");
+    let printed = until("lessor-sim: interrupted: ");
+    assert!(printed.contains("waiting for the replays in progress"), "{printed}");
+    assert!(printed.ends_with("; press Ctrl-C again to stop now"), "{printed}");
     interrupt();
     assert_eq!(child.wait().expect("it can be waited for").code(), Some(130));
 }
@@ -297,7 +298,7 @@ fn second_ctrl_c_exits_immediately() {
 
 #[test]
 fn failures_are_reported_immediately() {
-    let (_folder, wrong) = file("wrong.toml", WRONG);
+    let (_directory, wrong) = file("wrong.toml", FAILING);
     let (code, text, errors) = sim(&["run", CLEAN, &wrong]);
     assert_eq!(code, 1);
     let finding = "line 3: at 5.000 member 1 is primary, which was not expected";
@@ -313,8 +314,8 @@ fn failures_are_reported_immediately() {
 
 #[test]
 fn failure_ends_with_commands_and_verdict() {
-    let (folder, wrong) = file("wrong.toml", WRONG);
-    let short = folder.path().join("short.toml").display().to_string();
+    let (directory, wrong) = file("wrong.toml", FAILING);
+    let short = directory.path().join("short.toml").display().to_string();
     for arguments in
         [&["run"][..], &["replay"], &["replay", "--seed", "5"], &["shrink", "-o", &short]]
     {
@@ -343,7 +344,7 @@ const HERD: &str = "schema = 1\nstore = \"journal\"\nduration = \"20s\"\n[[herd]
 
 #[test]
 fn filter_by_lease_or_member() {
-    let (_folder, herd) = file("herd.toml", HERD);
+    let (_directory, herd) = file("herd.toml", HERD);
     let hash = |arguments: &[&str]| {
         let (_, text, _) = sim(&[&["replay", &herd, "--json", "-"], arguments].concat());
         json(&text)["hash"].to_string()
@@ -392,7 +393,7 @@ fn output_has_no_debug_formatting() {
 
 #[test]
 fn diff_shows_summarized_event() {
-    let (_folder, herd) = file("herd.toml", HERD);
+    let (_directory, herd) = file("herd.toml", HERD);
     let (_other, other) =
         file("herd.toml", &HERD.replace("first_lease = 900", "first_lease = 901"));
     let (code, text, _) = sim(&["diff", &herd, &other]);
@@ -405,7 +406,7 @@ fn diff_shows_summarized_event() {
 fn items_display_as_text() {
     let text = "schema = 1\nduration = \"9s\"\n[[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"5s\" }\n\
         [[step]]\nat = \"2s\"\nattach = { lease = 7, items = [\"straße/日本\"] }\n";
-    let (_folder, path) = file("items.toml", text);
+    let (_directory, path) = file("items.toml", text);
     let (_, trace, _) = sim(&["replay", &path]);
     assert!(trace.contains("attach straße/日本 to lease 7: done"), "{trace}");
 }
@@ -414,9 +415,9 @@ fn items_display_as_text() {
 
 #[test]
 fn special_files_rejected_without_blocking() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let pipe = folder.path().join("pipe.toml");
-    assert!(Command::new("mkfifo").arg(&pipe).status().expect("there is a mkfifo").success());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let pipe = directory.path().join("pipe.toml");
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("mkfifo runs").success());
     for path in [pipe.as_path(), Path::new("/dev/zero")] {
         for verb in ["run", "replay", "shrink", "merge"] {
             let (code, _, errors) = sim(&[OsStr::new(verb), path.as_os_str()]);
@@ -424,9 +425,9 @@ fn special_files_rejected_without_blocking() {
             assert!(errors.contains("regular file"), "{errors}");
         }
     }
-    let large = folder.path().join("large.toml");
+    let large = directory.path().join("large.toml");
     let made = File::create(&large).and_then(|file| file.set_len(MOST_BYTES + 1));
-    made.expect("a hole takes no room");
+    made.expect("a sparse file needs no space");
     let refused = Scenario::load(&large);
     assert!(matches!(refused, Err(ScenarioError::TooLarge { .. })), "{refused:?}");
     let (code, _, errors) = sim(&[OsStr::new("replay"), large.as_os_str()]);
@@ -439,15 +440,15 @@ fn special_files_rejected_without_blocking() {
 
 #[test]
 fn cyclic_and_dangling_symlinks() {
-    let (folder, path) = file("only.toml", HERD);
-    let inside = |name: &str| folder.path().join(name);
-    symlink(folder.path(), inside("again")).expect("it can be made");
+    let (directory, path) = file("only.toml", HERD);
+    let inside = |name: &str| directory.path().join(name);
+    symlink(directory.path(), inside("again")).expect("it can be made");
     symlink(&path, inside("the-same.toml")).expect("it can be made");
-    let (code, text, _) = sim(&[OsStr::new("run"), folder.path().as_os_str()]);
+    let (code, text, _) = sim(&[OsStr::new("run"), directory.path().as_os_str()]);
     assert_eq!(code, 0);
     assert!(last_line(&text).starts_with("clean: 1 scenario: "), "{text}");
     symlink("no/such/file", inside("gone.toml")).expect("it can be made");
-    let (code, _, errors) = sim(&[OsStr::new("run"), folder.path().as_os_str()]);
+    let (code, _, errors) = sim(&[OsStr::new("run"), directory.path().as_os_str()]);
     assert_eq!(code, 2);
     let sentence =
         "gone.toml: a link to no/such/file, which does not exist; remove the link or fix it";
@@ -466,7 +467,7 @@ fn invalid_seed_error_gives_range() {
 
 #[test]
 fn durations_default_to_seconds() {
-    let (_folder, wrong) = file("wrong.toml", WRONG);
+    let (_directory, wrong) = file("wrong.toml", FAILING);
     let verbs: [&[&str]; 3] = [
         &["replay", CLEAN, "--until"],
         &["fuzz", "--seeds", "1", "--time"],
@@ -497,36 +498,36 @@ fn large_scenario_parses_in_one_pass() {
 
 #[test]
 fn already_injected_bug_is_reported() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let bugs = folder.path().join("scenarios/bugs");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let bugs = directory.path().join("scenarios/bugs");
     fs::create_dir_all(&bugs).expect("it can be made");
     let write = |path: PathBuf, text: &str| fs::write(path, text).expect("it is written");
     let lines =
         |bug: &str| format!("fn one() {{\n    a();\n    b();\n{bug}    c();\n    d();\n}}\n");
-    write(folder.path().join("code.rs"), &lines("    bug();\n"));
+    write(directory.path().join("code.rs"), &lines("    bug();\n"));
     let patch = "title = \"A bug\"\norigin = \"this test\"\nbreaks = [\"S1\"]\nsites = [\"one\"]\n\n\
         diff --git a/code.rs b/code.rs\n--- a/code.rs\n+++ b/code.rs\n@@ -1,6 +1,7 @@\n fn one() {\n     \
         a();\n     b();\n+    bug();\n     c();\n     d();\n }\n";
     write(bugs.join("07-a-bug.patch"), patch);
-    let init = Command::new("git").args(["init", "--quiet"]).current_dir(folder.path()).status();
-    assert!(init.expect("there is a git").success());
+    let init = Command::new("git").args(["init", "--quiet"]).current_dir(directory.path()).status();
+    assert!(init.expect("git is installed").success());
     let check = || {
         let mut command = command(&["bugs", "7", "--check"]);
-        said(command.current_dir(folder.path()).output().expect("the simulator runs"))
+        printed(command.current_dir(directory.path()).output().expect("the simulator runs"))
     };
     let (code, _, errors) = check();
     assert_eq!(code, 6, "{errors}");
     let sentence = "the workspace already has this bug; remove it: \
         git apply --reverse scenarios/bugs/07-a-bug.patch";
     assert!(errors.contains(sentence), "{errors}");
-    write(folder.path().join("code.rs"), &lines(""));
+    write(directory.path().join("code.rs"), &lines(""));
     let (code, text, errors) = check();
     assert_eq!((code, text.as_str()), (0, "1 patch: all apply in the right place\n"), "{errors}");
 }
 
 #[test]
 fn printed_bisect_command_finds_commit() {
-    let (_folder, wrong) = file("wrong.toml", WRONG);
+    let (_directory, wrong) = file("wrong.toml", FAILING);
     let (_, text, _) = sim(&["run", &wrong, "--verbose"]);
     let run = text.lines().find(|line| line.contains("git bisect run ")).expect("it is printed");
     // A stub for cargo, which exits with the code that each commit specifies.
@@ -539,10 +540,10 @@ fn printed_bisect_command_finds_commit() {
          done
          git bisect start HEAD HEAD~8; {run}"
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut git = Command::new("sh");
     let (code, text, errors) =
-        said(git.args(["-c", &script]).current_dir(&folder).output().expect("there is a shell"));
+        printed(git.args(["-c", &script]).current_dir(&directory).output().expect("sh runs"));
     assert_eq!(code, 0, "{text}{errors}");
     let (_, found) = text.split_once("is the first bad commit").expect("it is found");
     assert!(found.contains("exits with 1"), "{text}");
@@ -557,7 +558,7 @@ fn terminal_replay_uses_pager() {
         let command = format!("{program} replay {CLEAN} {more}");
         terminal.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
         terminal.current_dir(root()).env("PAGER", "sed 's/^/paged: /'").stdin(Stdio::null());
-        said(terminal.output().expect("util-linux is here"))
+        printed(terminal.output().expect("util-linux is installed"))
     };
     let (code, text, _) = replay("");
     assert_eq!(code, 0, "{text}");

@@ -44,7 +44,7 @@ impl Host for Port {
             tokio::select! {
                 biased;
                 event = log.next() => {
-                    table.told(runtime.now(), event?);
+                    table.handle_event(runtime.now(), event?);
                 }
                 Some((request, reply)) = asked.recv() => {
                     table.asked(runtime.now(), &mut log, &request, reply);
@@ -68,7 +68,7 @@ struct Table {
 }
 
 impl Table {
-    fn told(&mut self, now: Instant, event: LogEvent) {
+    fn handle_event(&mut self, now: Instant, event: LogEvent) {
         match event {
             LogEvent::Role(role) => {
                 self.waiting.clear();
@@ -183,7 +183,7 @@ impl Host for NoLog {
     async fn run(&self, seat: Seat) -> Result<(), HostError> {
         let leases = Mutex::new(BTreeMap::new());
         seat.serve_with(move |request| {
-            let mut leases = leases.lock().expect("nobody panics with it");
+            let mut leases = leases.lock().expect("the mutex is not poisoned");
             let answer = match request {
                 Request::Grant { id: Some(id), ttl } => {
                     leases.insert(id, ttl);
@@ -217,7 +217,9 @@ impl Host for Gossip {
                     let _ = sender.send(id);
                     Ok(Response::Granted { id, ttl, index: LogIndex(1) })
                 }
-                Request::Renew { id } if known.lock().expect("nobody panics").contains(&id) => {
+                Request::Renew { id }
+                    if known.lock().expect("the mutex is not poisoned").contains(&id) =>
+                {
                     Ok(Response::Renewed { ttl: Ttl::from_secs(10) })
                 }
                 _ => Err(RequestError::Refused(Error::LeaseNotFound)),
@@ -230,7 +232,7 @@ impl Host for Gossip {
                 (from, bytes) = network.recv() => {
                     assert_eq!(from, other);
                     let id = i64::from_le_bytes(bytes.try_into().expect("it is an id"));
-                    leases.lock().expect("nobody panics").extend(LeaseId::new(id));
+                    leases.lock().expect("the mutex is not poisoned").extend(LeaseId::new(id));
                 }
                 Some(id) = granted.recv() => network.send(other, id.get().to_le_bytes().to_vec()),
                 () = seat.stopped() => return Ok(()),
@@ -280,7 +282,7 @@ fn port_is_checked_against_log() {
     let report = replay(&testbed, STORY);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     for property in [Property::S14, Property::S2, Property::S5] {
-        assert!(count(&report, property) > 0, "{property:?} was not judged");
+        assert!(count(&report, property) > 0, "{property:?} was not checked");
         assert!(!report.hidden.contains(property.id()), "{property:?}");
     }
     // No member is observed, and there is no store.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// A bug to inject into the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Planted {
+enum Bug {
     Nothing,
     /// Appends are not fsynced.
     NoSync,
@@ -30,7 +30,7 @@ enum Planted {
 }
 
 struct OneLeader {
-    planted: Planted,
+    bug: Bug,
     member: MemberId,
     runtime: SimRuntime,
     network: Network,
@@ -45,7 +45,7 @@ struct OneLeader {
     events: VecDeque<LogEvent>,
     /// When a follower polls next.
     again: Instant,
-    patience: Duration,
+    poll_interval: Duration,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -55,7 +55,7 @@ enum Message {
 }
 
 impl OneLeader {
-    fn open(mut seat: LogSeat, planted: Planted) -> Result<Self, HostError> {
+    fn open(mut seat: LogSeat, bug: Bug) -> Result<Self, HostError> {
         let disk = seat.disk();
         if !disk.try_lock_range(Bound::Unbounded, Bound::Unbounded)? {
             return Err("the log is open".into());
@@ -73,7 +73,7 @@ impl OneLeader {
             rest = next;
         }
         Ok(Self {
-            planted,
+            bug,
             member: seat.member(),
             runtime: seat.runtime(),
             network: seat.network(),
@@ -85,7 +85,7 @@ impl OneLeader {
             term: Term(0),
             events: VecDeque::new(),
             again: Instant::ZERO,
-            patience: Duration::from_millis(200 + seat.random() % 100),
+            poll_interval: Duration::from_millis(200 + seat.random() % 100),
         })
     }
 
@@ -98,7 +98,7 @@ impl OneLeader {
         // Write errors mean power loss, which ends the process anyway.
         let _ = self.disk.set_len(self.end + record.len() as u64);
         let _ = self.disk.write(self.end, &record);
-        if self.planted != Planted::NoSync {
+        if self.bug != Bug::NoSync {
             let _ = self.disk.sync_data();
         }
         self.end += record.len() as u64;
@@ -116,7 +116,7 @@ impl OneLeader {
     }
 
     fn may_lead(&self) -> bool {
-        self.member == MemberId(1) || self.planted == Planted::AllLead
+        self.member == MemberId(1) || self.bug == Bug::AllLead
     }
 
     fn take(&mut self, from: MemberId, bytes: &[u8]) {
@@ -131,13 +131,13 @@ impl OneLeader {
             Message::Entries(entries) => {
                 let had = self.entries.len();
                 for entry in entries {
-                    let gap = self.planted == Planted::Gap && had % 2 == 1;
+                    let gap = self.bug == Bug::Gap && had % 2 == 1;
                     if entry.index.0 == self.entries.len() as u64 + 1 + u64::from(gap) {
                         self.entries.push(entry);
                     }
                 }
                 if self.entries.len() > had {
-                    self.ask();
+                    self.fetch();
                 }
             }
         }
@@ -147,8 +147,8 @@ impl OneLeader {
         self.network.send(to, serde_json::to_vec(message).expect("it is data"));
     }
 
-    fn ask(&mut self) {
-        self.again = self.runtime.now() + self.patience;
+    fn fetch(&mut self) {
+        self.again = self.runtime.now() + self.poll_interval;
         self.send(MemberId(1), &Message::After(LogIndex(self.entries.len() as u64)));
     }
 }
@@ -190,7 +190,7 @@ impl Log for OneLeader {
     fn resign(&mut self) {
         if self.leads {
             self.leads = false;
-            self.again = self.runtime.now() + self.patience;
+            self.again = self.runtime.now() + self.poll_interval;
             self.events.push_back(LogEvent::Role(Role::Follower { leader: None }));
         }
     }
@@ -205,14 +205,14 @@ impl Log for OneLeader {
             if let Some(event) = self.events.pop_front() {
                 return Ok(event);
             }
-            let is_lasting = self.leads && self.planted != Planted::Reelects;
+            let is_lasting = self.leads && self.bug != Bug::Reelects;
             let again = if is_lasting { Instant::MAX } else { self.again };
             let (runtime, network) = (&self.runtime, &mut self.network);
             match first(network.recv(), runtime.sleep_until(again)).await {
                 Some((from, bytes)) => self.take(from, &bytes),
                 None if self.leads => self.resign(),
                 None if self.may_lead() => self.lead(),
-                None => self.ask(),
+                None => self.fetch(),
             }
         }
     }
@@ -235,8 +235,8 @@ async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = ()>)
     }
 }
 
-fn testbed(planted: Planted) -> Testbed {
-    Testbed::new().log("one-leader", move |seat| OneLeader::open(seat, planted))
+fn testbed(bug: Bug) -> Testbed {
+    Testbed::new().log("one-leader", move |seat| OneLeader::open(seat, bug))
 }
 
 fn properties(report: &Report) -> Vec<&'static str> {
@@ -297,14 +297,14 @@ leases = 0
 
 #[test]
 fn custom_log_runs_all_checkers() {
-    let testbed = testbed(Planted::Nothing);
+    let testbed = testbed(Bug::Nothing);
     let scenario = Scenario::parse("story.toml", STORY).expect("it is one");
     let report = testbed.replay(&scenario);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     assert!(report.acknowledged > 500, "{}", report.acknowledged);
     for property in ["S1", "S3", "S4", "S5", "S7", "S9", "S14", "L1", "L2"] {
         let judged = report.judged.iter().find(|(of, _)| of.id() == property);
-        assert!(judged.is_some_and(|(_, count)| count > 0), "{property} was not judged");
+        assert!(judged.is_some_and(|(_, count)| count > 0), "{property} was not checked");
     }
     assert_eq!(testbed.replay(&scenario).trace.hash(), report.trace.hash(), "it replays");
     let text = scenario.to_toml();
@@ -313,7 +313,7 @@ fn custom_log_runs_all_checkers() {
 
 #[test]
 fn single_member_seeds_pass() {
-    let testbed = testbed(Planted::Nothing);
+    let testbed = testbed(Bug::Nothing);
     let alone = (0..).map(|seed| testbed.scenario(seed)).filter(|one| one.members == 1);
     for scenario in alone.take(40) {
         let report = testbed.replay(&scenario);
@@ -325,9 +325,9 @@ fn single_member_seeds_pass() {
 #[test]
 fn canary_log_contract_violation() {
     let scenario = Scenario::parse("story.toml", STORY).expect("it is one");
-    let found = [(Planted::NoSync, "S5"), (Planted::AllLead, "S5"), (Planted::Gap, "S5")];
-    for (planted, property) in found {
-        let report = testbed(planted).replay(&scenario);
+    let found = [(Bug::NoSync, "S5"), (Bug::AllLead, "S5"), (Bug::Gap, "S5")];
+    for (bug, property) in found {
+        let report = testbed(bug).replay(&scenario);
         assert_eq!(properties(&report).first(), Some(&property), "{:?}", report.violations);
     }
 }
@@ -337,8 +337,8 @@ fn canary_endless_elections() {
     let text =
         "schema = 2\nmembers = 3\nduration = '70s'\nlog.name = 'one-leader'\nending.at = '5s'";
     let scenario = Scenario::parse("x.toml", text).expect("it is valid");
-    assert!(testbed(Planted::Nothing).replay(&scenario).is_liveness_checked());
-    let report = testbed(Planted::Reelects).replay(&scenario);
+    assert!(testbed(Bug::Nothing).replay(&scenario).is_liveness_checked());
+    let report = testbed(Bug::Reelects).replay(&scenario);
     assert_eq!((report.verdict(), properties(&report)), (Verdict::Liveness, vec!["L7"]));
 }
 
@@ -348,7 +348,7 @@ fn canary_audit_names_pending_work() {
     let text = "schema = 2\nmembers = 3\nduration = '6s'\nlog.name = 'one-leader'\n\
                 ending = { at = '5s', core = [2, 3] }";
     let scenario = Scenario::parse("x.toml", text).expect("it is valid");
-    let report = testbed(Planted::Nothing).replay(&scenario);
+    let report = testbed(Bug::Nothing).replay(&scenario);
     assert_eq!(properties(&report), ["L7"]);
     let message = report.violations[0].message();
     assert!(message.starts_with("expected a primary among members 2, 3"), "{message}");
@@ -366,19 +366,19 @@ fn modelled_log_steps_rejected() {
         ("lose = { member = 1, what = \"expired\", count = 1 }", "lose"),
         ("repeat = { member = 1, count = 1 }", "repeat"),
     ] {
-        let said = with(&format!("[[step]]\nat = \"3s\"\n{step}\n"));
+        let message = with(&format!("[[step]]\nat = \"3s\"\n{step}\n"));
         let wanted = format!(
             "`{what}` cannot happen with the log \"one-leader\"; leave it out, or use another log"
         );
-        assert!(said.ends_with(&wanted), "{said}");
+        assert!(message.ends_with(&wanted), "{message}");
     }
     let text = STORY.replace("[network]", "commit_delay = \"2ms\"\n[network]");
-    let said = Scenario::parse("story.toml", &text).expect_err("it is refused").to_string();
-    assert!(said.contains("`commit_delay` is for the modelled log"), "{said}");
-    let said = Testbed::new().check(&Scenario::parse("story.toml", STORY).expect("it is one"));
-    let said = said.expect_err("this testbed does not have it").to_string();
+    let message = Scenario::parse("story.toml", &text).expect_err("it is refused").to_string();
+    assert!(message.contains("`commit_delay` is for the modelled log"), "{message}");
+    let message = Testbed::new().check(&Scenario::parse("story.toml", STORY).expect("it is one"));
+    let message = message.expect_err("this testbed does not have it").to_string();
     assert_eq!(
-        said,
+        message,
         "story: its log is \"one-leader\", which this program does not have; it has local, modelled, raft"
     );
 }

@@ -20,12 +20,12 @@ fn events(scenario: &Scenario) -> Vec<Value> {
     let report =
         testbed.replay_with(scenario, &Options { events: Some(detail), ..Options::default() });
     assert_eq!(report.trace.hash(), plain.trace.hash(), "{}: writing changes nothing", plain.name);
-    let text = report.events.expect("they were asked for");
+    let text = report.events.expect("events were requested");
     text.lines().map(|line| serde_json::from_str(line).expect("each line is JSON")).collect()
 }
 
 /// Validates an event log.
-fn mistake(lines: &[Value]) -> Option<String> {
+fn validate(lines: &[Value]) -> Option<String> {
     let [header, events @ ..] = lines else { return Some("there is no header".to_owned()) };
     if header["schema"] != SCHEMA || header["n"] != 0 {
         return Some(format!("the header is {header}"));
@@ -147,8 +147,9 @@ fn events_are_causally_ordered() {
             continue;
         }
         read += 1;
-        mistakes
-            .extend(mistake(&events(&scenario)).map(|mistake| format!("seed {seed}: {mistake}")));
+        mistakes.extend(
+            validate(&events(&scenario)).map(|validate| format!("seed {seed}: {validate}")),
+        );
     }
     println!("{read} seeds read");
     assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
@@ -175,7 +176,7 @@ fn message_cause_matches_sender() {
 }
 
 /// The number of seeds; `EVENTS_SEEDS` overrides it.
-#[expect(clippy::disallowed_methods, reason = "it only says how much is tried")]
+#[expect(clippy::disallowed_methods, reason = "it only sets the number of seeds")]
 fn seeds() -> u64 {
     std::env::var("EVENTS_SEEDS").map_or(40, |seeds| seeds.parse().expect("a number of seeds"))
 }
@@ -215,14 +216,14 @@ fn canary_misordered_events() {
     let scenario = include_str!("../../../scenarios/stale-primary.toml");
     let scenario = Scenario::parse("stale-primary.toml", scenario).expect("it is well-formed");
     let lines = events(&scenario);
-    assert_eq!(mistake(&lines), None);
+    assert_eq!(validate(&lines), None);
     let find = |kind: &str| lines.iter().position(|line| line["k"] == kind).expect("there is one");
     let told = find("told");
-    type Spoil<'s> = &'s dyn Fn(&mut Vec<Value>);
-    let spoilt: [(&str, Spoil<'_>); 8] = [
+    type Corruption<'s> = &'s dyn Fn(&mut Vec<Value>);
+    let spoilt: [(&str, Corruption<'_>); 8] = [
         ("a cause after it", &|lines| lines[told]["c"] = (told + 1).into()),
         ("a cause of another kind", &|lines| lines[told]["c"] = find("disk").into()),
-        ("an answer to nobody", &|lines| lines[told]["call"] = 999.into()),
+        ("a response without a call", &|lines| lines[told]["call"] = 999.into()),
         ("a write that is lost and was not made", &|lines| {
             lines[find("disk")]["op"] = "dropped".into();
         }),
@@ -234,7 +235,7 @@ fn canary_misordered_events() {
     for (what, spoil) in spoilt {
         let mut wrong = lines.clone();
         spoil(&mut wrong);
-        assert!(mistake(&wrong).is_some(), "{what}");
+        assert!(validate(&wrong).is_some(), "{what}");
     }
 }
 
@@ -301,7 +302,7 @@ fn deviation_is_reported_in_place() {
     assert_eq!((violation.property, violation.at.as_secs()), (Property::SPEC, 5), "{violation}");
     assert_eq!(violation.lease.map(LeaseId::get), Some(7), "{violation}");
     assert_eq!(report.findings().count(), 1);
-    let events = report.events.expect("they were asked for");
+    let events = report.events.expect("events were requested");
     let events = events.lines().map(|line| serde_json::from_str(line).expect("it is JSON"));
     let events: Vec<Value> = events.collect();
     let find = |kind: &str| events.iter().find(|event| event["k"] == kind).expect("there is one");

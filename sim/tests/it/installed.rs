@@ -12,10 +12,13 @@ struct Installed(TempDir);
 
 impl Installed {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_lessor-sim"), folder.path().join("my sim"))
-            .unwrap();
-        Self(folder)
+        let directory = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(
+            env!("CARGO_BIN_EXE_lessor-sim"),
+            directory.path().join("my sim"),
+        )
+        .unwrap();
+        Self(directory)
     }
 
     /// Checks the exit code, and returns standard output followed by standard error.

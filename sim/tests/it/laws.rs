@@ -34,19 +34,21 @@ fn random_bytes_error_names_line() {
 #[test]
 fn canary_lossy_writer_and_vague_parser() {
     let another = "was read as another";
-    refuted(GENERATED, another, |seed| round_trip(without_story, seed));
-    refuted(GENERATED, another, |seed| round_trip(without_drifts, seed));
-    refuted(GENERATED, another, |seed| round_trip(in_whole_seconds, seed));
+    assert_refuted(GENERATED, another, |seed| round_trip(without_story, seed));
+    assert_refuted(GENERATED, another, |seed| round_trip(without_drifts, seed));
+    assert_refuted(GENERATED, another, |seed| round_trip(in_whole_seconds, seed));
 
-    refuted(EDITS, another, |edited| edit(parse, without_story, edited));
-    refuted(EDITS, another, |edited| edit(parse, without_answers, edited));
-    refuted(EDITS, "no line of it", |edited| edit(counting_from_0, Scenario::to_toml, edited));
-    refuted(EDITS, "more than one line", |edited| {
+    assert_refuted(EDITS, another, |edited| edit(parse, without_story, edited));
+    assert_refuted(EDITS, another, |edited| edit(parse, without_answers, edited));
+    assert_refuted(EDITS, "no line of it", |edited| {
+        edit(counting_from_0, Scenario::to_toml, edited)
+    });
+    assert_refuted(EDITS, "more than one line", |edited| {
         edit(quoting_the_file, Scenario::to_toml, edited)
     });
 
-    refuted(FILES, "it is text", |bytes| load(as_text, bytes));
-    refuted(FILES, "no line of it", |bytes| load(without_a_line, bytes));
+    assert_refuted(FILES, "it is text", |bytes| load(as_text, bytes));
+    assert_refuted(FILES, "no line of it", |bytes| load(without_a_line, bytes));
 }
 
 // Laws
@@ -87,9 +89,9 @@ fn edit(read: Read, write: Write, edited: &Edited) -> Outcome {
 
 fn load(load: fn(&Path) -> Result<Scenario, ScenarioError>, bytes: &Bytes) -> Outcome {
     let bytes = bytes.bytes();
-    let folder = tempfile::tempdir().expect("there is room");
-    let path = folder.path().join("x.toml");
-    fs::write(&path, &bytes).expect("the folder is ours");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("x.toml");
+    fs::write(&path, &bytes).expect("the directory is writable");
     load(&path).map_or_else(|error| names_a_line(&error, &bytes), |_| Ok(()))
 }
 
@@ -156,7 +158,7 @@ fn quoting_the_file(text: &str) -> Result<Scenario, ScenarioError> {
 }
 
 fn as_text(path: &Path) -> Result<Scenario, ScenarioError> {
-    parse(std::str::from_utf8(&fs::read(path).expect("it is there")).expect("it is text"))
+    parse(std::str::from_utf8(&fs::read(path).expect("it exists")).expect("it is text"))
 }
 
 fn without_a_line(path: &Path) -> Result<Scenario, ScenarioError> {
@@ -172,7 +174,7 @@ fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     let Some((mut input, mut broken)) = find(cases, law) else { return };
     let mut smaller = input.shrink();
     while let Some(next) = smaller.next() {
-        if let Err(still_broken) = judge(law, &next) {
+        if let Err(still_broken) = check_law(law, &next) {
             smaller = next.shrink();
             (input, broken) = (next, still_broken);
         }
@@ -182,7 +184,7 @@ fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
 
 /// Panics unless some input violates the law with this message.
 #[track_caller]
-fn refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
+fn assert_refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
     let (input, broken) = find(cases, law).expect("something breaks the law");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
@@ -191,11 +193,11 @@ fn refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outco
 fn find<A: Arbitrary>(cases: usize, law: fn(&A) -> Outcome) -> Option<(A, String)> {
     let mut g = Gen::from_size_and_seed(SIZE, SEED);
     let mut inputs = std::iter::repeat_with(|| A::arbitrary(&mut g)).take(cases);
-    inputs.find_map(|input| judge(law, &input).err().map(|broken| (input, broken)))
+    inputs.find_map(|input| check_law(law, &input).err().map(|broken| (input, broken)))
 }
 
 /// A panic counts as a violation with the panic's message.
-fn judge<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
+fn check_law<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
     panic::catch_unwind(AssertUnwindSafe(|| law(input))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         Err(text.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default())

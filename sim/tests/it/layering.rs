@@ -5,26 +5,26 @@ use std::path::{Path, PathBuf};
 
 #[test]
 fn imports_follow_layer_order() {
-    let rooms = rooms();
+    let layers = layers();
     let found = files();
     let mut wrong = Vec::new();
     for (path, text) in &found {
-        wrong.extend(objections(&rooms, path, text));
+        wrong.extend(violations(&layers, path, text));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    for room in &rooms {
-        let is_there = found.iter().any(|(path, _)| room_of(path) == Some(room));
-        assert!(is_there, "the table of lib.rs has a room `{room}`, but src has not");
+    for layer in &layers {
+        let is_there = found.iter().any(|(path, _)| layer_of(path) == Some(layer));
+        assert!(is_there, "the table of lib.rs has a layer `{layer}`, but src has not");
     }
     for (path, _) in &found {
-        let Some(room) = room_of(path) else { continue };
-        assert!(rooms.iter().any(|known| known == room), "lib.rs has no room for {path}");
+        let Some(layer) = layer_of(path) else { continue };
+        assert!(layers.iter().any(|known| known == layer), "lib.rs has no layer for {path}");
     }
 }
 
 #[test]
 fn canary_layering_violation() {
-    let rooms = rooms();
+    let layers = layers();
     for (path, text, objection) in [
         ("model/state.rs", "use crate::world::World;", Some("model/state.rs:1 imports `world`")),
         ("model/state.rs", "use crate::model::Store;", None),
@@ -52,15 +52,15 @@ fn canary_layering_violation() {
         ("campaign/seeds.rs", "#[cfg(madsim)]", None),
         ("cli/run.rs", "use lessor_sim::world::World;", None),
     ] {
-        let found = objections(&rooms, path, text);
+        let found = violations(&layers, path, text);
         assert_eq!(found.first().map(String::as_str), objection, "{path}: {text}");
     }
 }
 
 /// The layering violations in a file.
-fn objections(rooms: &[String], path: &str, text: &str) -> Vec<String> {
-    let Some(room) = room_of(path) else { return Vec::new() };
-    let position = |room: &str| rooms.iter().position(|known| known == room);
+fn violations(layers: &[String], path: &str, text: &str) -> Vec<String> {
+    let Some(layer) = layer_of(path) else { return Vec::new() };
+    let position = |layer: &str| layers.iter().position(|known| known == layer);
     let mut wrong = Vec::new();
     for (line, code) in (1..).zip(text.lines()) {
         if code.trim_start().starts_with("//") {
@@ -70,7 +70,7 @@ fn objections(rooms: &[String], path: &str, text: &str) -> Vec<String> {
             if other.is_empty() {
                 wrong.push(format!("{path}:{line} imports a group that cannot be read here"));
             }
-            if position(other) > position(room) {
+            if position(other) > position(layer) {
                 wrong.push(format!("{path}:{line} imports `{other}`"));
             }
         }
@@ -79,7 +79,7 @@ fn objections(rooms: &[String], path: &str, text: &str) -> Vec<String> {
         if code.contains(&"super::".repeat(depth)) {
             wrong.push(format!("{path}:{line} leaves its room by `super`"));
         }
-        if code.contains("madsim::") && !["host", "cli"].contains(&room) {
+        if code.contains("madsim::") && !["host", "cli"].contains(&layer) {
             wrong.push(format!("{path}:{line} names madsim"));
         }
     }
@@ -100,27 +100,27 @@ fn depth(path: &str) -> usize {
 }
 
 /// The first directory of a path below `src`; `None` for a file outside the layers.
-fn room_of(path: &str) -> Option<&str> {
-    path.split_once('/').map(|(room, _)| room)
+fn layer_of(path: &str) -> Option<&str> {
+    path.split_once('/').map(|(layer, _)| layer)
 }
 
 /// The layers from the top, as the table of `lib.rs` lists them.
-fn rooms() -> Vec<String> {
+fn layers() -> Vec<String> {
     let text = fs::read_to_string(source().join("lib.rs")).unwrap();
     let rows = text.lines().filter_map(|line| line.strip_prefix("// | `"));
-    let rooms: Vec<String> = rows.map(|row| row[..row.find('/').unwrap()].to_owned()).collect();
-    assert!(rooms.len() >= 10, "the table of lib.rs was not found: {rooms:?}");
-    rooms
+    let layers: Vec<String> = rows.map(|row| row[..row.find('/').unwrap()].to_owned()).collect();
+    assert!(layers.len() >= 10, "the table of lib.rs was not found: {layers:?}");
+    layers
 }
 
 /// All source files, by their path below `src`.
 fn files() -> Vec<(String, String)> {
-    let (mut found, mut folders) = (Vec::new(), vec![source()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
+    let (mut found, mut directories) = (Vec::new(), vec![source()]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = fs::read_to_string(&path).unwrap();
                 let path = path.strip_prefix(source()).unwrap();

@@ -120,7 +120,7 @@ fn replay(files: &[(String, Vec<u8>)]) -> (Report, Vec<String>) {
     replay_recording(&recording, &Options::default()).unwrap()
 }
 
-fn says_something_else(report: &Report) -> bool {
+fn diverges(report: &Report) -> bool {
     report.violations.iter().any(|violation| violation.property == Property::S12)
 }
 
@@ -135,16 +135,16 @@ fn recordings_replay_identically() {
             for from in [0, files.len() / 2, files.len() - 1] {
                 let (report, _) = replay(&files[from..]);
                 let wrong = &report.violations;
-                assert!(!says_something_else(&report), "seed {seed}, file {from}: {wrong:?}");
+                assert!(!diverges(&report), "seed {seed}, file {from}: {wrong:?}");
                 assert!(report.panic.is_none(), "seed {seed}, file {from}: {:?}", report.panic);
                 assert!(!sound || wrong.is_empty(), "seed {seed}, file {from}: {wrong:?}");
-                outputs += judged(&report, Property::S12);
-                whole += u64::from(sound && judged(&report, Property::S5) > 0);
+                outputs += check_count(&report, Property::S12);
+                whole += u64::from(sound && check_count(&report, Property::S5) > 0);
             }
         }
     }
     assert!(outputs > 40_000, "{outputs} outputs");
-    assert!(whole > SEEDS, "{whole} recordings in which all is judged");
+    assert!(whole > SEEDS, "{whole} fully checked recordings");
 }
 
 /// Whether a member's recording is complete: no fault changes its clock or its disk without its knowledge.
@@ -166,13 +166,13 @@ fn is_sound(scenario: &Scenario) -> bool {
     !scenario.steps.iter().any(is_hidden) && rates.into_iter().all(|ppm| ppm == 0)
 }
 
-fn judged(report: &Report, property: Property) -> u64 {
+fn check_count(report: &Report, property: Property) -> u64 {
     let counts = report.judged.iter();
     counts.filter(|(of, _)| *of == property).map(|(_, count)| count).sum()
 }
 
 /// The recording of the scenario's member, with one file for each of its two processes.
-fn a_recording() -> Vec<(String, Vec<u8>)> {
+fn sample_recording() -> Vec<(String, Vec<u8>)> {
     let scenario = Scenario::parse("story.toml", STORY).unwrap();
     let files = record(&scenario, 1_000).remove(0);
     assert_eq!(files.len(), 2);
@@ -181,7 +181,7 @@ fn a_recording() -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn recording_is_checked_and_rendered() {
-    let recording = Recording::new("recording".to_owned(), a_recording()).unwrap();
+    let recording = Recording::new("recording".to_owned(), sample_recording()).unwrap();
     let events = Some(Detail { all: true, ..Detail::default() });
     let options = Options { events, ..Options::default() };
     let (report, summary) = replay_recording(&recording, &options).unwrap();
@@ -193,7 +193,7 @@ fn recording_is_checked_and_rendered() {
         assert!(lines.iter().any(|line| line.contains(words)), "{words}: {lines:#?}");
     }
     for property in [Property::S2, Property::S4a, Property::S5, Property::S12] {
-        assert!(judged(&report, property) > 0, "{property:?}");
+        assert!(check_count(&report, property) > 0, "{property:?}");
     }
     assert_eq!(summary.len(), 1, "{summary:?}");
     let events = report.events.unwrap();
@@ -215,9 +215,9 @@ fn rewritten(
                 member = Some(first);
             }
             Record::Input { now, input } => {
-                let mut told = input.clone();
-                change(&mut told);
-                writer.input(now, &told);
+                let mut altered = input.clone();
+                change(&mut altered);
+                writer.input(now, &altered);
                 member.as_mut().unwrap().handle_input(now, input).unwrap();
             }
             Record::Outputs { count, .. } => {
@@ -233,7 +233,7 @@ fn rewritten(
 /// The member received another TTL than the recording has.
 #[test]
 fn canary_diverging_output() {
-    let mut files = a_recording();
+    let mut files = sample_recording();
     let mut forged = 0;
     files[0].1 = rewritten(&files[0].1, None, |input| {
         if let MemberInput::Request { request: Request::Grant { ttl, .. }, .. } = input {
@@ -252,21 +252,21 @@ fn canary_diverging_output() {
 /// The gap may hold what would justify later events, so those are checked only for determinism.
 #[test]
 fn only_replay_is_checked_after_gap() {
-    let mut files = a_recording();
+    let mut files = sample_recording();
     files[1].1 = rewritten(&files[1].1, None, |_| {});
     let (whole, _) = replay(&files);
     files[1].1 = rewritten(&files[1].1, Some(Begin::Gap), |_| {});
     let (report, summary) = replay(&files);
     assert_eq!(report.verdict(), Verdict::Clean, "{:?}", report.violations);
     assert!(summary[1].contains("a part is missing, as the disk was too slow"), "{summary:?}");
-    assert_eq!(judged(&report, Property::S12), judged(&whole, Property::S12));
-    assert!(judged(&report, Property::S5) < judged(&whole, Property::S5));
+    assert_eq!(check_count(&report, Property::S12), check_count(&whole, Property::S12));
+    assert!(check_count(&report, Property::S5) < check_count(&whole, Property::S5));
 }
 
 /// The second process opens an empty store.
 #[test]
 fn canary_lost_durable_state() {
-    let mut files = a_recording();
+    let mut files = sample_recording();
     let first = files[0].clone();
     files[1] = first;
     let (report, _) = replay(&files);
@@ -281,7 +281,7 @@ fn invalid_and_truncated_recordings() {
     assert!(none.starts_with("notes.rec is no recording"), "{none}");
     let empty = new(&[("a.rec".to_owned(), Writer::HEADER.to_vec())]).unwrap_err();
     assert!(empty.contains("nothing was written yet"), "{empty}");
-    let mut files = a_recording();
+    let mut files = sample_recording();
     let (name, last) = files.last_mut().unwrap();
     let cut = format!("{name} is truncated or corrupt: skipping its last 3 bytes");
     last.extend([9, 0, 0]);

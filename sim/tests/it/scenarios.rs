@@ -15,7 +15,7 @@ fn root() -> PathBuf {
 }
 
 fn scenarios() -> Vec<PathBuf> {
-    let entries = root().join("scenarios").read_dir().expect("the folder is there");
+    let entries = root().join("scenarios").read_dir().expect("the directory exists");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("it can be read").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "toml"));
     paths.sort();
@@ -63,14 +63,14 @@ fn scenarios_pass_and_match_snapshots() {
 #[test]
 fn no_orphan_snapshot_or_missing_story() {
     let names: BTreeSet<_> = scenarios().iter().map(|path| load(path).name).collect();
-    let snapshots = root().join("snapshots").read_dir().expect("the folder is there");
+    let snapshots = root().join("snapshots").read_dir().expect("the directory exists");
     let snapshots: BTreeSet<_> = snapshots
         .map(|entry| entry.expect("it can be read").file_name().to_string_lossy().into_owned())
         .filter_map(|name| name.strip_suffix(".snap").map(ToOwned::to_owned))
         .collect();
     assert_eq!(names, snapshots);
     for path in scenarios() {
-        assert!(load(&path).story.len() > 40, "{} tells no story", path.display());
+        assert!(load(&path).story.len() > 40, "{} has no story", path.display());
     }
 }
 
@@ -86,7 +86,7 @@ fn scenarios_round_trip() {
 /// Shrunk failures from campaigns, whose bugs are fixed.
 #[test]
 fn regression_scenarios_pass() {
-    let entries = root().join("scenarios/found").read_dir().expect("the folder is there");
+    let entries = root().join("scenarios/found").read_dir().expect("the directory exists");
     let paths = entries.map(|entry| entry.expect("it can be read").path());
     let paths: Vec<_> =
         paths.filter(|path| path.extension().is_some_and(|e| e == "toml")).collect();
@@ -96,7 +96,7 @@ fn regression_scenarios_pass() {
         let report = Testbed::new().replay(&scenario);
         let findings: Vec<_> = report.findings().collect();
         assert_eq!(report.verdict(), Verdict::Clean, "{}: {findings:#?}", scenario.name);
-        assert!(scenario.story.len() > 40, "{} tells no story", path.display());
+        assert!(scenario.story.len() > 40, "{} has no story", path.display());
     }
 }
 
@@ -145,7 +145,7 @@ fn comments_do_not_affect_trace() {
 /// The example scenario of docs/SIMULATION.md parses and passes.
 #[test]
 fn documented_scenario_passes() {
-    let text = std::fs::read_to_string(root().join("docs/SIMULATION.md")).expect("it is there");
+    let text = std::fs::read_to_string(root().join("docs/SIMULATION.md")).expect("it exists");
     let (_, behind) = text.split_once("## A scenario\n\n```toml\n").expect("it has an example");
     let (example, _) = behind.split_once("```").expect("the example ends");
     assert_eq!(verdict_of(example), (Verdict::Clean, Vec::new()));

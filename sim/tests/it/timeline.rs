@@ -59,26 +59,26 @@ fn browser() -> Option<PathBuf> {
     let names = ["chromium", "chromium-browser", "google-chrome"];
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
-        .flat_map(|folder| names.map(|name| folder.join(name)))
+        .flat_map(|directory| names.map(|name| directory.join(name)))
         .chain(["/Applications/Google Chrome.app/Contents/MacOS/Google Chrome".into()])
         .find(|program| program.is_file());
     assert!(
         found.is_some() || std::env::var_os("CI").is_none(),
-        "the picture is tried in a browser; run: apt-get install chromium"
+        "the timeline tests need a browser; run: apt-get install chromium"
     );
     found
 }
 
 /// The result of a page's self-test, for a window size and a URL fragment.
-fn tried(browser: &Path, page: &str, size: &str, link: &str) -> String {
-    let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let file = folder.path().join("run.html");
-    fs::write(&file, page).expect("the folder is ours");
+fn self_test(browser: &Path, page: &str, size: &str, link: &str) -> String {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("run.html");
+    fs::write(&file, page).expect("the directory is writable");
     let dump = || {
         Command::new(browser)
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
             .args(["--disable-background-networking", "--virtual-time-budget=20000", "--dump-dom"])
-            .arg(format!("--user-data-dir={}", folder.path().join("profile").display()))
+            .arg(format!("--user-data-dir={}", directory.path().join("profile").display()))
             .arg(format!("--window-size={size}"))
             .arg(format!("file://{}#selftest=1{link}", file.display()))
             .output()
@@ -94,7 +94,7 @@ fn tried(browser: &Path, page: &str, size: &str, link: &str) -> String {
     }
     let dom = String::from_utf8_lossy(&output.stdout);
     match dom.split_once("<pre id=\"selftest\">") {
-        Some((_, said)) => said.split("</pre>").next().unwrap_or_default().to_owned(),
+        Some((_, result)) => result.split("</pre>").next().unwrap_or_default().to_owned(),
         None => format!("it says nothing: {}", dom.chars().take(300).collect::<String>()),
     }
 }
@@ -102,7 +102,7 @@ fn tried(browser: &Path, page: &str, size: &str, link: &str) -> String {
 #[test]
 fn timeline_passes_browser_self_test() {
     let Some(browser) = browser() else { return };
-    let with_lies = |duration| with_lies(duration).events.expect("they were asked for");
+    let with_lies = |duration| with_lies(duration).events.expect("events were requested");
     let pages = [
         ("stale-primary", stale_primary()),
         ("forgetful", forgetful()),
@@ -117,34 +117,34 @@ fn timeline_passes_browser_self_test() {
         let letters = events.lines().flat_map(str::encode_utf16).map(u64::from).sum::<u64>();
         for (size, link) in [("1600,1000", "&theme=light"), ("1280,720", "&theme=dark")] {
             let link = format!("{link}&written={letters}");
-            let said = tried(&browser, &page, size, &link);
-            tried_all += &format!("{name}, {size}, {link}: {said}\n");
-            assert!(said.ends_with("SELFTEST PASSED"), "{name} {size} {link}: {said}");
+            let result = self_test(&browser, &page, size, &link);
+            tried_all += &format!("{name}, {size}, {link}: {result}\n");
+            assert!(result.ends_with("SELFTEST PASSED"), "{name} {size} {link}: {result}");
         }
     }
     // `.ci/run` prints it.
     let report = Path::new(env!("CARGO_TARGET_TMPDIR")).join("picture.txt");
-    fs::write(report, tried_all).expect("the folder is ours");
+    fs::write(report, tried_all).expect("the directory is writable");
 }
 
 /// The page's real load time, which a DOM dump does not show.
-fn timed(browser: &Path, page: &str) -> String {
-    let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let file = folder.path().join("run.html");
-    fs::write(&file, page).expect("the folder is ours");
+fn load_time(browser: &Path, page: &str) -> String {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("run.html");
+    fs::write(&file, page).expect("the directory is writable");
     let mut child = Command::new(browser)
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
         .args(["--disable-background-networking", "--enable-logging=stderr"])
         .args(["--remote-debugging-port=0", "--window-size=1600,1000"])
-        .arg(format!("--user-data-dir={}", folder.path().join("profile").display()))
+        .arg(format!("--user-data-dir={}", directory.path().join("profile").display()))
         .arg(format!("file://{}#selftest=1", file.display()))
         .stderr(Stdio::piped())
         .spawn()
         .expect("the browser starts");
-    let said = BufReader::new(child.stderr.take().expect("it is piped"));
-    let found = said.lines().map_while(Result::ok).find(|line| line.contains("opened in"));
-    child.kill().and_then(|()| child.wait()).expect("it is ours");
-    found.expect("the page says how long it took")
+    let result = BufReader::new(child.stderr.take().expect("it is piped"));
+    let found = result.lines().map_while(Result::ok).find(|line| line.contains("opened in"));
+    child.kill().and_then(|()| child.wait()).expect("the file is writable");
+    found.expect("the page reports its load time")
 }
 
 #[test]
@@ -156,14 +156,14 @@ fn long_run_bytes_per_event() {
     let detail = Detail { all: true, ..Detail::default() };
     let options = Options { events: Some(detail), ..Options::default() };
     let report = Testbed::new().replay_with(&scenario, &options);
-    let page = picture(&report.events.expect("they were asked for"));
+    let page = picture(&report.events.expect("events were requested"));
     let (bytes, events) = (page.len() as u64, report.trace.events());
     println!("{bytes} bytes for {events} events");
     assert!(events > 10_000, "only {events}");
     // The budget is 4 MB for 250,000 events; the page itself takes 80 kB.
     assert!(bytes < 80_000 + 16 * events, "{bytes} bytes for {events} events");
     if let Some(browser) = browser() {
-        println!("{}", timed(&browser, &page));
+        println!("{}", load_time(&browser, &page));
     }
 }
 
@@ -184,8 +184,8 @@ fn canary_broken_timeline() {
     ];
     for (what, spoilt) in spoilt {
         assert_ne!(spoilt, page, "{what}: nothing was spoilt");
-        let said = tried(&browser, &spoilt, "1280,720", "&theme=light");
-        assert!(!said.ends_with("SELFTEST PASSED"), "{what}: {said}");
+        let result = self_test(&browser, &spoilt, "1280,720", "&theme=light");
+        assert!(!result.ends_with("SELFTEST PASSED"), "{what}: {result}");
     }
 }
 
@@ -196,9 +196,9 @@ fn timeline_is_self_contained_and_deterministic() {
     assert!(page.contains(
         "content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'\""
     ));
-    let asks =
+    let external =
         [" src=", " href=", "url(", "@import", "fetch(", "XMLHttpRequest", "http:", "https:"];
-    let found: Vec<_> = asks.into_iter().filter(|word| page.contains(word)).collect();
+    let found: Vec<_> = external.into_iter().filter(|word| page.contains(word)).collect();
     assert!(found.is_empty(), "{found:?}");
     let placeholders = page.matches("@@").count();
     assert_eq!(placeholders, 0);

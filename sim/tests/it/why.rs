@@ -24,7 +24,7 @@ fn deciding_moment_is_deterministic() {
     let interrupted = Arc::new(AtomicBool::new(false));
     let look = || why(&testbed, &scenario, &first, None, &interrupted, || {});
     let moments = look();
-    let (before, after) = steepest(&moments).expect("something decides it");
+    let (before, after) = steepest(&moments).expect("a deciding moment");
     let restart = Duration::from_secs(4);
     assert!(before.at < restart && after.at == restart, "{before:?} {after:?}");
     // Continuations that fork earlier may also restart it, under other seeds.

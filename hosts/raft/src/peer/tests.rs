@@ -53,7 +53,7 @@ struct World {
     blocked: Option<u64>,
     /// The number of further snapshot chunks that arrive with a flipped bit.
     corruptions: u32,
-    judge: LogChecker,
+    checker: LogChecker,
     /// The last entry that was committed anywhere.
     end: LogIndex,
     proposals: u64,
@@ -64,10 +64,10 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        Self::founded_by(&FOUNDERS, seed)
+        Self::bootstrap(&FOUNDERS, seed)
     }
 
-    fn founded_by(founders: &[MemberId], seed: u64) -> Self {
+    fn bootstrap(founders: &[MemberId], seed: u64) -> Self {
         let mut world = Self {
             random: ChaCha8Rng::seed_from_u64(seed),
             machines: BTreeMap::new(),
@@ -75,7 +75,7 @@ impl World {
             cut_off: None,
             blocked: None,
             corruptions: 0,
-            judge: LogChecker::new(),
+            checker: LogChecker::new(),
             end: LogIndex(0),
             proposals: 0,
             changes: 0,
@@ -116,7 +116,7 @@ impl World {
     fn restart(&mut self, member: u64) {
         let machine = self.machines.get_mut(&member).unwrap();
         machine.saving = None;
-        self.judge.start(MemberId(member), LogIndex(machine.durable));
+        self.checker.start(MemberId(member), LogIndex(machine.durable));
         let saved = machine.store.load().unwrap();
         machine.peer = open(&machine.settings, saved, machine.durable);
         machine.jobs.clear();
@@ -135,9 +135,9 @@ impl World {
                 Output::Address(..) | Output::Disconnect(_) => {}
                 Output::Save(batch) => machine.saving = Some(batch),
                 Output::Event(event) => {
-                    let before = self.judge.applied(MemberId(member));
-                    self.judge.handle_event(MemberId(member), &event).unwrap();
-                    let applied = self.judge.applied(MemberId(member));
+                    let before = self.checker.applied(MemberId(member));
+                    self.checker.handle_event(MemberId(member), &event).unwrap();
+                    let applied = self.checker.applied(MemberId(member));
                     match event {
                         // A log may repeat entries; this one does not.
                         LogEvent::Committed(entries) => {
@@ -178,7 +178,7 @@ impl World {
 
     /// Makes more of a member's applied entries durable.
     fn persist(&mut self, member: u64, up_to: u64) {
-        let applied = self.judge.applied(MemberId(member)).0;
+        let applied = self.checker.applied(MemberId(member)).0;
         self.with(member, |machine| {
             // A snapshot is committed as a whole.
             let is_installing = machine.peer.receiver.is_installing();
@@ -192,10 +192,10 @@ impl World {
         self.proposals += 1;
         let sequence = self.proposals;
         let command = Command::Revoke { id: LeaseId::new(1).unwrap() };
-        let Some(term) = self.judge.leads(MemberId(member)) else { return };
+        let Some(term) = self.checker.leads(MemberId(member)) else { return };
         let proposal = Proposal { term, sequence, command };
-        self.judge.propose(&proposal);
-        self.judge.confirm(MemberId(member), Confirmation(sequence));
+        self.checker.propose(&proposal);
+        self.checker.confirm(MemberId(member), Confirmation(sequence));
         self.with(member, |machine| {
             machine.peer.propose(&proposal);
             machine.peer.confirm(Confirmation(sequence));
@@ -340,7 +340,7 @@ fn single_history_under_membership_churn() {
         world.heal();
         assert_eq!(world.ended, BTreeMap::new());
         for member in &members {
-            let applied = world.judge.applied(MemberId(*member));
+            let applied = world.checker.applied(MemberId(*member));
             assert_eq!(applied, world.end, "seed {seed}, member {member}");
         }
         changes += world.changes;
@@ -367,16 +367,16 @@ fn wiped_member_is_ignored() {
         world.cut_off = Some(leader);
         world.network.clear();
         let founders = if seed % 2 == 0 { FOUNDERS.into() } else { Vec::new() };
-        world.judge.start(MemberId(loses), LogIndex(0));
+        world.checker.start(MemberId(loses), LogIndex(0));
         world.start(loses, founders);
         world.resume_apply();
-        let leads = |member| world.judge.leads(MemberId(member)).is_some();
+        let leads = |member| world.checker.leads(MemberId(member)).is_some();
         assert!(!leads(away) && !leads(loses), "seed {seed}");
 
         world.heal();
         assert!(world.ended[&loses].contains("knows another store of member"), "{:?}", world.ended);
         assert_eq!(world.ended.len(), 1);
-        assert_eq!(world.judge.applied(MemberId(away)), world.end, "seed {seed}");
+        assert_eq!(world.checker.applied(MemberId(away)), world.end, "seed {seed}");
         assert!(world.end > end, "the others go on");
     }
 }
@@ -467,7 +467,7 @@ fn hung_fsync_leader_is_replaced() {
     world.propose(leader);
     world.run(20);
     let successor = world.machine(leader).peer.status().leader.unwrap();
-    assert!(successor.0 != leader && world.judge.leads(successor).is_some());
+    assert!(successor.0 != leader && world.checker.leads(successor).is_some());
     assert_eq!(world.machine(leader).peer.stats().disk_stalls, 1);
 }
 
@@ -481,7 +481,7 @@ fn hung_leader_replaced_after_quorum_returns() {
     world.cut_off = None;
     world.run(30);
     let successor = world.machine(leader).peer.status().leader.unwrap();
-    assert!(successor.0 != leader && world.judge.leads(successor).is_some());
+    assert!(successor.0 != leader && world.checker.leads(successor).is_some());
 }
 
 #[test]
@@ -489,7 +489,7 @@ fn idle_leader_hung_in_snapshot() {
     let (mut world, leader, follower) = World::with_lagging_follower();
     world.machine(leader).fsync = u64::MAX;
     world.run(40);
-    assert!(world.judge.leads(MemberId(6 - leader - follower)).is_some());
+    assert!(world.checker.leads(MemberId(6 - leader - follower)).is_some());
 }
 
 #[test]
@@ -509,7 +509,7 @@ fn slightly_slow_leader_stops_probing() {
 fn slow_disks_keep_and_elect_leader() {
     for seed in 0..20 {
         let (mut world, leader, _) = World::settled(seed);
-        let term = world.judge.leads(MemberId(leader));
+        let term = world.checker.leads(MemberId(leader));
         for member in 1..=3 {
             world.machine(member).fsync = 20 + world.below(20);
         }
@@ -517,10 +517,10 @@ fn slow_disks_keep_and_elect_leader() {
             world.propose(leader);
             world.run(3);
         }
-        assert_eq!(world.judge.leads(MemberId(leader)), term, "seed {seed}");
+        assert_eq!(world.checker.leads(MemberId(leader)), term, "seed {seed}");
         world.cut_off = Some(leader);
         world.run(1_500);
-        assert!((1..=3).any(|member| world.judge.leads(MemberId(member)) > term), "seed {seed}");
+        assert!((1..=3).any(|member| world.checker.leads(MemberId(member)) > term), "seed {seed}");
     }
 }
 
@@ -548,7 +548,7 @@ fn crash_during_snapshot_install() {
         world.machine(follower).fsync = 0;
         world.propose(leader);
         world.run(50);
-        assert_eq!(world.judge.applied(MemberId(follower)), world.end, "after {steps} steps");
+        assert_eq!(world.checker.applied(MemberId(follower)), world.end, "after {steps} steps");
         assert_eq!(world.machine(leader).peer.stats().snapshots_sent, 1);
     }
 }
@@ -558,7 +558,7 @@ fn corrupt_chunk_is_resent() {
     let (mut world, leader, follower) = World::with_lagging_follower();
     world.corruptions = 3;
     world.run(30);
-    assert_eq!((world.corruptions, world.judge.applied(MemberId(follower))), (0, world.end));
+    assert_eq!((world.corruptions, world.checker.applied(MemberId(follower))), (0, world.end));
     assert_eq!(world.machine(leader).peer.stats().snapshots_sent, 1);
 }
 
@@ -587,7 +587,7 @@ fn hung_follower_does_not_count() {
         world.machine(hung).fsync = u64::MAX;
         world.with(leader, |machine| machine.peer.resign(50));
         world.run(1);
-        assert!(world.judge.leads(healthy).is_some());
+        assert!(world.checker.leads(healthy).is_some());
 
         let (mut world, ..) = World::settled(1);
         world.machine(hung).fsync = u64::MAX;
@@ -619,7 +619,7 @@ fn stateless_learner_learns_of_removal() {
 fn split_vote_is_not_repeated() {
     for (size, settles) in [(3, true), (3, false), (5, false), (6, false)] {
         let founders: Vec<_> = (1..=size).map(MemberId).collect();
-        let mut world = World::founded_by(&founders, 1);
+        let mut world = World::bootstrap(&founders, 1);
         for failover in 0..500 {
             world.cut_off = None;
             world.run(if settles { 30 } else { 10 });

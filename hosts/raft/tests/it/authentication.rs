@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::group::{DAY, Group, lease};
 use crate::timing::{assert_timely, within};
 
-async fn say(group: &Group, bytes: &[u8]) -> String {
+async fn exchange(group: &Group, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(&group.addresses[0].1).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut answer = Vec::new();
@@ -22,15 +22,15 @@ async fn say(group: &Group, bytes: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unauthenticated_peers_rejected() {
-    let group = Group::found(3).await;
-    let (leader, _) = group.ask(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
+    let group = Group::bootstrap(3).await;
+    let (leader, _) = group.submit(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
 
-    assert_eq!(say(&group, b"GET / HTTP/1.1\r\n\r\n").await, "", "it announces a gigabyte");
-    let refused = say(&group, b"\x05\0\0\0hello").await;
+    assert_eq!(exchange(&group, b"GET / HTTP/1.1\r\n\r\n").await, "", "it announces a gigabyte");
+    let refused = exchange(&group, b"\x05\0\0\0hello").await;
     assert_eq!(refused, "the handshake is not that of lessor-raft; check the address");
-    let newer = say(&group, b"\x0d\0\0\0lessor-raft\0\x09").await;
+    let newer = exchange(&group, b"\x0d\0\0\0lessor-raft\0\x09").await;
     assert_eq!(newer, "protocol 9 is not supported, only 4 to 6; upgrade the older side");
-    let cut = say(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
+    let cut = exchange(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
     assert_eq!(cut, "malformed handshake");
 
     // More connections than a member accepts at once. If they had to time out first, a peer would wait behind them for
@@ -43,9 +43,12 @@ async fn unauthenticated_peers_rejected() {
         }
         idle.push_back(TcpStream::connect(&group.addresses[0].1).await.unwrap());
     }
-    let answer = timeout(Duration::from_secs(3), say(&group, b"\x05\0\0\0hello")).await;
-    assert_timely(answer.as_ref() == Ok(&refused), format_args!("no room for another: {answer:?}"));
-    let (still, _) = group.ask(Request::Renew { id: lease(1) }).await;
+    let answer = timeout(Duration::from_secs(3), exchange(&group, b"\x05\0\0\0hello")).await;
+    assert_timely(
+        answer.as_ref() == Ok(&refused),
+        format_args!("a new connection was not accepted: {answer:?}"),
+    );
+    let (still, _) = group.submit(Request::Renew { id: lease(1) }).await;
     assert_timely(still == leader, "the leader has changed");
 }
 
@@ -55,14 +58,14 @@ async fn join_with_wrong_cluster_or_id() {
     group.open(1).await.unwrap();
     let mut other = group.config(2);
     other.group = "others".to_owned();
-    let stranger = lessor_raft::open(other).await.unwrap();
+    let outsider = lessor_raft::open(other).await.unwrap();
     let asked = timeout(Duration::from_secs(3), async {
-        while stranger.lookup(lease(1)).await.is_err() {
+        while outsider.lookup(lease(1)).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
     assert!(asked.await.is_err(), "two of three lead, though they are of two groups");
-    stranger.stop().await.unwrap();
+    outsider.stop().await.unwrap();
     // The store stays bound to member 2.
     let mut third = group.config(3);
     third.path = group.store(2);
@@ -75,11 +78,11 @@ async fn join_with_wrong_cluster_or_id() {
 /// A member's store is replaced by one from another cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_store_rejected() {
-    let (mut group, mut other) = (Group::found(3).await, Group::found(3).await);
+    let (mut group, mut other) = (Group::bootstrap(3).await, Group::bootstrap(3).await);
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
-    let (leader, _) = group.ask(grant(1)).await;
+    let (leader, _) = group.submit(grant(1)).await;
     for id in 2..20 {
-        other.ask(grant(id)).await;
+        other.submit(grant(id)).await;
     }
     group.settle().await;
     let victim = leader % 3 + 1;
@@ -87,35 +90,35 @@ async fn foreign_store_rejected() {
     other.kill(victim).await;
     std::fs::copy(other.store(victim), group.store(victim)).unwrap();
     group.open(victim).await.unwrap();
-    let why = group.why_ended(victim).await;
+    let why = group.exit_reason(victim).await;
     assert!(
         why.contains(&format!("knows another store of member {victim} than this one")),
         "{why}"
     );
-    group.ask(Request::Renew { id: lease(1) }).await;
+    group.submit(Request::Renew { id: lease(1) }).await;
 }
 
 /// Entries that only it and the leader had would be lost with the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_and_lagging_members_lack_quorum() {
-    let mut group = Group::found(3).await;
+    let mut group = Group::bootstrap(3).await;
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
-    let (leader, _) = group.ask(grant(1)).await;
+    let (leader, _) = group.submit(grant(1)).await;
     let (away, loses) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     group.settle().await;
     group.kill(away).await;
-    group.ask(grant(2)).await;
+    group.submit(grant(2)).await;
     group.kill(loses).await;
     group.kill(leader).await;
     std::fs::remove_file(group.store(loses)).unwrap();
     group.open(loses).await.unwrap();
     group.open(away).await.unwrap();
-    let why = group.why_ended(loses).await;
+    let why = group.exit_reason(loses).await;
     assert!(why.contains("knows another store of member"), "{why}");
     let again = group.open(loses).await.unwrap_err().to_string();
     assert!(again.contains("knows another store of member"), "{again}");
     group.open(leader).await.unwrap();
-    group.ask(Request::Renew { id: lease(2) }).await;
+    group.submit(Request::Renew { id: lease(2) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,10 +146,10 @@ async fn inconsistent_member_list_rejected() {
     group.addresses.truncate(2);
     group.open(1).await.unwrap();
     group.open(2).await.unwrap();
-    group.ask(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
+    group.submit(Request::Grant { id: Some(lease(1)), ttl: DAY }).await;
     group.addresses = all;
     group.open(3).await.unwrap();
-    let why = group.why_ended(3).await;
+    let why = group.exit_reason(3).await;
     assert!(why.contains("was bootstrapped with a different list of members"), "{why}");
-    group.ask(Request::Renew { id: lease(1) }).await;
+    group.submit(Request::Renew { id: lease(1) }).await;
 }

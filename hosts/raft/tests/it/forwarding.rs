@@ -14,11 +14,11 @@ use tokio::time::{sleep, timeout};
 use crate::group::{DAY, Group, lease, served};
 use crate::timing::{assert_timely, eventually, within};
 
-async fn founded() -> Group {
-    founded_with(lessor::Config::default()).await
+async fn bootstrap() -> Group {
+    bootstrap_with(lessor::Config::default()).await
 }
 
-async fn founded_with(leases: lessor::Config) -> Group {
+async fn bootstrap_with(leases: lessor::Config) -> Group {
     let mut group = Group::prepare(3);
     for member in 1..=3 {
         let mut config = group.config(member);
@@ -42,7 +42,7 @@ async fn grant(handle: &Handle, id: LeaseId, ttl: Ttl) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_forward_all_requests() {
-    let group = founded().await;
+    let group = bootstrap().await;
     let handles: Vec<&Handle> = group.handles.iter().flatten().collect();
     for (handle, id) in handles.iter().zip([7, 8, 9]) {
         grant(handle, lease(id), DAY).await;
@@ -66,7 +66,7 @@ async fn followers_forward_all_requests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_keep_alive_survives_failover() {
-    let mut group = founded().await;
+    let mut group = bootstrap().await;
     grant(group.handles[0].as_ref().unwrap(), lease(7), Ttl::from_secs(6)).await;
     let first = leader(&group).await;
     let other = group.handles[(first + 1) % 3].clone().unwrap();
@@ -135,9 +135,9 @@ async fn timeout_cancels_forwarded_request() {
     let leads = leader(&group).await;
     let other = (leads + 1) % 3;
     group.kill(other as u64 + 1).await;
-    let mut impatient = config(&group, other as u64 + 1);
-    impatient.leases = impatient.leases.with_request_timeout(Duration::from_millis(300));
-    group.open_as(other as u64 + 1, impatient).await.unwrap();
+    let mut short_timeout = config(&group, other as u64 + 1);
+    short_timeout.leases = short_timeout.leases.with_request_timeout(Duration::from_millis(300));
+    group.open_as(other as u64 + 1, short_timeout).await.unwrap();
     let handle = group.handles[other].as_ref().unwrap();
     served(|| handle.lookup(lease(7))).await.unwrap();
     let command = HostCommand { lease: None, items: Vec::new(), payload: Vec::new() };
@@ -156,7 +156,7 @@ async fn timeout_cancels_forwarded_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_renews_delay_no_others() {
     let leases = lessor::Config::default().with_revoke_rate(NonZeroU32::MIN);
-    let group = founded_with(leases.with_request_timeout(DAY.as_duration())).await;
+    let group = bootstrap_with(leases.with_request_timeout(DAY.as_duration())).await;
     let other = group.handles[(leader(&group).await + 1) % 3].clone().unwrap();
     grant(&other, lease(7), DAY).await;
     // One of them is revoked each second, so the last one outlasts the test.
@@ -180,7 +180,7 @@ async fn blocked_renews_delay_no_others() {
 /// Back-to-back requests must not starve the member's election.
 #[tokio::test]
 async fn back_to_back_requests() {
-    let group = Group::found(1).await;
+    let group = Group::bootstrap(1).await;
     let handle = group.handles[0].as_ref().unwrap();
     within("a grant", async { while handle.grant(None, DAY).await.is_err() {} }).await;
 }

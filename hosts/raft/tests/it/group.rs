@@ -18,7 +18,7 @@ use crate::timing::{eventually, within};
 pub(crate) const DAY: Ttl = Ttl::from_secs(86_400);
 
 pub(crate) struct Group {
-    folder: TempDir,
+    directory: TempDir,
     pub(crate) addresses: Vec<(MemberId, String)>,
     /// The handles of the running members, by position.
     pub(crate) handles: Vec<Option<Handle>>,
@@ -28,7 +28,7 @@ pub(crate) struct Group {
 
 impl Group {
     /// Bootstraps a cluster.
-    pub(crate) async fn found(members: u64) -> Self {
+    pub(crate) async fn bootstrap(members: u64) -> Self {
         let mut group = Self::prepare(members);
         for member in 1..=members {
             group.open(member).await.unwrap();
@@ -41,11 +41,11 @@ impl Group {
         let addresses = (1..=members).map(|id| (MemberId(id), free_address())).collect();
         let handles = (0..members).map(|_| None).collect();
         let memberships = (0..members).map(|_| None).collect();
-        Self { folder: tempfile::tempdir().unwrap(), addresses, handles, memberships }
+        Self { directory: tempfile::tempdir().unwrap(), addresses, handles, memberships }
     }
 
     pub(crate) fn store(&self, member: u64) -> PathBuf {
-        self.folder.path().join(format!("{member}.redb"))
+        self.directory.path().join(format!("{member}.redb"))
     }
 
     pub(crate) fn config(&self, member: u64) -> Config {
@@ -81,7 +81,7 @@ impl Group {
     }
 
     /// Waits until a member's engine has failed permanently, and returns the reason.
-    pub(crate) async fn why_ended(&mut self, member: u64) -> String {
+    pub(crate) async fn exit_reason(&mut self, member: u64) -> String {
         let handle = self.handles[position(member)].take().expect("it was opened");
         let ended = within("the end of a member", async {
             loop {
@@ -99,7 +99,7 @@ impl Group {
 
     /// Tries the members in turn, and returns the one that served. A grant that timed out but was applied gets the
     /// response of a renew.
-    pub(crate) async fn ask(&self, mut request: Request) -> (u64, Response) {
+    pub(crate) async fn submit(&self, mut request: Request) -> (u64, Response) {
         let served = async {
             let mut is_in_doubt = false;
             loop {
@@ -169,7 +169,7 @@ impl Group {
     /// later entry.
     pub(crate) async fn settle(&self) {
         for _ in 0..2 {
-            let (leader, _) = self.ask(Request::Grant { id: None, ttl: DAY }).await;
+            let (leader, _) = self.submit(Request::Grant { id: None, ttl: DAY }).await;
             let end = self.membership(leader).status().await.unwrap().committed;
             let members = async |leader| self.membership(leader).members().await;
             eventually("replication", async || {

@@ -54,9 +54,9 @@ fn group(members: u64, seed: u64) -> Vec<(MemberId, RaftLog<TokioRuntime, Channe
 async fn raft_log_contract() {
     for (members, seed) in [(1, 1), (2, 2), (3, 3), (3, 4), (5, 5)] {
         let logs = group(members, seed);
-        let judge = log_suite(&TokioRuntime::new(), logs, TICK, seed).await;
-        let judge = judge.unwrap_or_else(|breach| panic!("{members} members: {breach}"));
-        assert!(judge.committed() > 50, "{} proposals of {members} members", judge.committed());
+        let checker = log_suite(&TokioRuntime::new(), logs, TICK, seed).await;
+        let checker = checker.unwrap_or_else(|breach| panic!("{members} members: {breach}"));
+        assert!(checker.committed() > 50, "{} proposals of {members} members", checker.committed());
     }
 }
 

@@ -19,52 +19,52 @@ fn grant(id: i64) -> Request {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_and_catch_up() {
-    let mut group = Group::found(3).await;
-    let (first, _) = group.ask(grant(1)).await;
+    let mut group = Group::bootstrap(3).await;
+    let (first, _) = group.submit(grant(1)).await;
     group.kill(first).await;
 
-    let (second, _) = group.ask(Request::Renew { id: lease(1) }).await;
+    let (second, _) = group.submit(Request::Renew { id: lease(1) }).await;
     assert_ne!(second, first);
-    group.ask(grant(2)).await;
+    group.submit(grant(2)).await;
 
     // Now the quorum depends on the old leader.
     group.open(first).await.unwrap();
     group.kill(second).await;
     for id in [1, 2] {
-        group.ask(Request::Renew { id: lease(id) }).await;
+        group.submit(Request::Renew { id: lease(id) }).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_cluster_restart() {
-    let mut group = Group::found(3).await;
-    group.ask(grant(1)).await;
+    let mut group = Group::bootstrap(3).await;
+    group.submit(grant(1)).await;
     for handle in group.handles.iter_mut().filter_map(Option::take) {
         handle.stop().await.unwrap();
     }
     for member in 1..=3 {
         group.open(member).await.unwrap();
     }
-    group.ask(Request::Renew { id: lease(1) }).await;
+    group.submit(Request::Renew { id: lease(1) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lagging_member_gets_snapshot() {
-    let mut group = Group::found(3).await;
-    let (leader, _) = group.ask(grant(1)).await;
+    let mut group = Group::bootstrap(3).await;
+    let (leader, _) = group.submit(grant(1)).await;
     let away = leader % 3 + 1;
     group.kill(away).await;
     // More than the log keeps.
-    let grant_one = async |id| drop(group.ask(grant(id)).await);
+    let grant_one = async |id| drop(group.submit(grant(id)).await);
     stream::iter(2..14_000).for_each_concurrent(1_000, grant_one).await;
     group.open(away).await.unwrap();
     // With another member down it is part of the quorum, so it must have caught up.
     let other = 6 - leader - away;
     group.kill(other).await;
-    group.ask(grant(20_000)).await;
+    group.submit(grant(20_000)).await;
     group.kill(leader).await;
     group.open(other).await.unwrap();
-    let (_, found) = group.ask(Request::Lookup { id: lease(13_999) }).await;
+    let (_, found) = group.submit(Request::Lookup { id: lease(13_999) }).await;
     assert!(matches!(found, Response::Lookup(Some(_))), "{found:?}");
 }
 
@@ -80,13 +80,13 @@ async fn bootstrap_from_standalone_store() {
 
     group.addresses.truncate(1);
     group.open(1).await.unwrap();
-    group.ask(Request::Renew { id: lease(1) }).await;
+    group.submit(Request::Renew { id: lease(1) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_from_majority_loss() {
-    let mut group = Group::found(3).await;
-    let (leader, _) = group.ask(grant(1)).await;
+    let mut group = Group::bootstrap(3).await;
+    let (leader, _) = group.submit(grant(1)).await;
     for member in 1..=3 {
         group.kill(member).await;
     }
@@ -110,17 +110,17 @@ async fn recover_from_majority_loss() {
     group.addresses.retain(|(member, _)| member.0 == leader);
     group.open(leader).await.unwrap();
     for id in [1, 2] {
-        group.ask(Request::Renew { id: lease(id) }).await;
+        group.submit(Request::Renew { id: lease(id) }).await;
     }
 }
 
 /// The last changes are only in the log, until its next write makes the lease tables durable.
 #[tokio::test(flavor = "multi_thread")]
 async fn standalone_store_keeps_acknowledged_writes() {
-    let group = Group::found(1).await;
+    let group = Group::bootstrap(1).await;
     let copy = group.store(2);
     for id in 1..4 {
-        group.ask(grant(id)).await;
+        group.submit(grant(id)).await;
         // What a `kill -9` would leave. Two equal reads show that no write came between.
         let read = || std::fs::read(group.store(1)).unwrap();
         let bytes = eventually("a quiet store", async || Some(read()).filter(|it| *it == read()));
@@ -140,7 +140,7 @@ async fn replace_member_after_disk_loss() {
     for member in 1..=3 {
         group.open(member).await.unwrap();
     }
-    let (leader, _) = group.ask(grant(1)).await;
+    let (leader, _) = group.submit(grant(1)).await;
     let lost = leader % 3 + 1;
     group.kill(lost).await;
     std::fs::remove_file(group.store(lost)).unwrap();
@@ -162,17 +162,17 @@ async fn replace_member_after_disk_loss() {
 
     // Now it is needed for a majority, also after a restart.
     group.kill(leader).await;
-    group.ask(Request::Renew { id: lease(1) }).await;
+    group.submit(Request::Renew { id: lease(1) }).await;
     group.kill(4).await;
     group.open(4).await.unwrap();
-    group.ask(Request::Renew { id: lease(1) }).await;
+    group.submit(Request::Renew { id: lease(1) }).await;
 }
 
 /// A new member counts towards the quorum only once it has caught up. Until then, two of three suffice.
 #[tokio::test(flavor = "multi_thread")]
 async fn absent_joiner_blocks_nothing() {
-    let mut group = Group::found(3).await;
-    let (leader, _) = group.ask(grant(1)).await;
+    let mut group = Group::bootstrap(3).await;
+    let (leader, _) = group.submit(grant(1)).await;
     group.kill(leader % 3 + 1).await;
     let joins = group.at_leader(async |leader| group.membership(leader).add(MemberId(4)).await);
     let serves = async {
@@ -180,7 +180,7 @@ async fn absent_joiner_blocks_nothing() {
         let has_learner =
             async || (group.at_leader(members).await.unwrap().len() == 4).then_some(());
         eventually("a learner", has_learner).await;
-        group.ask(grant(2)).await;
+        group.submit(grant(2)).await;
     };
     tokio::select! {
         biased;
@@ -191,7 +191,7 @@ async fn absent_joiner_blocks_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsafe_membership_change_rejected() {
-    let mut group = Group::found(3).await;
+    let mut group = Group::bootstrap(3).await;
     let not_leader = |leader| Err(GroupError::NotLeader { leader: Some(MemberId(leader)) });
     let away = eventually("a follower that names the leader", async || {
         let leader = group.leader().await;
@@ -228,10 +228,10 @@ async fn failed_snapshot_is_retried() {
         config.store = |store| store.host_tables(Values);
         group.open_as(member, config).await.unwrap();
     }
-    group.ask(grant(1)).await;
+    group.submit(grant(1)).await;
     let add = group.membership(1).add(MemberId(2));
     timeout(Duration::from_secs(1), add).await.expect_err("the host cannot take a snapshot yet");
-    group.ask(put("key", "value")).await;
+    group.submit(put("key", "value")).await;
     group.at_leader(async |leader| group.membership(leader).add(MemberId(2)).await).await.unwrap();
 }
 
@@ -256,7 +256,7 @@ async fn non_voter_responds_to_calls() {
     second.leases = second.leases.with_request_timeout(Duration::from_millis(500));
     group.open_as(1, first).await.unwrap();
     group.open_as(2, second).await.unwrap();
-    group.ask(grant(1)).await;
+    group.submit(grant(1)).await;
     call_everything(&group).await;
     group.at_leader(async |leader| group.membership(leader).add(MemberId(2)).await).await.unwrap();
     remove(&group, 2).await;
@@ -283,8 +283,8 @@ async fn remove(group: &Group, member: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_removed_while_down() {
-    let mut group = Group::found(3).await;
-    let (leader, _) = group.ask(grant(1)).await;
+    let mut group = Group::bootstrap(3).await;
+    let (leader, _) = group.submit(grant(1)).await;
     let removed = leader % 3 + 1;
     reaches(&group, removed, MemberState::Voter).await;
     group.kill(removed).await;
@@ -300,7 +300,7 @@ async fn member_removed_while_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_membership_changes() {
-    let group = Group::found(3).await;
+    let group = Group::bootstrap(3).await;
     group.settle().await;
     let (leader, term) = (group.leader().await, group.term().await);
     let (membership, absent) = (group.membership(leader), MemberId(9));
@@ -318,7 +318,7 @@ async fn concurrent_membership_changes() {
         remove(&group, member).await;
         reaches(&group, member, MemberState::Removed).await;
     }
-    group.ask(grant(2)).await;
+    group.submit(grant(2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -327,10 +327,10 @@ async fn request_size_limit() {
     let mut config = group.config(1);
     config.max_request_bytes = 100;
     group.open_as(1, config).await.unwrap();
-    group.ask(grant(1)).await;
+    group.submit(grant(1)).await;
     let handle = group.handles[0].as_ref().unwrap();
     let attach = |len| Request::Attach { id: lease(1), items: vec!["k".repeat(len).into()] };
-    group.ask(attach(99)).await;
+    group.submit(attach(99)).await;
     assert_eq!(
         handle.request(attach(100)).await.unwrap_err().refusal(),
         Some(lessor::Error::EmptyItem)
@@ -341,8 +341,8 @@ async fn request_size_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_watch_needs_no_heartbeat() {
-    let mut group = Group::found(3).await;
-    group.ask(grant(20)).await;
+    let mut group = Group::bootstrap(3).await;
+    group.submit(grant(20)).await;
     for member in 1..=3 {
         group.kill(member).await;
     }

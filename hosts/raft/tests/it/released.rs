@@ -25,11 +25,11 @@ async fn released_cluster_replays_log() {
         group.open_as(member, config).await.unwrap();
     }
     // The command that wrote `key` is only in the logs.
-    let (_, items) = group.ask(Request::Items { id: lease(1), after: None, limit: 9 }).await;
+    let (_, items) = group.submit(Request::Items { id: lease(1), after: None, limit: 9 }).await;
     assert_eq!(items, Response::Items(Some(vec!["a".into(), "key".into()])));
-    let (_, previous) = group.ask(put("key", "value")).await;
+    let (_, previous) = group.submit(put("key", "value")).await;
     assert!(matches!(previous, Response::Host { reply, .. } if reply == b"value"));
-    group.ask(Request::Renew { id: lease(-2) }).await;
+    group.submit(Request::Renew { id: lease(-2) }).await;
 }
 
 #[test]

@@ -20,22 +20,22 @@ use crate::group::{Group, lease};
 
 /// A certificate authority for members on loopback.
 struct Authority {
-    folder: TempDir,
+    directory: TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
     fn new() -> Self {
-        let (folder, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
+        let (directory, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        fs::write(folder.path().join("authority.pem"), params.self_signed(&key).unwrap().pem())
+        fs::write(directory.path().join("authority.pem"), params.self_signed(&key).unwrap().pem())
             .unwrap();
-        Self { folder, issuer: Issuer::new(params, key) }
+        Self { directory, issuer: Issuer::new(params, key) }
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// The TLS files of a member at this address, for both client and server.
@@ -65,17 +65,17 @@ async fn mutual_tls_rejects_untrusted_peers() {
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) };
     group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
     // No certificate, one from another authority, and one for another address.
-    for stranger in [Security::None, theirs.sign("127.0.0.1"), ours.sign("10.0.0.7")] {
-        group.open_as(2, secured(&group, 2, stranger)).await.unwrap();
-        let served = timeout(Duration::from_secs(3), group.ask(grant(1)));
-        assert!(served.await.is_err(), "a majority needs the stranger");
+    for outsider in [Security::None, theirs.sign("127.0.0.1"), ours.sign("10.0.0.7")] {
+        group.open_as(2, secured(&group, 2, outsider)).await.unwrap();
+        let served = timeout(Duration::from_secs(3), group.submit(grant(1)));
+        assert!(served.await.is_err(), "a quorum needs the untrusted member");
         group.kill(2).await;
     }
     group.open_as(2, secured(&group, 2, ours.sign("127.0.0.1"))).await.unwrap();
-    group.ask(grant(1)).await;
+    group.submit(grant(1)).await;
     group.open_as(3, secured(&group, 3, ours.sign("127.0.0.1"))).await.unwrap();
     group.kill(1).await;
-    let again = group.ask(Request::Renew { id: lease(1) }).await;
+    let again = group.submit(Request::Renew { id: lease(1) }).await;
     assert!(again.0 > 1, "the lease outlives a member");
 }
 

@@ -54,7 +54,7 @@ pub(super) fn few<T: Draw>(g: &mut Gen) -> Vec<T> {
 }
 
 pub(super) fn pick<T: Copy>(g: &mut Gen, among: &[T]) -> T {
-    *g.choose(among).expect("there is something to pick from")
+    *g.choose(among).expect("the list is not empty")
 }
 
 /// A number less than `end`.

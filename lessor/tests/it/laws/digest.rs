@@ -4,7 +4,7 @@ use lessor::{Command, Config, Error, Instant, Item, LeaseId, Lessor, Snapshot};
 use quickcheck::{Arbitrary, Gen};
 
 use super::any::{Any, Draw, any, few};
-use super::{Outcome, ensure, equal, holds, refuted};
+use super::{Outcome, assert_refuted, ensure, equal, holds};
 
 #[test]
 fn independent_commands_commute() {
@@ -13,17 +13,19 @@ fn independent_commands_commute() {
 
 #[test]
 fn equal_digests_iff_equal_states() {
-    holds(CASES, |ends| tells_states_apart(digest, ends));
+    holds(CASES, |ends| distinguishes_states(digest, ends));
 }
 
 #[test]
 fn canary_wrong_digest() {
-    refuted(CASES, "the digest depends on the order", |pair| commutes(of_the_history, pair));
-    refuted(CASES, "one state has two digests", |ends| tells_states_apart(of_the_history, ends));
+    assert_refuted(CASES, "the digest depends on the order", |pair| commutes(of_the_history, pair));
+    assert_refuted(CASES, "one state has two digests", |ends| {
+        distinguishes_states(of_the_history, ends)
+    });
     let two_states = "two states have one digest";
-    refuted(CASES, two_states, |ends| tells_states_apart(of_leases_alone, ends));
-    refuted(CASES, two_states, |ends| tells_states_apart(without_remaining, ends));
-    refuted(CASES, two_states, |ends| tells_states_apart(without_holders, ends));
+    assert_refuted(CASES, two_states, |ends| distinguishes_states(of_leases_alone, ends));
+    assert_refuted(CASES, two_states, |ends| distinguishes_states(without_remaining, ends));
+    assert_refuted(CASES, two_states, |ends| distinguishes_states(without_holders, ends));
 }
 
 /// A lessor that has applied some commands, and their results.
@@ -51,7 +53,7 @@ struct Pair {
 impl Arbitrary for Pair {
     fn arbitrary(g: &mut Gen) -> Self {
         let (before, one) = (any(g), any(g));
-        let other = std::iter::repeat_with(|| any(g)).find(|other| are_apart(&one, other));
+        let other = std::iter::repeat_with(|| any(g)).find(|other| are_disjoint(&one, other));
         Self { before, one, other: other.expect("it goes on until there is one") }
     }
 
@@ -71,7 +73,7 @@ fn commutes(digest: fn(&Applied) -> u64, Pair { before, one, other }: &Pair) -> 
     equal(&last, &there.results.pop(), "the first one's result depends on the order")
 }
 
-fn are_apart(one: &Command, other: &Command) -> bool {
+fn are_disjoint(one: &Command, other: &Command) -> bool {
     let (leases, items) = named_by(one);
     let (other_leases, other_items) = named_by(other);
     !leases.iter().any(|id| other_leases.contains(id))
@@ -120,7 +122,10 @@ impl Arbitrary for Ends {
     }
 }
 
-fn tells_states_apart(digest: fn(&Applied) -> u64, Ends { before, one, other }: &Ends) -> Outcome {
+fn distinguishes_states(
+    digest: fn(&Applied) -> u64,
+    Ends { before, one, other }: &Ends,
+) -> Outcome {
     let (one, other) = (apply(before.iter().chain(one)), apply(before.iter().chain(other)));
     let states = (one.lessor.snapshot(), other.lessor.snapshot());
     if states.0 == states.1 {
@@ -163,7 +168,7 @@ fn without_holders(applied: &Applied) -> u64 {
 
 fn of_the_snapshot(snapshot: &Snapshot) -> u64 {
     let mut lessor = Lessor::new(&Config::default());
-    lessor.recover(Instant::ZERO, snapshot).expect("less of a state is a state");
+    lessor.recover(Instant::ZERO, snapshot).expect("a subset of a state is consistent");
     lessor.digest().as_u64()
 }
 

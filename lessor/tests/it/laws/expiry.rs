@@ -10,7 +10,7 @@ use lessor::{
 use quickcheck::{Arbitrary, Gen};
 
 use super::any::{Any, Draw, HOSTILE_IDS, any, below, few, pick};
-use super::{Outcome, ensure, equal, holds, refuted};
+use super::{Outcome, assert_refuted, ensure, equal, holds};
 
 #[test]
 fn smoothing_preserves_order() {
@@ -20,12 +20,12 @@ fn smoothing_preserves_order() {
 #[test]
 fn canary_wrong_smoothing() {
     let full = "are due in the second from";
-    refuted(CASES, full, |pile| smoothing(as_they_pile_up, pile));
-    refuted(CASES, full, |pile| smoothing(second_by_second, pile));
-    refuted(CASES, "is due earlier", |pile| smoothing(a_moment_early, pile));
-    refuted(CASES, "is overtaken", |pile| smoothing(last_ones_first, pile));
-    refuted(CASES, "is delayed by more", |pile| smoothing(one_a_second, pile));
-    refuted(CASES, "is delayed by more", |pile| smoothing(at_a_distance, pile));
+    assert_refuted(CASES, full, |pile| smoothing(as_they_pile_up, pile));
+    assert_refuted(CASES, full, |pile| smoothing(second_by_second, pile));
+    assert_refuted(CASES, "is due earlier", |pile| smoothing(a_moment_early, pile));
+    assert_refuted(CASES, "is overtaken", |pile| smoothing(last_ones_first, pile));
+    assert_refuted(CASES, "is delayed by more", |pile| smoothing(one_a_second, pile));
+    assert_refuted(CASES, "is delayed by more", |pile| smoothing(at_a_distance, pile));
 }
 
 #[test]
@@ -42,10 +42,10 @@ fn grant_order_is_irrelevant() {
 #[test]
 fn canary_wrong_expiry_order() {
     let order_differs = "another order of expiry";
-    refuted(CASES, order_differs, |grants| order(ties_by_arrival, grants));
-    refuted(CASES, order_differs, |grants| order(ties_by_unsigned_id, grants));
-    refuted(CASES, order_differs, |grants| order(ties_by_low_bits, grants));
-    refuted(CASES, "it matters who came first", |grants| arrival(ties_by_arrival, grants));
+    assert_refuted(CASES, order_differs, |grants| order(ties_by_arrival, grants));
+    assert_refuted(CASES, order_differs, |grants| order(ties_by_unsigned_id, grants));
+    assert_refuted(CASES, order_differs, |grants| order(ties_by_low_bits, grants));
+    assert_refuted(CASES, "it matters who came first", |grants| arrival(ties_by_arrival, grants));
 }
 
 // Smoothing
@@ -69,7 +69,7 @@ impl Arbitrary for Pile {
             _ => Ttl::from_secs(1 + below(g, 3)),
         };
         Self {
-            rate: NonZeroU32::new(pick(g, &RATES)).expect("it is not zero"),
+            rate: NonZeroU32::new(pick(g, &RATES)).expect("nonzero"),
             now: Instant::from_nanos(below(g, 1 << 40)),
             extend: Duration::from_millis(pick(g, &[0, 1, 1_000])),
             leases: ids.into_iter().map(|id| (id, ttl(g))).collect(),
@@ -224,7 +224,7 @@ impl Arbitrary for Grants {
         Self {
             leases,
             revoked: any(g),
-            rate: NonZeroU32::new(pick(g, &RATES)).expect("it is not zero"),
+            rate: NonZeroU32::new(pick(g, &RATES)).expect("nonzero"),
             hash_key: u128::arbitrary(g),
         }
     }

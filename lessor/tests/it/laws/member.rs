@@ -11,7 +11,7 @@ use quickcheck::Gen;
 
 use super::any::{Any, Draw, any, below, one_of};
 use super::split::snapshot;
-use super::{Outcome, equal, holds, refuted};
+use super::{Outcome, assert_refuted, equal, holds};
 
 #[test]
 fn member_replay_is_deterministic() {
@@ -23,9 +23,9 @@ fn member_replay_is_deterministic() {
 #[test]
 fn canary_diverging_member_replay() {
     let differs = "what is seen of";
-    refuted(CASES, differs, |life| replays(by_methods, with_an_answer_after_a_commit, life));
-    refuted(CASES, differs, |life| replays(by_methods, with_late_wakes, life));
-    refuted(CASES, differs, |life| replays(by_methods, without_confirmations, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, with_an_answer_after_a_commit, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, with_late_wakes, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, without_confirmations, life));
 }
 
 /// A recording of a member.
@@ -56,7 +56,7 @@ fn replays(
 /// An event at the host.
 #[derive(Clone, Debug)]
 enum Step {
-    Ask(Request),
+    Submit(Request),
     /// The log commits all proposals, and confirms the leadership.
     Serve,
     /// Only the oldest proposal is committed, or is lost.
@@ -86,7 +86,7 @@ enum Step {
 impl Draw for Step {
     fn draw(g: &mut Gen) -> Self {
         one_of!(g,
-            40: Self::Ask(_) => Self::Ask(any(g)),
+            40: Self::Submit(_) => Self::Submit(any(g)),
             40: Self::Serve => Self::Serve,
             10: Self::Commit => Self::Commit,
             4: Self::Lose => Self::Lose,
@@ -141,7 +141,7 @@ fn live(steps: &[Step]) -> Record {
 impl Host {
     fn step(&mut self, step: &Step) {
         match step {
-            Step::Ask(request) => {
+            Step::Submit(request) => {
                 let ticket = Ticket(self.record.len() as u64);
                 self.call(MemberInput::Request { ticket, request: request.clone() });
             }
@@ -205,7 +205,7 @@ impl Host {
 
     fn call(&mut self, input: MemberInput) {
         self.record.push((self.now, input.clone()));
-        self.member.handle_input(self.now, input).expect("a state is installed that is one");
+        self.member.handle_input(self.now, input).expect("the snapshot is consistent");
         for output in std::iter::from_fn(|| self.member.poll_output()) {
             match output {
                 Output::Propose(proposal) => self.proposed.push_back(proposal),
@@ -238,7 +238,7 @@ fn config() -> Config {
         .with_min_ttl(Ttl::from_millis(500))
         .with_checkpoint_interval(Duration::from_millis(700))
         .with_request_timeout(Duration::from_secs(2))
-        .with_chunk_size(2.try_into().expect("it is not 0"))
+        .with_chunk_size(2.try_into().expect("nonzero"))
 }
 
 fn replay(

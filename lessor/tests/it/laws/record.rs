@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::any::Any;
-use super::{Outcome, ensure, holds, refuted};
+use super::{Outcome, assert_refuted, ensure, holds};
 
 #[test]
 fn records_round_trip() {
@@ -22,14 +22,24 @@ fn records_round_trip() {
 #[test]
 fn canary_lossy_encoding() {
     let another = "was read as";
-    refuted(CASES, another, |Any(record): &Any<Command>| round_trip(without_remaining, record));
-    refuted(CASES, another, |Any(record): &Any<Snapshot>| round_trip(without_remaining, record));
-    refuted(CASES, another, |Any(record): &Any<Effect>| round_trip(without_remaining, record));
-    refuted(CASES, another, |Any(record): &Any<Transaction>| round_trip(without_remaining, record));
-    refuted(CASES, another, |Any(record): &Any<Input>| round_trip(in_doubles, record));
-    refuted(CASES, another, |Any(record): &Any<MemberInput>| round_trip(in_doubles, record));
-    refuted(CASES, another, |Any(record): &Any<Output>| round_trip(in_doubles, record));
-    refuted(CASES, "cannot be read", |Any(record): &Any<Snapshot>| round_trip(cut_off, record));
+    assert_refuted(CASES, another, |Any(record): &Any<Command>| {
+        round_trip(without_remaining, record)
+    });
+    assert_refuted(CASES, another, |Any(record): &Any<Snapshot>| {
+        round_trip(without_remaining, record)
+    });
+    assert_refuted(CASES, another, |Any(record): &Any<Effect>| {
+        round_trip(without_remaining, record)
+    });
+    assert_refuted(CASES, another, |Any(record): &Any<Transaction>| {
+        round_trip(without_remaining, record)
+    });
+    assert_refuted(CASES, another, |Any(record): &Any<Input>| round_trip(in_doubles, record));
+    assert_refuted(CASES, another, |Any(record): &Any<MemberInput>| round_trip(in_doubles, record));
+    assert_refuted(CASES, another, |Any(record): &Any<Output>| round_trip(in_doubles, record));
+    assert_refuted(CASES, "cannot be read", |Any(record): &Any<Snapshot>| {
+        round_trip(cut_off, record)
+    });
 }
 
 #[test]
@@ -45,10 +55,10 @@ fn mutated_text_parses_or_fails() {
 
 #[test]
 fn canary_panicking_parser() {
-    refuted(CASES, "not to be read", |(Any(record), edits): &(Any<Input>, Edits)| {
+    assert_refuted(CASES, "not to be read", |(Any(record), edits): &(Any<Input>, Edits)| {
         edited(|bytes| Ok(read(bytes).expect("not to be read")), record, edits)
     });
-    refuted(4 * CASES, "it was read", |(Any(record), edits): &(Any<Input>, Edits)| {
+    assert_refuted(4 * CASES, "it was read", |(Any(record), edits): &(Any<Input>, Edits)| {
         let read = |bytes: &[u8]| read(bytes).inspect(|_| panic!("it was read"));
         if edits.is_empty() { Ok(()) } else { edited(read, record, edits) }
     });

@@ -7,7 +7,7 @@ use lessor::{Command, Config, Digest, Effect, Error, Input, Instant, Lessor};
 use quickcheck::Gen;
 
 use super::any::{Any, Draw, any, below, one_of};
-use super::{Outcome, equal, holds, refuted};
+use super::{Outcome, assert_refuted, equal, holds};
 
 #[test]
 fn replay_is_deterministic() {
@@ -23,7 +23,7 @@ fn hash_key_is_unobservable() {
 
 #[test]
 fn backward_clock_is_clamped() {
-    holds(CASES, |life| goes_one_way(by_methods, life));
+    holds(CASES, |life| time_is_monotonic(by_methods, life));
 }
 
 #[test]
@@ -34,12 +34,14 @@ fn early_timeout_is_no_op() {
 #[test]
 fn canary_diverging_replay() {
     let differs = "what is seen of";
-    refuted(CASES, differs, |life| replays(by_methods, with_two_effects_swapped, life));
-    refuted(CASES, differs, |life| replays(by_methods, with_the_last_answer_lost, life));
-    refuted(CASES, differs, |life| replays(by_methods, with_late_wakes, life));
-    refuted(CASES, differs, |life| replays(by_methods, one_step_behind, life));
-    refuted(CASES, "going back is seen", |life| goes_one_way(with_every_step_as_progress, life));
-    refuted(CASES, "was not early", |life| early_is_harmless(with_a_fast_clock, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, with_two_effects_swapped, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, with_the_last_answer_lost, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, with_late_wakes, life));
+    assert_refuted(CASES, differs, |life| replays(by_methods, one_step_behind, life));
+    assert_refuted(CASES, "going back is seen", |life| {
+        time_is_monotonic(with_every_step_as_progress, life)
+    });
+    assert_refuted(CASES, "was not early", |life| early_is_harmless(with_a_fast_clock, life));
 }
 
 /// Each input with the host's time, which may go back.
@@ -65,7 +67,7 @@ fn replays(
     compare(&record, &first(&record), &again(&record))
 }
 
-fn goes_one_way(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>>) -> Outcome {
+fn time_is_monotonic(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>>) -> Outcome {
     let record = live(life);
     let mut latest = Instant::ZERO;
     let forward = record.iter().map(|(now, input)| {
@@ -163,7 +165,7 @@ fn live(steps: &[Step]) -> Record {
                 host.now = host.lessor.poll_timeout().unwrap_or(host.now).max(host.now);
                 host.call(Input::Timeout);
             }
-            Step::Obey => host.obey(),
+            Step::Obey => host.execute_effects(),
         }
     }
     host.record
@@ -177,7 +179,7 @@ impl Host {
         self.asked.extend(std::iter::from_fn(|| self.lessor.poll_effect()));
     }
 
-    fn obey(&mut self) {
+    fn execute_effects(&mut self) {
         for effect in std::mem::take(&mut self.asked) {
             match effect {
                 Effect::Expired(batch) => {

@@ -8,7 +8,7 @@ use lessor::{
 };
 
 use super::any::Any;
-use super::{Outcome, equal, holds, refuted};
+use super::{Outcome, assert_refuted, equal, holds};
 
 #[test]
 fn restart_at_any_log_index() {
@@ -20,10 +20,10 @@ fn restart_at_any_log_index() {
 #[test]
 fn canary_lossy_restart() {
     let another = "goes on to another state";
-    refuted(CASES, another, |log| split(restarted_without_items, log));
-    refuted(CASES, another, |log| split(restarted_without_checkpoints, log));
-    refuted(CASES, another, |log| split(installed_one_entry_ahead, log));
-    refuted(CASES, "is stored as another state", |log| split(installed_over_the_old, log));
+    assert_refuted(CASES, another, |log| split(restarted_without_items, log));
+    assert_refuted(CASES, another, |log| split(restarted_without_checkpoints, log));
+    assert_refuted(CASES, another, |log| split(installed_one_entry_ahead, log));
+    assert_refuted(CASES, "is stored as another state", |log| split(installed_over_the_old, log));
 }
 
 /// The final state of the member and of its store.
@@ -83,7 +83,7 @@ impl Life {
         while let Some(output) = self.member.poll_output() {
             if let Output::Commit(transaction) = output {
                 let applied = transaction.applied;
-                self.store.commit(stored(transaction)).expect("it follows the one before");
+                self.store.commit(stored(transaction)).expect("the transaction is consecutive");
                 self.member.handle_persisted(Instant::ZERO, applied);
             }
         }
@@ -95,7 +95,7 @@ impl Life {
     }
 
     fn state(&self) -> StateAt {
-        self.member.state().expect("it applies nothing in part")
+        self.member.state().expect("no command is partially applied")
     }
 
     fn end(mut self) -> End {

@@ -10,7 +10,7 @@ use quickcheck::{Arbitrary, Gen};
 
 use super::any::{Any, Draw, any, below, few, pick};
 use super::split::transactions;
-use super::{Outcome, ensure, equal, holds, refuted};
+use super::{Outcome, assert_refuted, ensure, equal, holds};
 use crate::host_commands::Texts;
 use crate::redb_backend::{FlakyDisk, Store};
 
@@ -26,20 +26,22 @@ fn random_bytes_rejected_and_untouched() {
 
 #[test]
 fn corruption_is_rejected_or_harmless() {
-    holds(CASES, |damage| is_refused_or_unharmed(|path| RedbBackend::open(path), damage));
+    holds(CASES, |corruption| is_refused_or_unharmed(|path| RedbBackend::open(path), corruption));
 }
 
 #[test]
 fn canary_lossy_or_unchecked_store() {
     let other = "is not what memory holds";
-    refuted(CASES, other, |commits| same_as_memory(without_checkpoints, commits));
-    refuted(CASES, other, |commits| same_as_memory(in_reverse, commits));
-    refuted(CASES, other, |commits| same_as_memory(without_reset, commits));
-    refuted(CASES, "where memory says", |commits| same_as_memory(one_entry_ahead, commits));
+    assert_refuted(CASES, other, |commits| same_as_memory(without_checkpoints, commits));
+    assert_refuted(CASES, other, |commits| same_as_memory(in_reverse, commits));
+    assert_refuted(CASES, other, |commits| same_as_memory(without_reset, commits));
+    assert_refuted(CASES, "where memory says", |commits| same_as_memory(one_entry_ahead, commits));
 
-    refuted(CASES, "is taken for a store", |bytes| is_refused(anew, bytes));
-    refuted(CASES, "was written to", |bytes| is_refused(tidied, bytes));
-    refuted(CASES, "is loaded as", |damage| is_refused_or_unharmed(anew, damage));
+    assert_refuted(CASES, "is taken for a store", |bytes| is_refused(recreating, bytes));
+    assert_refuted(CASES, "was written to", |bytes| is_refused(truncating, bytes));
+    assert_refuted(CASES, "is loaded as", |corruption| {
+        is_refused_or_unharmed(recreating, corruption)
+    });
 }
 
 // Commits
@@ -88,7 +90,7 @@ fn follow(memory: &MemoryBackend, transaction: Transaction) -> Transaction {
     let after = if transaction.after.0 % 5 == 4 { transaction.after } else { stands_at };
     let applied = LogIndex(stands_at.0 + 1 + transaction.applied.0 % 2);
     let transaction = Transaction { after: stands_at, applied, ..transaction };
-    memory.commit(transaction.clone()).expect("it follows");
+    memory.commit(transaction.clone()).expect("the transaction is consecutive");
     let stored = memory.load().expect("memory can be read");
     let digest = digest_of(&stored).filter(|_| transaction.digest.as_u64() % 7 != 6);
     Transaction { after, digest: digest.unwrap_or(transaction.digest), ..transaction }
@@ -172,14 +174,14 @@ type Open = fn(&Path) -> Result<RedbBackend, BackendError>;
 
 fn is_refused(open: Open, noise: &Noise) -> Outcome {
     let bytes = noise.bytes();
-    let folder = tempfile::tempdir().expect("there is room");
-    let path = folder.path().join("leases.redb");
-    fs::write(&path, &bytes).expect("the folder is ours");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("leases.redb");
+    fs::write(&path, &bytes).expect("the directory is writable");
     match open(&path) {
         Ok(_) => return Err("noise is taken for a store".into()),
         Err(error) => means_the_bytes(&error)?,
     }
-    ensure(fs::read(&path).expect("it is there") == bytes, || "it was written to".into())
+    ensure(fs::read(&path).expect("it exists") == bytes, || "it was written to".into())
 }
 
 fn means_the_bytes(error: &BackendError) -> Outcome {
@@ -198,7 +200,7 @@ static STORE: LazyLock<(Vec<u8>, Stored)> = LazyLock::new(|| {
 
 /// A corruption of one page.
 #[derive(Clone, Debug)]
-enum Damage {
+enum Corruption {
     /// Some bytes are changed.
     Noise { at: usize, bytes: Vec<u8> },
     /// A lost write.
@@ -207,7 +209,7 @@ enum Damage {
     Misplaced { page: usize, to: usize },
 }
 
-impl Draw for Damage {
+impl Draw for Corruption {
     fn draw(g: &mut Gen) -> Self {
         let page = |g: &mut Gen| pick(g, USED.as_slice());
         match below(g, 3) {
@@ -218,8 +220,8 @@ impl Draw for Damage {
     }
 }
 
-impl Damage {
-    fn strike(&self, file: &mut [u8]) {
+impl Corruption {
+    fn corrupt(&self, file: &mut [u8]) {
         match self {
             Self::Noise { at, bytes } => {
                 file.iter_mut().skip(*at).zip(bytes).for_each(|(byte, noise)| *byte = *noise);
@@ -236,12 +238,12 @@ impl Draw for u8 {
     }
 }
 
-fn is_refused_or_unharmed(open: Open, Any(damage): &Any<Vec<Damage>>) -> Outcome {
+fn is_refused_or_unharmed(open: Open, Any(corruption): &Any<Vec<Corruption>>) -> Outcome {
     let (mut bytes, stored) = STORE.clone();
-    damage.iter().for_each(|damage| damage.strike(&mut bytes));
-    let folder = tempfile::tempdir().expect("there is room");
-    let path = folder.path().join("leases.redb");
-    fs::write(&path, &bytes).expect("the folder is ours");
+    corruption.iter().for_each(|corruption| corruption.corrupt(&mut bytes));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("leases.redb");
+    fs::write(&path, &bytes).expect("the directory is writable");
     match open(&path) {
         Ok(mut backend) => {
             let found = backend.load().map_err(|error| format!("it was opened: {error}"))?;
@@ -249,7 +251,7 @@ fn is_refused_or_unharmed(open: Open, Any(damage): &Any<Vec<Damage>>) -> Outcome
         }
         Err(error) => {
             means_the_bytes(&error)?;
-            ensure(fs::read(&path).expect("it is there") == bytes, || "it was written to".into())
+            ensure(fs::read(&path).expect("it exists") == bytes, || "it was written to".into())
         }
     }
 }
@@ -257,18 +259,19 @@ fn is_refused_or_unharmed(open: Open, Any(damage): &Any<Vec<Damage>>) -> Outcome
 // Broken ways to open a store
 
 /// Replaces an unreadable file with a new store.
-fn anew(path: &Path) -> Result<RedbBackend, BackendError> {
+fn recreating(path: &Path) -> Result<RedbBackend, BackendError> {
     RedbBackend::open(path).or_else(|_| {
-        fs::remove_file(path).expect("the folder is ours");
+        fs::remove_file(path).expect("the directory is writable");
         RedbBackend::open(path)
     })
 }
 
 /// Truncates an unreadable file to its last whole page.
-fn tidied(path: &Path) -> Result<RedbBackend, BackendError> {
+fn truncating(path: &Path) -> Result<RedbBackend, BackendError> {
     RedbBackend::open(path).inspect_err(|_| {
-        let bytes = fs::read(path).expect("it is there");
-        fs::write(path, &bytes[..bytes.len() - bytes.len() % PAGE]).expect("the folder is ours");
+        let bytes = fs::read(path).expect("it exists");
+        fs::write(path, &bytes[..bytes.len() - bytes.len() % PAGE])
+            .expect("the directory is writable");
     })
 }
 

@@ -8,7 +8,7 @@ use lessor::{
 use quickcheck::{Arbitrary, Gen};
 
 use super::any::{Any, below};
-use super::{Outcome, ensure, equal, holds, refuted};
+use super::{Outcome, assert_refuted, ensure, equal, holds};
 
 #[test]
 fn instant_addition_saturates() {
@@ -39,19 +39,23 @@ fn checkpoint_covers_remaining_time() {
 #[test]
 fn canary_wrong_arithmetic() {
     let wrapping = "a sum is not that of the numbers";
-    refuted(CASES, wrapping, |moments| sums(Arithmetic { add: add_wrapping, ..REAL }, moments));
+    assert_refuted(CASES, wrapping, |moments| {
+        sums(Arithmetic { add: add_wrapping, ..REAL }, moments)
+    });
     let signless = "a moment is not before a later one";
-    refuted(CASES, signless, |moments| sums(Arithmetic { since: distance, ..REAL }, moments));
+    assert_refuted(CASES, signless, |moments| {
+        sums(Arithmetic { since: distance, ..REAL }, moments)
+    });
 
     let less = "is less than was asked for";
-    refuted(CASES, less, |asked| rounding(rounded_down, asked));
-    refuted(CASES, less, |asked| rounding(rounded_to_the_nearest, asked));
-    refuted(CASES, less, |asked| rounding(cut_off, asked));
-    refuted(CASES, "a millisecond more", |asked| rounding(rounded_up_twice, asked));
-    refuted(CASES, less, |asked| stored(rounded_down, asked));
+    assert_refuted(CASES, less, |asked| rounding(rounded_down, asked));
+    assert_refuted(CASES, less, |asked| rounding(rounded_to_the_nearest, asked));
+    assert_refuted(CASES, less, |asked| rounding(cut_off, asked));
+    assert_refuted(CASES, "a millisecond more", |asked| rounding(rounded_up_twice, asked));
+    assert_refuted(CASES, less, |asked| stored(rounded_down, asked));
 
-    refuted(CASES, "came back as another", |ttl| ttl_as_span(in_seconds, ttl));
-    refuted(CASES, "is less than is left", |look| noted(one_less, look));
+    assert_refuted(CASES, "came back as another", |ttl| ttl_as_span(in_seconds, ttl));
+    assert_refuted(CASES, "is less than is left", |look| noted(one_less, look));
 }
 
 // Laws
@@ -137,7 +141,8 @@ fn noted(note: fn(Checkpoint) -> Checkpoint, &Look { ttl, at }: &Look) -> Outcom
     let left = lessor.remaining(now, id).expect("it is there and the lessor is primary");
     for effect in std::iter::from_fn(|| lessor.poll_effect()) {
         let Effect::Checkpoint(checkpoints) = effect else { continue };
-        let noted = note(checkpoints[0]).remaining.expect("nobody has renewed it").as_duration();
+        let noted =
+            note(checkpoints[0]).remaining.expect("the lease was not renewed").as_duration();
         ensure(noted >= left, || format!("{noted:?} is less than is left, {left:?}"))?;
         ensure(noted < left + MILLI, || format!("{noted:?} is not {left:?} rounded up"))?;
     }

@@ -12,8 +12,8 @@ use quickcheck::{Arbitrary, Gen};
 
 /// The scenarios of the repository, and some that were generated.
 static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let entries = folder.read_dir().expect("the folder is there");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let entries = directory.read_dir().expect("the directory exists");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("it can be read").path()).collect();
     paths.retain(|path| path.is_file());
     paths.sort();

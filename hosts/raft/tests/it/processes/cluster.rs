@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     /// Tries one member after another until one serves or refuses.
-    pub(super) async fn ask(&self, request: &Request) -> Outcome {
+    pub(super) async fn submit(&self, request: &Request) -> Outcome {
         let served = async {
             let (mut id, mut try_timeout) = (self.serving.load(Relaxed), Duration::from_secs(1));
             loop {
@@ -261,11 +261,11 @@ impl Cluster {
     pub(super) async fn stop_and_compare(&self) {
         // A lease that expires now would be gone from only some stores.
         let next = Request::Leases { order: LeaseOrder::Expiry, after: None, limit: 1 };
-        while let Ok(Response::Leases(leases)) = self.ask(&next).await
+        while let Ok(Response::Leases(leases)) = self.submit(&next).await
             && let Some(lease) =
                 leases.first().filter(|it| it.record.ttl.as_duration() <= GUARD_TTL)
         {
-            let _ = self.ask(&Request::Revoke { id: lease.record.id }).await;
+            let _ = self.submit(&Request::Revoke { id: lease.record.id }).await;
         }
         let (members, mut states) = (self.running(), Vec::new());
         let end = self.status(self.leader().await).await.committed;

@@ -27,7 +27,7 @@ async fn guarded(faulty_disk: bool) -> Cluster {
 }
 
 async fn renewal(cluster: &Cluster) -> Request {
-    let Ok(Response::Granted { id, .. }) = cluster.ask(&GRANT).await else { panic!("no grant") };
+    let Ok(Response::Granted { id, .. }) = cluster.submit(&GRANT).await else { panic!("no grant") };
     Request::Renew { id }
 }
 
@@ -175,7 +175,7 @@ async fn stateless_learner_does_not_vote() {
     }
     cluster.kill(joiner).await;
     cluster.kill(3).await;
-    cluster.ask(&GRANT).await.unwrap();
+    cluster.submit(&GRANT).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,8 +23,8 @@ impl Workload {
         let (ledger, mut clients) = (Arc::new(Ledger::default()), JoinSet::new());
         for number in 0..4 {
             clients.spawn(keep_sessions(cluster.clone(), ledger.clone(), number));
-            clients.spawn(take_turns(cluster.clone(), ledger.clone(), number));
-            clients.spawn(grant_for_long(cluster.clone(), ledger.clone(), number));
+            clients.spawn(contend_for_lock(cluster.clone(), ledger.clone(), number));
+            clients.spawn(grant_long_leases(cluster.clone(), ledger.clone(), number));
         }
         Self { cluster: cluster.clone(), ledger, clients }
     }
@@ -43,7 +43,7 @@ impl Workload {
         let expired = sleep(GUARD_TTL + Duration::from_secs(2));
         let granted = self.ledger.long.lock().unwrap().clone();
         for id in granted {
-            let found = self.cluster.ask(&Request::Lookup { id }).await;
+            let found = self.cluster.submit(&Request::Lookup { id }).await;
             assert!(
                 matches!(found, Ok(Response::Lookup(Some(_)))),
                 "lease {id} was granted: {found:?}"
@@ -70,12 +70,12 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn breaks(&self, what: String) {
+    fn record_violation(&self, what: String) {
         self.broken.lock().unwrap().push(what);
     }
 
     /// Records that a client holds the lock from now to `until`, by the claim at `index`.
-    fn takes_lock(&self, until: Instant, index: LogIndex) {
+    fn record_acquire(&self, until: Instant, index: LogIndex) {
         let (now, mut holder) = (Instant::now(), self.holder.lock().unwrap());
         if now >= until {
             return;
@@ -83,18 +83,20 @@ impl Ledger {
         if let Some((other, token)) = *holder
             && (now < other || index <= token)
         {
-            self.breaks(format!("the lock is held by the claims at {token} and at {index}"));
+            self.record_violation(format!(
+                "the lock is held by the claims at {token} and at {index}"
+            ));
         }
         *holder = Some((until, index));
         self.turns.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records that the holder of this claim has released the lock.
-    fn lets_go(&self, index: LogIndex) {
+    fn record_release(&self, index: LogIndex) {
         self.holder.lock().unwrap().take_if(|(_, token)| *token == index);
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.is_over.load(Ordering::Relaxed)
     }
 
@@ -111,16 +113,16 @@ async fn keep_sessions(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) 
     let ttl = Ttl::from_secs(4);
     for id in (1..).map(|id| lease(1_000_000 * (number + 1) + id)) {
         let mut asked = Instant::now();
-        let mut answer = cluster.ask(&Request::Grant { id: Some(id), ttl }).await;
+        let mut answer = cluster.submit(&Request::Grant { id: Some(id), ttl }).await;
         let mut until = None;
-        while ledger.goes_on() {
+        while ledger.is_running() {
             match answer {
                 Ok(_) => until = Some(asked + ttl.as_duration()),
                 // The grant was applied, but its response was lost.
                 Err(RequestError::Refused(Error::LeaseExists)) => {}
                 Err(RequestError::Refused(error)) => {
                     if until.is_some_and(|until| Instant::now() < until) {
-                        ledger.breaks(format!("session {id}: {error}, before its time"));
+                        ledger.record_violation(format!("session {id}: {error}, before its time"));
                     }
                     break;
                 }
@@ -129,43 +131,43 @@ async fn keep_sessions(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) 
             ledger.renewed.fetch_add(1, Ordering::Relaxed);
             sleep(Duration::from_millis(200)).await;
             asked = Instant::now();
-            answer = cluster.ask(&Request::Renew { id }).await;
+            answer = cluster.submit(&Request::Renew { id }).await;
         }
-        if !ledger.goes_on() {
+        if !ledger.is_running() {
             return;
         }
     }
 }
 
 /// Repeatedly holds the lock for a moment, and checks mutual exclusion.
-async fn take_turns(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
+async fn contend_for_lock(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
     let ttl = Ttl::from_secs(2);
     for id in (1..).map(|id| lease(1_000_000_000 * (number + 1) + id)) {
-        if !ledger.goes_on() {
+        if !ledger.is_running() {
             return;
         }
         let asked = Instant::now();
-        if cluster.ask(&Request::Grant { id: Some(id), ttl }).await.is_err() {
+        if cluster.submit(&Request::Grant { id: Some(id), ttl }).await.is_err() {
             continue;
         }
         let until = asked + ttl.as_duration();
         let claim = Request::Claim { id, items: vec![Item::new("lock")] };
-        if let Ok(Response::Applied { index }) = cluster.ask(&claim).await {
-            ledger.takes_lock(until, index);
+        if let Ok(Response::Applied { index }) = cluster.submit(&claim).await {
+            ledger.record_acquire(until, index);
             sleep(Duration::from_millis(20)).await;
-            ledger.lets_go(index);
+            ledger.record_release(index);
         }
-        let _ = cluster.ask(&Request::Revoke { id }).await;
+        let _ = cluster.submit(&Request::Revoke { id }).await;
     }
 }
 
 /// Grants leases that must still exist at the end.
-async fn grant_for_long(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
+async fn grant_long_leases(cluster: Arc<Cluster>, ledger: Arc<Ledger>, number: i64) {
     for id in (1..).map(|id| lease(1_000_000_000_000 * (number + 1) + id)) {
-        if !ledger.goes_on() {
+        if !ledger.is_running() {
             return;
         }
-        if cluster.ask(&Request::Grant { id: Some(id), ttl: DAY }).await.is_ok() {
+        if cluster.submit(&Request::Grant { id: Some(id), ttl: DAY }).await.is_ok() {
             ledger.long.lock().unwrap().push(id);
         }
         sleep(Duration::from_millis(5)).await;
