@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::judge::{Broken, Finding, Property, PropertyDef, Violation};
 
-/// Stand-ins for properties without a variant, so that `Property::is_liveness` stays correct.
+/// Placeholders for properties without a variant, so that `Property::is_liveness` stays correct.
 const SAFETY: Property = Property::SPEC;
 const LIVENESS: Property = Property::L12;
 
-/// Properties that nothing reports any more, each with what covers it. Their IDs stay reserved.
+/// Retired properties, each with the property that covers it. Their IDs stay reserved.
 pub(crate) const RETIRED: [(&str, &str); 15] = [
     ("S1b", "SPEC"),
     ("S3b", "SPEC"),
@@ -33,13 +33,13 @@ pub(crate) const RETIRED: [(&str, &str); 15] = [
 pub(crate) const RETIRED_DEFINITIONS: [PropertyDef; 2] =
     [PropertyDef::safety("S35", "bounded traffic"), PropertyDef::liveness("L20", "latency")];
 
-/// What covers a retired property.
+/// The property that covers a retired one.
 pub(crate) fn successor(id: &str) -> Option<&'static str> {
     RETIRED.iter().find(|(retired, _)| *retired == id).map(|(_, successor)| *successor)
 }
 
 impl Property {
-    /// Whether nothing checks or reports it any more, because another property covers it.
+    /// Whether the property is no longer checked or reported, because another one covers it.
     #[must_use]
     pub fn is_retired(self) -> bool {
         successor(self.id()).is_some()

@@ -11,104 +11,106 @@ use crate::scenario::{
     Instruction, NetworkSettings, PartName, ScenarioError, Script, ScriptStep, Span, Upkeep,
 };
 
-/// What happens, to whom, when, and what is expected of it.
+/// The input of a simulated run: settings, requests, faults and expectations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scenario {
-    /// The stem of its file.
+    /// The file name without its extension.
     pub name: String,
-    /// The comment at the head of its file.
+    /// The comment at the top of the file.
     pub story: String,
-    /// Seed of all randomness.
+    /// The seed of every random choice.
     pub seed: u64,
-    /// Whether what it orders may meet nothing: what was drawn or shrunk was not written to prove
-    /// something by each of its faults.
+    /// Whether faults may have no effect. Generated and shrunk scenarios do not depend on each of
+    /// their faults.
     pub may_miss: bool,
-    /// Whether each member has a second one beside it, which is told the same and must say the same.
+    /// Whether each member has a twin: a copy that gets the same inputs and must produce the same
+    /// outputs.
     pub twins: bool,
-    /// Whether each commit is handed to its store a second time, which must change nothing.
+    /// Whether each transaction is submitted to the store twice. The duplicate must have no effect.
     pub commits_twice: bool,
-    /// Whether a member that does not lead takes requests to the one that does.
+    /// Whether followers forward requests to the leader.
     pub forwards: bool,
-    /// How many members the group has, 1 to 7, named from 1 on.
+    /// The cluster size, from 1 to 7. Member IDs start at 1.
     pub members: u8,
-    /// When it ends. With an `ending`, the audit follows.
+    /// The length of the run, in virtual time. With an `ending`, the audit follows.
     pub duration: Duration,
-    /// What the members keep their leases in.
+    /// The name of the members' store.
     pub store: PartName,
-    /// What runs the members.
+    /// The name of the host that runs the members.
     pub host: PartName,
-    /// The settings of the members.
+    /// The members' settings.
     pub config: Configs,
-    /// What orders the log.
+    /// The name of the log implementation.
     pub log_name: PartName,
-    /// How long the modelled log takes.
+    /// The modelled log's latencies.
     pub log: Delays,
-    /// How the modelled log keeps itself going.
+    /// The modelled log's election and compaction settings.
     pub upkeep: Upkeep,
-    /// How fast the disks are.
+    /// The disks' latency.
     pub disks: Disks,
-    /// How messages travel.
+    /// The network settings.
     pub network: NetworkSettings,
-    /// How far the clocks may be off.
+    /// The clocks' drift settings.
     pub clocks: Clocks,
-    /// When everything heals, if it does.
+    /// The liveness phase, in which faults heal, if there is one.
     pub ending: Option<Ending>,
-    /// What happens, by time; what happens at the same time stays in the order of the file.
+    /// The steps, sorted by time. Simultaneous steps keep their order in the file.
     pub steps: Vec<Step>,
-    /// Lessees in numbers.
+    /// The client groups.
     pub herds: Vec<Herd>,
-    /// What must be seen.
+    /// The expectations that the run must meet.
     pub expects: Vec<Expect>,
 }
 
-/// Something that happens at a moment. Equality does not look at the line.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// A request or fault, and its time. Equality ignores `line`.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, Debug)]
 pub struct Step {
     pub at: Duration,
-    /// The line of the file, for messages.
+    /// The line in the file, for error messages.
     pub line: usize,
     pub action: Action,
 }
 
 /// What a step does. An `inject` step appears as an [`Ask`](Self::Ask) whose fields are opaque, except for `member`.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// A lessee asks for something.
+    /// A client sends a request.
     Ask {
         request: Request,
-        /// Whom; by default the leader.
+        /// The member to send it to; by default the leader.
         member: Option<MemberId>,
         lessee: Option<String>,
-        /// The answer that it must get.
+        /// The expected response.
         answer: Option<AnswerKind>,
-        /// After how long without an answer it gives up and asks another member, until one answers;
-        /// by default it asks one member, and waits for ever.
+        /// The timeout after which the client retries at another member, until one responds. By
+        /// default it sends one request and waits indefinitely.
         patience: Option<Duration>,
     },
-    /// The world changes.
+    /// The simulator injects a fault.
     Fault(Fault),
 }
 
 impl Scenario {
-    /// Reads a scenario from its file.
+    /// Reads a scenario from a file.
     ///
     /// # Errors
     ///
-    /// [`ScenarioError::Io`] if it cannot be read, [`ScenarioError::NoFile`] if it is no regular file,
-    /// [`ScenarioError::TooLarge`] if it has more than [`MOST_BYTES`](crate::scenario::MOST_BYTES), else as [`parse`](Self::parse).
+    /// [`ScenarioError::Io`] if the file cannot be read, [`ScenarioError::NoFile`] if it is not a
+    /// regular file, [`ScenarioError::TooLarge`] if it exceeds
+    /// [`MOST_BYTES`](crate::scenario::MOST_BYTES), and otherwise as for [`parse`](Self::parse).
     pub fn load(path: &Path) -> Result<Self, ScenarioError> {
         Ok(Self::from(&Script::from_file(path)?))
     }
 
-    /// Reads a scenario from the text of a file. The label stands for the file in errors, and its
-    /// stem is the scenario's name.
+    /// Parses a scenario from TOML. `label` names the file in errors, and its stem becomes the
+    /// scenario's name.
     ///
     /// # Errors
     ///
-    /// [`ScenarioError::OtherSchema`] if it is for another version, [`ScenarioError::Invalid`] for
-    /// the first mistake in it.
+    /// [`ScenarioError::OtherSchema`] for an unsupported schema version, and
+    /// [`ScenarioError::Invalid`] for the first error in the text.
     pub fn parse(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
         Ok(Self::from(&Script::from_toml(label, text)?))
     }
@@ -120,10 +122,10 @@ impl Scenario {
         Self::from(&Script::from(&self).on_log(name))
     }
 
-    /// The text of its file, without the settings that have their defaults.
+    /// Serialises the scenario as TOML, omitting default settings.
     ///
-    /// That parses to an equal scenario unless this one has what a file cannot express: fractions of a millisecond,
-    /// or keys that are not text.
+    /// The result parses to an equal scenario, unless this one contains what a file cannot express:
+    /// fractions of a millisecond, or keys that are not text.
     #[must_use]
     pub fn to_toml(&self) -> String {
         Script::from(self).to_toml()
@@ -131,13 +133,13 @@ impl Scenario {
 }
 
 impl Step {
-    /// Its line, for messages; for a generated step, its time.
+    /// The step's line, for error messages; for a generated step, its time.
     #[must_use]
     pub fn location(&self) -> String {
         ScriptStep::from(self).location()
     }
 
-    /// Its action, as written in a file.
+    /// The step's action, as written in a file.
     #[must_use]
     pub fn action_in_words(&self) -> String {
         ScriptStep::from(self).action_in_words()
@@ -153,7 +155,7 @@ impl PartialEq for Step {
 impl Eq for Step {}
 
 impl Action {
-    /// The members that it names.
+    /// The members that the action names.
     pub fn members_mut(&mut self) -> Vec<&mut MemberId> {
         match self {
             Self::Ask { member, .. } => member.iter_mut().collect(),
@@ -161,7 +163,7 @@ impl Action {
         }
     }
 
-    /// Maps the members that it names into a cluster of this size.
+    /// Maps the members that the action names into a cluster of this size.
     pub fn fold_members(&mut self, members: u64) {
         let mut instruction = Instruction::from(&*self);
         instruction.fold_members(members);

@@ -1,4 +1,4 @@
-//! The faults that last: while they do, what they make of links, disks and clocks.
+//! The active faults, and their combined effect on links, disks and clocks.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -8,73 +8,73 @@ use lessor::MemberId;
 
 use crate::scenario::{Fault, FaultKind};
 
-/// The faults that have begun and not ended, by the position of their step in the scenario.
+/// The active faults, keyed by the index of the step that injected each.
 #[derive(Clone, Debug, Default)]
 pub struct Lasting(BTreeMap<usize, Begun>);
 
-/// A fault that lasts, and whether it has had an effect.
+/// An active fault, and whether it has had an effect.
 #[derive(Clone, Debug)]
 struct Begun {
     fault: Fault,
     met: bool,
 }
 
-/// What a fault changes for as long as it lasts.
+/// The effect of a fault while it is active.
 #[derive(Clone, Copy, Debug)]
 enum Effect<'a> {
-    /// Nothing passes between these members and the others.
+    /// Partitions these members from the others.
     CutsOff(&'a [MemberId]),
-    /// Nothing passes in this direction.
+    /// Blocks messages in one direction.
     Blocks { from: MemberId, to: MemberId },
-    /// What passes in this direction takes longer.
+    /// Delays messages in one direction.
     Slows { from: MemberId, to: MemberId, by: Duration },
-    /// Any message may be lost, or come twice.
+    /// Drops or duplicates messages at random.
     Noise { loss_ppm: u32, duplicate_ppm: u32 },
-    /// A member's disk takes longer.
+    /// Slows a member's disk.
     SlowsDisk { member: MemberId, by: Duration },
-    /// A member's engine waits for a processor.
+    /// Starves a member's engine of CPU time.
     Starves { member: MemberId, by: Duration },
-    /// A member's clock runs at another rate.
+    /// Changes the rate of a member's clock.
     Drifts { member: MemberId, ppm: i32 },
-    /// Something is open in a member's process, and ends with it.
+    /// Holds a resource in a member's process, and ends when the process exits.
     Opens(MemberId),
-    /// The world asks whether it lasts, with [`Lasting::has`].
+    /// The world polls for the fault with [`Lasting::has`].
     IsAskedFor,
-    /// It does not last.
+    /// The fault has no duration.
     Nothing,
 }
 
-/// What becomes of a message from one member to another.
+/// The combined effect of the active faults on messages from one member to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Link {
-    /// Whether it is lost for certain.
+    /// Whether all messages are dropped.
     pub blocked: bool,
-    /// How much longer it takes.
+    /// The added latency.
     pub slower: Duration,
-    /// How many of a million are lost, besides.
+    /// The additional loss rate, in parts per million.
     pub loss_ppm: u32,
-    /// How many of a million come twice.
+    /// The duplication rate, in parts per million.
     pub duplicate_ppm: u32,
 }
 
 impl Lasting {
-    /// A fault begins.
+    /// Activates the fault of a step.
     pub fn begin(&mut self, step: usize, fault: Fault) {
         self.0.insert(step, Begun { fault, met: false });
     }
 
-    /// A fault ends; `None` if it has already.
+    /// Ends the fault of a step and returns it; `None` if it is not active.
     pub fn end(&mut self, step: usize) -> Option<Fault> {
         self.0.remove(&step).map(|begun| begun.fault)
     }
 
-    /// The links of this member, or of every one, work again.
+    /// Ends and returns the network faults of one member, or of all.
     pub fn heal(&mut self, member: Option<MemberId>) -> Vec<(usize, Fault)> {
         let healed = |fault: &Fault| member.is_none_or(|member| fault.touches(member));
         self.end_if(|fault| fault.is_of_links() && healed(fault))
     }
 
-    /// Everything ends that touches one of these members, and all noise.
+    /// Ends and returns all faults that affect one of these members, and all noise.
     pub fn end_for(&mut self, members: &[MemberId]) -> Vec<(usize, Fault)> {
         self.end_if(|fault| {
             matches!(fault, Fault::Noise { .. })
@@ -82,13 +82,14 @@ impl Lasting {
         })
     }
 
-    /// Those end of which this holds; they are what it returns.
+    /// Ends and returns the faults that match the predicate.
     fn end_if(&mut self, ends: impl Fn(&Fault) -> bool) -> Vec<(usize, Fault)> {
         let ended = self.0.extract_if(.., |_, begun| ends(&begun.fault));
         ended.map(|(step, begun)| (step, begun.fault)).collect()
     }
 
-    /// Notes that these faults have had an effect, and names those that had not before.
+    /// Marks the matching faults as having had an effect, and returns the kinds of those newly
+    /// marked.
     pub fn meet(&mut self, which: impl Fn(&Fault) -> bool) -> Vec<FaultKind> {
         let fresh = self.0.values_mut().filter(|begun| !begun.met && which(&begun.fault));
         let meet = |begun: &mut Begun| {
@@ -102,7 +103,7 @@ impl Lasting {
         self.0.values().map(|begun| &begun.fault)
     }
 
-    /// What becomes of a message.
+    /// The effect on messages from `from` to `to`.
     #[must_use]
     pub fn link(&self, from: MemberId, to: MemberId) -> Link {
         let mut link = Link::default();
@@ -122,13 +123,13 @@ impl Lasting {
         link
     }
 
-    /// Whether messages go both ways between two members.
+    /// Whether messages pass in both directions between two members.
     #[must_use]
     pub fn connects(&self, one: MemberId, other: MemberId) -> bool {
         !self.faults().any(|fault| fault.blocks(one, other) || fault.blocks(other, one))
     }
 
-    /// How much longer a member's disk takes.
+    /// The latency added to a member's disk.
     #[must_use]
     pub fn slower_disk(&self, member: MemberId) -> Duration {
         let mut slower = Duration::ZERO;
@@ -142,7 +143,7 @@ impl Lasting {
         slower
     }
 
-    /// How long a member's engine waits for a processor, whenever it is woken.
+    /// The scheduling delay of a member's engine at each wake-up.
     #[must_use]
     pub fn starved(&self, member: MemberId) -> Duration {
         let mut waits = Duration::ZERO;
@@ -156,24 +157,24 @@ impl Lasting {
         waits
     }
 
-    /// Whether a fault of this kind, of this member, has begun and not ended.
+    /// Whether a fault of this kind is active on this member.
     #[must_use]
     pub fn has(&self, kind: FaultKind, member: MemberId) -> bool {
         self.faults().any(|fault| fault.is(kind, member))
     }
 
-    /// Whether the fault of this step has begun and not ended.
+    /// Whether the fault of this step is active.
     #[must_use]
     pub fn lasts(&self, step: usize) -> bool {
         self.0.contains_key(&step)
     }
 
-    /// A member's process has ended, and what was open in it.
+    /// Ends and returns the faults that held a resource in a member's process, which has exited.
     pub fn process_ended(&mut self, member: MemberId) -> Vec<(usize, Fault)> {
         self.end_if(|fault| matches!(fault.effect(), Effect::Opens(of) if of == member))
     }
 
-    /// How much faster a member's clock runs besides its own rate, in millionths.
+    /// The drift added to a member's clock, in parts per million.
     #[must_use]
     pub fn drift_ppm(&self, member: MemberId) -> i32 {
         let mut drift = 0_i32;
@@ -189,7 +190,7 @@ impl Lasting {
 }
 
 impl Fault {
-    /// Whether it lets no message pass from one member to another.
+    /// Whether the fault blocks messages from `from` to `to`.
     #[must_use]
     pub fn blocks(&self, from: MemberId, to: MemberId) -> bool {
         let effect = self.effect();
@@ -197,7 +198,7 @@ impl Fault {
             || matches!(effect, Effect::Blocks { from: a, to: b } if (from, to) == (a, b))
     }
 
-    /// Whether messages from one member to another take longer.
+    /// Whether the fault delays messages from `from` to `to`.
     #[must_use]
     pub fn slows(&self, from: MemberId, to: MemberId) -> bool {
         matches!(self.effect(), Effect::Slows { from: a, to: b, .. } if (from, to) == (a, b))
@@ -217,8 +218,7 @@ impl Fault {
         self.members().contains(&member)
     }
 
-    /// What it changes for as long as it lasts. Each kind has its line here, so that none that is new is
-    /// forgotten.
+    /// The match is exhaustive, so that a new fault must be classified here.
     fn effect(&self) -> Effect<'_> {
         match self {
             Self::Isolate { member, .. } => Effect::CutsOff(slice::from_ref(member)),

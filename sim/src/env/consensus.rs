@@ -1,4 +1,4 @@
-//! What orders the log: the modelled Raft, or a custom log that runs at the members.
+//! The consensus layer: the modelled Raft, or a custom log that runs on the members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use lessor::{Entry, LogIndex, MemberId, Role, Term};
 
 use super::raft::{Envelope, Note, Raft};
 
-/// The log of a group, as the world sees it.
+/// The world's view of a cluster's log.
 #[derive(Debug)]
 pub enum Consensus {
-    /// The modelled Raft, which the world can order about.
+    /// The modelled Raft, which the world controls.
     Modelled(Box<Raft>),
-    /// A custom log, of which the world knows what its members are told.
+    /// A custom log, observed through the events that it delivers to members.
     Own(OwnLog),
 }
 
 impl Consensus {
-    /// The modelled Raft, if it is that.
+    /// The modelled Raft; `None` for a custom log.
     pub fn modelled(&mut self) -> Option<&mut Raft> {
         match self {
             Self::Modelled(raft) => Some(raft),
@@ -35,7 +35,7 @@ impl Consensus {
         }
     }
 
-    /// What happened since the last call.
+    /// Drains the log's events since the last call.
     pub fn take_notes(&mut self) -> Vec<Note> {
         match self {
             Self::Modelled(raft) => raft.take_notes(),
@@ -43,7 +43,7 @@ impl Consensus {
         }
     }
 
-    /// The committed entries after an index, which are not told by its members.
+    /// The modelled log's committed entries after `index`; empty for a custom log.
     pub fn committed_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
         let raft = match self {
             Self::Modelled(raft) => Some(raft),
@@ -57,7 +57,7 @@ impl Consensus {
         self.modelled()?.poll_event()
     }
 
-    /// The next message to be carried.
+    /// The next message to send.
     pub fn poll_message(&mut self) -> Option<Envelope> {
         self.modelled()?.poll_message()
     }
@@ -71,14 +71,14 @@ impl Consensus {
         }
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn advance(&mut self, now: Duration) {
         if let Some(raft) = self.modelled() {
             raft.advance(now);
         }
     }
 
-    /// A member's process ends.
+    /// Handles the exit of a member's process.
     pub fn crash(&mut self, now: Duration, member: MemberId) {
         match self {
             Self::Modelled(raft) => raft.crash(now, member),
@@ -86,14 +86,14 @@ impl Consensus {
         }
     }
 
-    /// A member is at an index, as it starts or as a snapshot is installed.
+    /// Records a member's applied index, at start-up or after a snapshot.
     pub fn stands(&mut self, member: MemberId, index: LogIndex) {
         if let Self::Own(log) = self {
             log.handed.insert(member, index);
         }
     }
 
-    /// A custom log hands its member an entry. Says whether it leaves one out.
+    /// Records that a custom log delivered an entry. Returns whether it skipped one.
     pub fn hands(&mut self, member: MemberId, index: LogIndex) -> bool {
         let Self::Own(log) = self else { return false };
         let last = log.handed.entry(member).or_default();
@@ -102,14 +102,14 @@ impl Consensus {
         gap
     }
 
-    /// A custom log tells its member its role.
+    /// Records a role change that a custom log delivered.
     pub fn role(&mut self, member: MemberId, role: &Role) {
         if let Self::Own(log) = self {
             log.role(member, role);
         }
     }
 
-    /// How many losses that were ordered have not happened.
+    /// The number of injected proposal losses that are still pending.
     #[must_use]
     pub fn losses_left(&self) -> u64 {
         match self {
@@ -119,12 +119,12 @@ impl Consensus {
     }
 }
 
-/// Who leads, by what a custom log tells its members.
+/// A custom log's leadership, inferred from the events that it delivers.
 #[derive(Debug, Default)]
 pub struct OwnLog {
-    /// Who believes that it leads, and in which term.
+    /// The members that consider themselves leader, with their terms.
     leads: BTreeMap<MemberId, Term>,
-    /// The last entry that each member was handed.
+    /// The last entry delivered to each member.
     handed: BTreeMap<MemberId, LogIndex>,
     notes: Vec<Note>,
 }
@@ -139,7 +139,7 @@ impl OwnLog {
         }
     }
 
-    /// A member leads no more.
+    /// Records that a member is no longer a leader.
     fn follows(&mut self, member: MemberId) {
         if let Some(term) = self.leads.remove(&member) {
             self.notes.push(Note::Deposed { leader: member, term });

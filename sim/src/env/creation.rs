@@ -1,5 +1,5 @@
-//! Engines that create the same store at once: the very steps of [`RedbBackend::open`], in a folder whose names
-//! are simulated and in an order that is drawn. The machine may lose its power meanwhile.
+//! Concurrent creation of one store. Several engines run the steps of [`RedbBackend::open`] in a
+//! simulated directory, in a random interleaving. The machine may lose power meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -22,21 +22,22 @@ use redb::StorageBackend;
 use super::disk::FaultyDisk;
 use crate::scenario::Unsynced;
 
-/// What came of engines that created a store at once.
+/// The outcome of a concurrent creation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Creation {
-    /// How many have it open together.
+    /// How many engines had the store open at the same time.
     pub opened: usize,
-    /// What went wrong beside that, as sentences.
+    /// Descriptions of any other errors.
     pub errors: Vec<String>,
-    /// Leases that were granted and are gone.
+    /// Leases that were granted and then lost.
     pub lost: Vec<LeaseId>,
-    /// How many unneeded files lie beside the store.
+    /// The number of leftover temporary files.
     pub left_over: usize,
 }
 
 impl Creation {
-    /// What is wrong: one must get it, the others are told so, and what was granted stays.
+    /// The first violation, if any. Exactly one engine must open the store, the others must find it
+    /// locked, and no granted lease may be lost.
     #[must_use]
     pub fn mistake(&self) -> Option<String> {
         if let Some(error) = self.errors.first() {
@@ -60,13 +61,13 @@ impl Creation {
     }
 }
 
-/// Has several engines create a store at once; who gets it grants a lease. If the power fails, they all begin
-/// again afterwards. Sometimes one has tried before, on a full disk.
+/// Races several engines to create a store; the winner grants a lease. After a power failure, all
+/// start again. Some seeds begin with a failed attempt on a full disk.
 #[must_use]
 pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let folder = Folder::default();
-    // What file systems say that have no hard links.
+    // The errors of file systems without hard links.
     folder.names().linkless = match random.next_u64() % 8 {
         0 => Some(io::ErrorKind::Unsupported),
         1 => Some(io::ErrorKind::PermissionDenied),
@@ -98,7 +99,7 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
                 Err(error) => creation.errors.push(not_opened(error)),
             }
         }
-        // Who creates a store tidies up after others. Who finds one does not.
+        // Only an engine that creates the store removes temporary files.
         if is_new && !power_fails {
             creation.left_over += folder.names().now.len().saturating_sub(1);
         }
@@ -123,8 +124,8 @@ fn not_opened(error: &BackendError) -> String {
     format!("an engine that opens a new store together with others fails: {error}")
 }
 
-/// An engine opens the store; between two of its steps another process moves a copy over it, or runs an engine on
-/// it for a moment.
+/// Opens the store while, between two steps, another process renames a copy over it or briefly runs
+/// an engine on it.
 fn meet_a_rival(
     folder: &Folder,
     leases: &mut impl Iterator<Item = LeaseId>,
@@ -156,9 +157,9 @@ fn meet_a_rival(
     }
 }
 
-/// While an engine has the store open, a process moves a copy over it, removes it, copies old state into it, or
-/// closes its folder to the engine. Returns what the engine does wrong: only with its own file it may grant more,
-/// and it must leave alone what is there in its place.
+/// While an engine has the store open, another process renames a copy over it, removes it,
+/// overwrites it with old state, or denies access to its directory. Returns the violation, if any:
+/// the engine may commit only to its own file, and must not modify a replacement.
 fn lose_the_file(
     folder: &Folder,
     leases: &mut impl Iterator<Item = LeaseId>,
@@ -205,8 +206,8 @@ fn lose_the_file(
     }
 }
 
-/// Something else has the name of the store. Returns what an engine does wrong that opens it: it must say what it has
-/// found, and leave it as it is.
+/// Opens a path that holds something other than a valid store. Returns the violation, if any: the
+/// engine must report what it found, and leave it unchanged.
 fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<String> {
     let path = Path::new(STORE);
     let own = folder.names().now.remove(path)?;
@@ -221,7 +222,7 @@ fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<Strin
             ("not a lease store (not a redb file)", None)
         }
         2 => {
-            // Where redb says in which format the file is.
+            // The offsets of redb's format version.
             (content[64], content[192]) = (9, 9);
             ("lease store of format 9", None)
         }
@@ -249,14 +250,14 @@ fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<Strin
     }
 }
 
-/// About how often an engine that creates a store waits for its turn.
+/// The approximate number of yield points in the creation of a store.
 const TURNS: u64 = 16;
 const STORE: &str = "/leases.redb";
 
 type Started = (LeaseId, Result<RedbBackend, BackendError>);
 
-/// Lets engines open the store and grant a lease each, in turns that are drawn. After so many turns, if that
-/// is said, the power fails.
+/// Runs engines that each open the store and grant a lease, in a random interleaving. If `turns` is
+/// set, the power fails after that many steps.
 fn start_together(
     folder: &Folder,
     leases: impl Iterator<Item = LeaseId>,
@@ -278,7 +279,7 @@ fn start_together(
         }
     }
     if turns.is_some() {
-        // First of all: what is dropped afterwards writes nothing any more.
+        // Cut the power first, so that destructors write nothing.
         folder.lose_power(random);
     }
     started
@@ -312,7 +313,7 @@ fn poll<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Takes every turn: no other task competes.
+/// Polls a future to completion, without competing tasks.
 pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
     let mut future = Box::pin(future);
     loop {
@@ -322,24 +323,24 @@ pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// A folder of one machine. Its clones are the same folder.
+/// A simulated directory. Clones share its entries.
 #[derive(Clone, Default)]
 struct Folder(Arc<Mutex<Names>>);
 
 #[derive(Default)]
 struct Names {
     now: BTreeMap<PathBuf, NamedDisk>,
-    /// Those that a loss of power leaves.
+    /// The entries that survive a power loss.
     durable: BTreeMap<PathBuf, NamedDisk>,
-    /// How many files there were.
+    /// The number of files created so far.
     files: u64,
     /// The error for a hard link, if this file system has none.
     linkless: Option<io::ErrorKind>,
-    /// Whether new files lack space.
+    /// Whether new files are on a full disk.
     full: bool,
-    /// Whether engines that run may not look into it.
+    /// Whether running engines are denied access to the directory.
     closed: bool,
-    /// The error for opening what is no regular file.
+    /// The error for opening something that is not a regular file.
     refusal: Option<io::ErrorKind>,
 }
 
@@ -366,7 +367,7 @@ impl Names {
 
 #[derive(Clone)]
 struct NamedDisk {
-    /// Counts up: the names themselves have the number of a process in them, and order nothing.
+    /// The inode number. Listings sort by it, because file names contain a process ID.
     file: u64,
     disk: FaultyDisk,
 }
@@ -376,7 +377,7 @@ impl Folder {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until it is this engine's turn again.
+    /// Yields once to the scheduler.
     async fn turn(&self) -> MutexGuard<'_, Names> {
         let mut waited = false;
         poll_fn(
@@ -435,7 +436,7 @@ impl Files for Folder {
             }
             names.now.get(path).map(|named| self.open(named))
         };
-        // Before it is locked, others may come.
+        // Other engines may run before the file is locked.
         drop(self.turn().await);
         file.ok_or_else(missing)
     }
@@ -493,7 +494,7 @@ impl Files for Folder {
     }
 }
 
-/// There is one folder.
+/// Only the root directory exists.
 fn is_known(folder: &Path) -> io::Result<()> {
     if folder == Path::new("/") { Ok(()) } else { Err(missing()) }
 }

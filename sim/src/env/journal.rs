@@ -1,8 +1,9 @@
-//! A cheap store for most seeds: a journal of transactions, one write and one sync a commit, on the
-//! same disk that loses power as redb has.
+//! A lightweight store for most seeds: a journal of transactions, with one write and one fsync per
+//! commit, on the same simulated disk as redb.
 //!
-//! A record is its length, a checksum and the transaction in postcard. What follows the last whole record
-//! may be torn, and is cut off; a record that is whole behind one that is not means damage.
+//! A record consists of its length, a checksum and the transaction in postcard format. Data after
+//! the last valid record may be a torn write, and is discarded. A valid record after an invalid one
+//! indicates corruption.
 
 use std::io;
 use std::ops::Bound;
@@ -15,24 +16,26 @@ use redb::StorageBackend as _;
 use crate::env::disk::Mount;
 use crate::model::HostData;
 
-/// A lease store that is a journal.
+/// A lease store backed by an append-only journal.
 pub struct JournalBackend {
     mount: Mount,
-    /// Where the next record goes, and the capacity.
+    /// The offset of the next record, and the file's length.
     end: u64,
     room: u64,
     applied: LogIndex,
-    /// What the host keeps, and what it has replied in the last commit.
+    /// The host's data, and its replies from the last commit.
     host: HostData,
     replies: Vec<(LogIndex, Vec<u8>)>,
 }
 
 impl JournalBackend {
-    /// The journal on a disk, which may be empty. [`load`](Backend::load) it before all else.
+    /// Opens the journal on a disk, which may be empty. Call [`load`](Backend::load) before any
+    /// other method.
     ///
     /// # Errors
     ///
-    /// [`BackendError::Locked`] if it is already open, [`BackendError::Io`] if the disk refuses.
+    /// [`BackendError::Locked`] if the journal is already open, and [`BackendError::Io`] if the
+    /// disk fails.
     pub fn new(mount: Mount) -> Result<Self, BackendError> {
         match mount.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
             Ok(true) => Ok(Self {
@@ -48,7 +51,7 @@ impl JournalBackend {
         }
     }
 
-    /// The host does its part of a transaction.
+    /// Applies a transaction to the host's data.
     fn carry_out(&mut self, transaction: &Transaction) {
         if transaction.reset {
             self.host = HostData::default();
@@ -62,10 +65,10 @@ impl JournalBackend {
     }
 }
 
-/// Unlocks it for the next open.
+/// Releases the file lock.
 impl Drop for JournalBackend {
     fn drop(&mut self) {
-        // One whose process was killed holds nothing.
+        // This fails only if the process was killed, which releases the lock too.
         let _ = self.mount.close();
     }
 }
@@ -83,7 +86,7 @@ impl Backend for JournalBackend {
             rest = behind;
         }
         let end = bytes.len() - rest.len();
-        // A record has a length, so zeros have none in them.
+        // A record's length is nonzero, so none starts in the trailing zeros.
         let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         if let Some(position) = (1..written).find(|position| record(&rest[*position..]).is_some()) {
             return Err(damaged(format!(
@@ -113,7 +116,7 @@ impl Backend for JournalBackend {
         let record = bytes_of(&transaction);
         let end = self.end + record.len() as u64;
         let write = || {
-            // Zeros behind the last record mark the end of the journal.
+            // Zeros after the last record mark the end of the journal.
             let needed = end + HEAD as u64;
             if needed > self.room {
                 self.mount.set_len(needed.next_multiple_of(GROWTH))?;
@@ -137,7 +140,7 @@ impl Backend for JournalBackend {
     }
 }
 
-/// Where the last whole record begins. Corruption in that record looks like a torn write.
+/// The offset of the last valid record. Corruption in that record looks like a torn write.
 pub(crate) fn last_record_offset(file: &[u8]) -> usize {
     let (mut rest, mut offset) = (file, 0);
     while let Some((_, behind)) = record(rest) {
@@ -156,7 +159,7 @@ fn bytes_of(transaction: &Transaction) -> Vec<u8> {
     bytes
 }
 
-/// The record that bytes begin with, and what is behind it.
+/// Decodes the record at the start of `bytes`, and returns it with the remaining bytes.
 fn record(bytes: &[u8]) -> Option<(Transaction, &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (sum, rest) = rest.split_first_chunk()?;
@@ -192,9 +195,9 @@ fn path() -> PathBuf {
     PathBuf::from("<journal>")
 }
 
-/// The length and the checksum of a record.
+/// The size of a record's header: its length and checksum.
 const HEAD: usize = 16;
-/// A journal grows by so much, in bytes.
+/// The journal file grows in steps of this many bytes.
 const GROWTH: u64 = 8 * 1_024;
 
 #[cfg(test)]
@@ -212,7 +215,7 @@ mod tests {
         LeaseId::new(i64::try_from(number).expect("small")).expect("not 0")
     }
 
-    /// Transactions in order: leases come, change, and go with their items.
+    /// A random sequence of transactions that grant, change and revoke leases with items.
     fn history(seed: u64, length: u64) -> Vec<Transaction> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (mut model, mut transactions) = (MemoryBackend::new(), Vec::new());
@@ -325,7 +328,7 @@ mod tests {
         assert!(refused > 20, "{refused} refused, {intact} intact");
     }
 
-    /// Seeds 5001484 and 5003500: the next whole record was beyond the scanned range.
+    /// The next valid record is far from the corrupt byte, so the scan must cover the whole file.
     #[test]
     fn a_bit_that_flips_in_a_long_record_is_noticed() {
         let disk = FaultyDisk::new();

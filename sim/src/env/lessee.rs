@@ -1,6 +1,8 @@
-//! The lessees of a herd: each takes one lease, attaches items, and renews until it vanishes.
+//! The clients of a client group. Each grants one lease, attaches items, and renews until its stop
+//! time.
 //!
-//! Without I/O: a lessee says when it acts next and what it then asks, and is told the answer.
+//! A client is sans-IO: it returns its next request and when to send it, and the world passes it
+//! the response.
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Tt
 use crate::model::clock::Clock;
 use crate::scenario::Herd;
 
-/// One lessee of a herd.
+/// One client of a client group.
 #[derive(Clone, Debug)]
 pub struct Lessee {
     lease: LeaseId,
@@ -21,48 +23,48 @@ pub struct Lessee {
     rate_ppm: i32,
     until: Option<Duration>,
     patience: Duration,
-    /// How often in a row it has given up.
+    /// The number of consecutive timeouts.
     in_vain: u32,
     wants: Want,
     whom: Whom,
 }
 
-/// Whom a lessee asks next: at first it knows who leads, then it goes by what it is told.
+/// The target of a client's next request: initially the leader, then as responses indicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Whom {
     /// The leader.
     Leader,
-    /// This member: it answered as a primary, or another one named it as its leader.
+    /// This member, which responded as primary or was named in a redirect.
     Member(MemberId),
-    /// The next reachable member after this one, which was asked in vain.
+    /// The next reachable member after this one, at which the last attempt failed.
     After(MemberId),
 }
 
-/// What a lessee does next.
+/// A client's next action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Want {
     Grant,
     Attach,
     Renew,
-    /// A guard, whose first renew it waits for.
+    /// Start a keep-alive guard, and wait for its first renew.
     Guard,
-    /// What its guard has to say.
+    /// Wait for the guard to report a loss.
     Loss,
     Nothing,
 }
 
-/// What came of an answer, in a word for the trace, and when the lessee acts again.
+/// The outcome of a response, and when the client acts next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Next {
-    /// The word.
+    /// A short label for the trace.
     pub label: &'static str,
-    /// When, if ever.
+    /// The time of the next action, if any.
     pub at: Option<Duration>,
 }
 
 impl Lessee {
-    /// The lessees of a herd, each with the moment of its first act. Their clocks go at this rate, less one,
-    /// in millionths, if the herd has none of its own; each has another epoch.
+    /// The clients of a group, each with its start time. Their clocks drift by `rate_ppm`, unless
+    /// the group sets its own drift. Each clock has a different epoch.
     pub fn herd(herd: &Herd, rate_ppm: i32) -> impl Iterator<Item = (Duration, Self)> {
         let rate_ppm = herd.drift_ppm.unwrap_or(rate_ppm);
         (0..herd.leases).map(move |number| {
@@ -88,7 +90,7 @@ impl Lessee {
         })
     }
 
-    /// What it asks now, if it has not vanished.
+    /// The request to send now; `None` if there is none, or the client has stopped.
     #[must_use]
     pub fn ask(&self, now: Duration) -> Option<Request> {
         if self.has_vanished(now) {
@@ -103,37 +105,37 @@ impl Lessee {
         }
     }
 
-    /// Whether it is gone, and its guard with it.
+    /// Whether the client has stopped, dropping its guard.
     #[must_use]
     pub fn has_vanished(&self, now: Duration) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Whether what it asks now is the first renew of a guard.
+    /// Whether the next request is a guard's first renew.
     #[must_use]
     pub fn wants_guard(&self) -> bool {
         self.wants == Want::Guard
     }
 
-    /// Its clock, by which its guard goes.
+    /// The client's clock, which its guard uses.
     #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// The rate of its clock, less one, in millionths.
+    /// The drift of the client's clock, in parts per million.
     #[must_use]
     pub fn rate_ppm(&self) -> i32 {
         self.rate_ppm
     }
 
-    /// Its lease.
+    /// The client's lease.
     #[must_use]
     pub fn lease(&self) -> LeaseId {
         self.lease
     }
 
-    /// Its guard lives, by a renew of this member.
+    /// Handles the success of the guard's first renew at member `asked`.
     pub fn kept(&mut self, asked: MemberId) -> Next {
         self.in_vain = 0;
         self.whom = Whom::Member(asked);
@@ -141,32 +143,32 @@ impl Lessee {
         Next { label: "kept", at: self.until }
     }
 
-    /// Its guard cannot count on the lease any more, because of this.
+    /// Handles the guard's report that the lease is lost.
     pub fn lost(&mut self, now: Duration, asked: MemberId, error: RequestError) -> Next {
         self.wants = Want::Guard;
         self.answered(now, now, Some((asked, &Err(error))))
     }
 
-    /// Whom it asks.
+    /// The target of the next request.
     #[must_use]
     pub fn whom(&self) -> Whom {
         self.whom
     }
 
-    /// How long it waits for an answer.
+    /// The current response timeout.
     #[must_use]
     pub fn patience(&self) -> Duration {
         growing(self.patience, self.in_vain)
     }
 
-    /// No answer has come from this member for so long that it asks another one, at once: it has waited.
+    /// Handles a timeout at member `asked`. The client retries at another member immediately.
     pub fn gave_up(&mut self, now: Duration, asked: MemberId) -> Next {
         self.whom = Whom::After(asked);
         self.in_vain += 1;
         Next { label: "gave up", at: Some(now) }
     }
 
-    /// Takes a member's answer to what it asked at `sent`; `None` if no member was reachable.
+    /// Handles the response to the request sent at `sent`; `None` if no member was reachable.
     pub fn answered(
         &mut self,
         now: Duration,
@@ -214,7 +216,7 @@ impl Lessee {
 }
 
 impl Whom {
-    /// Whom to ask after this answer.
+    /// The next target after this response from member `asked`.
     #[must_use]
     pub fn told(asked: MemberId, answer: &Result<Response, RequestError>) -> Self {
         match answer {
@@ -229,17 +231,17 @@ impl Whom {
     }
 }
 
-/// The client's response timeout after this many timeouts: after a few of them it
-/// doubles, up to 64-fold, for what is asked may take longer wherever it is asked.
+/// The response timeout after `timeouts` consecutive timeouts. After a few it doubles each time, up
+/// to 64-fold, since the request may be slow at every member.
 #[must_use]
 pub fn growing(patience: Duration, in_vain: u32) -> Duration {
     patience * (1 << in_vain.saturating_sub(3).min(6))
 }
 
-/// How long a lessee waits after an answer that is none, before it asks again.
+/// The delay before a client retries a failed request.
 pub const PAUSE: Duration = Duration::from_millis(500);
 
-/// How far the clocks of lessees are apart.
+/// The offset between the clocks of consecutive clients.
 const EPOCH: Duration = Duration::from_secs(7 * 3_600);
 
 #[cfg(test)]
@@ -282,7 +284,7 @@ mod tests {
         let elsewhere = Err(RequestError::NotPrimary { leader: Some(A) });
         lessee.answered(now, now, Some((B, &elsewhere)));
         assert_eq!(lessee.whom(), Whom::Member(A));
-        // One who names itself is of no use.
+        // A redirect to the same member is ignored.
         lessee.answered(now, now, Some((A, &elsewhere)));
         assert_eq!(lessee.whom(), Whom::After(A));
     }

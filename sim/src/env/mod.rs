@@ -1,4 +1,4 @@
-//! What surrounds a member: its disk, the log, the faults that last, and those who ask.
+//! A member's simulated environment: its disk, the log, active faults and clients.
 
 pub mod active_faults;
 #[doc(hidden)]

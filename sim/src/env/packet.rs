@@ -1,4 +1,4 @@
-//! What members send each other.
+//! Messages between members.
 
 use std::fmt;
 
@@ -10,29 +10,24 @@ use super::raft::Envelope;
 /// A message between two members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Packet {
-    /// The number of messages up to this one. If it comes twice, both have the same.
+    /// The message's sequence number. A duplicate has the same number.
     pub number: u64,
-    /// What it says.
+    /// The payload.
     pub content: Content,
 }
 
-/// What a message says.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// The payload of a message.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
-    /// Of the modelled Raft.
+    /// A message of the modelled Raft.
     Raft(Envelope),
-    /// Of a custom log.
-    Bytes {
-        /// Who sent it.
-        from: MemberId,
-        to: MemberId,
-        bytes: Vec<u8>,
-    },
+    /// A message of a custom log.
+    Bytes { from: MemberId, to: MemberId, bytes: Vec<u8> },
 }
 
 impl Packet {
-    /// What it shows its sender to be doing, if it is a message of `lessor-raft`.
+    /// The sender's activity that the message reveals, if it is from `lessor-raft`.
     pub(crate) fn activity(&self) -> Option<Activity> {
         match &self.content {
             Content::Raft(_) => None,
@@ -40,7 +35,7 @@ impl Packet {
         }
     }
 
-    /// Who sent it.
+    /// The sender.
     #[must_use]
     pub fn from(&self) -> MemberId {
         match &self.content {
@@ -49,7 +44,7 @@ impl Packet {
         }
     }
 
-    /// To whom it goes.
+    /// The recipient.
     #[must_use]
     pub fn to(&self) -> MemberId {
         match &self.content {
@@ -58,7 +53,7 @@ impl Packet {
         }
     }
 
-    /// What it says, for people.
+    /// A human-readable description.
     #[must_use]
     pub fn in_words(&self) -> String {
         match &self.content {

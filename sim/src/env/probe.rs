@@ -9,7 +9,7 @@ pub(crate) struct Probe {
     /// The holder of its item, as the member's watch last reported it.
     watched: Option<LeaseId>,
     has_watch: bool,
-    /// The leader that the member has named.
+    /// The leader named in the member's last redirect.
     redirect: Option<MemberId>,
     /// How the last attempt failed.
     failure: Option<String>,
@@ -80,13 +80,13 @@ impl Probe {
         true
     }
 
-    /// Returns whether that lets it go on.
+    /// Handles a watch event, and returns whether the probe advanced.
     pub(crate) fn handle_watch(&mut self, holder: Option<LeaseId>) -> bool {
         self.watched = holder;
         self.pass_watch_stage()
     }
 
-    /// What it waits for; `None` once it is done.
+    /// Describes what the probe waits for; `None` once it is done.
     pub(crate) fn pending(&self) -> Option<String> {
         let (member, item) = (self.member, self.item());
         Some(match (self.stage, self.request(), &self.failure) {

@@ -14,13 +14,13 @@ use crate::scenario::{Fault, PartName, Script};
 const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
 const LEASES: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.leases");
 const ITEMS: TableDefinition<&[u8], i64> = TableDefinition::new("lessor.items");
-/// Of Raft log format 2.
+/// A table of Raft log format 2.
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries");
 const NO_CHECKPOINT: u64 = u64::MAX;
-/// No scenario is likely to grant it, and the edits are invalid even then.
+/// A lease ID that scenarios are unlikely to grant. The edits are invalid even if one does.
 const LEASE: i64 = i64::MAX - 1;
 
-/// Each makes the store invalid.
+/// An edit that makes a store invalid.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, VariantArray)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Edit {
@@ -36,7 +36,7 @@ pub(crate) enum Edit {
     OrphanItem,
 }
 
-/// Each makes a Raft log invalid.
+/// An edit that makes a Raft log invalid.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum LogEdit {
@@ -103,7 +103,7 @@ fn edit(
     disk: &FaultyDisk,
     change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
 ) -> bool {
-    // On a copy, since the disk itself may be full or have a fuse.
+    // Edit a copy, since the disk itself may be full or have an armed fuse.
     let (content, copy) = (disk.copy(), FaultyDisk::new());
     copy.put_back(&content);
     let commit = || -> Result<bool, redb::Error> {

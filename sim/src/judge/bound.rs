@@ -1,13 +1,14 @@
-//! How long each promise may take once the [health record](super::health) says that it is owed.
+//! Time bounds for liveness checks, counted from when the [health record](super::health) shows that
+//! the cluster is healthy.
 //!
-//! These are the only durations that liveness checks know. If a correct run exceeds one, correct it here, or record the
-//! fault that delayed the run. Exact timing belongs to the specification.
+//! Liveness checks use no other durations. If a correct run exceeds one, correct it here, or record
+//! the fault that delayed the run. Exact timing belongs to the specification.
 
 use std::time::Duration;
 
 use crate::scenario::{PartName, Script};
 
-/// What the cluster owes.
+/// An operation that must complete within a bound.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Promise {
     /// A forwarded request returns once its member knows of a new leader.
@@ -20,28 +21,28 @@ pub(crate) enum Promise {
     FailureDetection,
     /// A healthy majority of Raft members serves again (docs/CLUSTER.md).
     Failover,
-    /// A failover is over, and all members know its outcome.
+    /// A failover is complete, and all members know its outcome.
     Settling,
-    /// A Raft member receives so much of the log, in messages of the given size.
+    /// A Raft member receives `bytes` of the log, in messages of `message_bytes`.
     Transfer { bytes: u64, message_bytes: u64 },
-    /// A member is added or removed, after this long for its transfer.
+    /// A member is added or removed; `transfer` is the time to send it the state.
     MembershipChange { transfer: Duration },
-    /// Any log, a user's too, has found its lasting leader.
+    /// Any log, including a custom one, has elected a stable leader.
     Election,
-    /// The last of so many expired leases is revoked.
+    /// The last of `leases` expired leases is revoked.
     Revoke { leases: usize },
-    /// Nothing is pending any more.
+    /// No work is pending.
     Recovery(Backlog),
 }
 
-/// The work that the faults have left.
+/// The work that is pending when the faults end.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Backlog {
     pub(crate) leases: usize,
     pub(crate) requests: usize,
-    /// Of the built-in clients. They may all wait for one lock.
+    /// Operations of the built-in clients, which may all wait for one lock.
     pub(crate) operations: usize,
-    /// For the whole log.
+    /// The time to transfer the whole log.
     pub(crate) transfer: Duration,
     /// How long the faults have lasted.
     pub(crate) age: Duration,
@@ -50,11 +51,11 @@ pub(crate) struct Backlog {
 /// The settings of a scenario on which its bounds depend.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Bounds {
-    /// One message and one fsync.
+    /// The latency of one message and one fsync.
     hop: Duration,
-    /// What the modelled log adds to a request.
+    /// The latency that the modelled log adds to a request.
     log_delay: Duration,
-    /// Of the modelled log.
+    /// The modelled log's election timeout.
     election_timeout: Duration,
     request_timeout: Duration,
     retry_interval: Duration,
@@ -79,7 +80,7 @@ impl Bounds {
         }
     }
 
-    /// The longest that it may take.
+    /// The time limit for `promise`.
     pub(crate) fn of(&self, promise: Promise) -> Duration {
         let secs = Duration::from_secs;
         let times = |span: Duration, count: u64| {
@@ -94,7 +95,7 @@ impl Bounds {
             Promise::Failover => secs(4) + 60 * self.hop.saturating_sub(FAST_HOP),
             Promise::Settling => self.of(Promise::Failover) + self.of(Promise::Propagation),
             Promise::Transfer { bytes, message_bytes } => times(self.hop, bytes / message_bytes),
-            // Two calls of the operator may time out first.
+            // Two admin RPCs may time out first.
             Promise::MembershipChange { transfer } => secs(12).saturating_add(transfer),
             Promise::Election => secs(30) + 8 * self.election_timeout + request,
             // Smoothing and the rate limit each pass at least half the rate a second.
@@ -117,12 +118,12 @@ impl Bounds {
         }
     }
 
-    /// Whether round trips are well below a tick of Raft, as its tighter promises assume.
+    /// Whether round trips are well below a Raft tick, as the tighter bounds assume.
     pub(crate) fn is_fast(&self) -> bool {
         self.hop <= FAST_HOP
     }
 
-    /// Whether an election of Raft fits into its timeout.
+    /// Whether a Raft election can complete within the election timeout.
     pub(crate) fn allows_elections(&self) -> bool {
         self.hop <= 8 * FAST_HOP
     }

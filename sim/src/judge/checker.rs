@@ -22,8 +22,8 @@ pub trait Checker: Send + 'static {
         true
     }
 
-    /// Checks a raw event, such as a fault, request or response. Called after the facts that the
-    /// oracle derives from it.
+    /// Checks a raw event, such as a fault, request or response. Called after
+    /// [`on_fact`](Self::on_fact) has seen the facts derived from the event.
     fn on_event(&mut self, _event: &Event<'_>) -> Check {
         Check::skip()
     }
@@ -50,14 +50,14 @@ pub struct PropertyDef {
 impl PropertyDef {
     /// A safety property: a violation exits with code 1.
     ///
-    /// `id` is the fingerprint and names files: an ASCII capital, then letters, digits or `-`.
-    /// `title` is a short name without `]`.
+    /// `id` is the failure's fingerprint and appears in file names. It must be an ASCII capital
+    /// followed by letters, digits or `-`. `title` is a short name without `]`.
     #[must_use]
     pub const fn safety(id: &'static str, title: &'static str) -> Self {
         Self { id, title, is_liveness: false }
     }
 
-    /// As [`safety`](Self::safety), but a violation exits with code 3.
+    /// Like [`safety`](Self::safety), but a violation exits with code 3.
     #[must_use]
     pub const fn liveness(id: &'static str, title: &'static str) -> Self {
         Self { id, title, is_liveness: true }
@@ -77,7 +77,7 @@ enum Outcome {
 }
 
 impl Check {
-    /// There was nothing to check. Not counted.
+    /// There was nothing to check. A skip does not count as a check.
     pub fn skip() -> Self {
         Self(Outcome::Skipped)
     }
@@ -115,7 +115,7 @@ impl Check {
         matches!(self.0, Outcome::Failed { .. })
     }
 
-    /// Counts it unless it was skipped, and returns its failure.
+    /// Counts the check unless it was skipped, and returns its failure, if any.
     pub(super) fn count(self, property: PropertyDef, checks: &mut Judgements) -> Option<Finding> {
         if self.0 != Outcome::Skipped {
             checks.add_open(property.id, 1);

@@ -1,4 +1,4 @@
-//! Builds the checkers of a run, and hands each the inputs that it wants.
+//! Builds the checkers of a run, and dispatches events and facts to them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::scenario::Script;
 #[derive(Clone, Default)]
 pub(crate) struct Registry {
     checkers: Vec<(PropertyDef, Arc<Factory>)>,
-    /// Whether a user has added one.
+    /// Whether a custom checker is registered.
     pub(crate) has_custom: bool,
 }
 
@@ -47,7 +47,7 @@ impl Registry {
         new: impl Fn(&Script) -> C + Send + Sync + 'static,
     ) -> Self {
         let PropertyDef { id, title, .. } = C::PROPERTY;
-        // The capital keeps it apart from faults, marks and fingerprints such as `expectation`.
+        // The capital distinguishes it from faults, marks and fingerprints such as `expectation`.
         assert!(
             id.starts_with(|c: char| c.is_ascii_uppercase())
                 && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'),
@@ -62,7 +62,7 @@ impl Registry {
         self
     }
 
-    /// All of `Property`, then the registered ones.
+    /// All `Property` variants, then the registered properties.
     pub(crate) fn properties(&self) -> impl Iterator<Item = PropertyDef> {
         let released = super::Property::ALL.into_iter().map(PropertyDef::from);
         let registered = self.checkers.iter().map(|(property, _)| *property);
@@ -92,7 +92,7 @@ impl Registry {
 /// The checkers of one run: the invariants, and then the registered ones.
 pub(super) struct Checkers {
     all: Vec<Box<dyn AnyChecker>>,
-    /// The positions of those that want each kind of input, once it has occurred.
+    /// For each kind of input, the indexes of the checkers that subscribe to it. Filled lazily.
     subscribers: [Option<Vec<usize>>; FactKind::COUNT + 2],
     inapplicable: Vec<&'static str>,
 }
@@ -113,7 +113,7 @@ impl Checkers {
         subscribers.iter().filter_map(|at| all[*at].check(input, checks)).collect()
     }
 
-    /// A restore from a backup voids the guarantees that were given since.
+    /// Resets the invariants: a restore voids the guarantees given since the backup.
     pub(super) fn handle_restore(&mut self) {
         for (checker, fresh) in self.all.iter_mut().zip(invariant::all()) {
             if !fresh.outlives_the_log() {

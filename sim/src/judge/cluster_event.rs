@@ -1,5 +1,6 @@
-//! What the built-in checkers learn about a cluster and its clients besides [events](super::Event). Not a stable API.
-#![allow(missing_docs, reason = "it is hidden")]
+//! Observations of a cluster and its clients that the built-in checkers receive in addition to
+//! [events](super::Event). Not a stable API.
+#![allow(missing_docs, reason = "not a stable API")]
 
 use std::time::Duration;
 
@@ -15,25 +16,26 @@ pub use crate::model::recipe::RecipeEvent;
 pub enum ClusterEvent<'a> {
     /// Sampled five times a second, and after each fault.
     Health(&'a Health),
-    /// Twice a second, from each running member.
+    /// Sampled twice a second from each running member.
     Sample {
         member: MemberId,
         stats: Stats,
         status: &'a Status,
     },
-    /// A member whose store is not corrupt has ended with an error.
+    /// A member whose store is not corrupt exited with an error.
     Failed {
         remedy: Remedy,
         has_lost_its_log: bool,
     },
-    /// The error is `None` if the call failed in any other way than by a refusal of the group.
+    /// An admin RPC returned. The error is `None` unless the cluster rejected the call.
     AdminReturned {
         call: AdminCall,
         at: MemberId,
         sent: Duration,
         result: Result<(), Option<GroupError>>,
     },
-    /// `at` has returned its roster. `addresses` are the true ones of all members that have not left.
+    /// Member `at` returned its roster. `addresses` are the actual addresses of all members that
+    /// have not left.
     Roster {
         at: MemberId,
         sent: Duration,
@@ -59,22 +61,22 @@ pub enum ClusterEvent<'a> {
         persisted: LogIndex,
     },
     RestoreFailed(&'a str),
-    /// A store was taken out of its group. It had acknowledged up to `persisted`.
+    /// A store was detached from its cluster. It had acknowledged entries up to `persisted`.
     LeftGroup {
         applied: LogIndex,
         persisted: LogIndex,
-        /// How it differs from the log, unless it has the log's state at some index from `persisted` on.
+        /// How it differs from the log; `None` if it matches at some index from `persisted` on.
         difference: Option<&'a str>,
     },
-    /// From the built-in client of this name.
+    /// An event of the named built-in client.
     Recipe(&'a str, &'a RecipeEvent<'a>),
 }
 
-/// A call to a member that must change nothing.
+/// An admin RPC that must have no effect.
 #[derive(Clone, Copy, Debug)]
 pub enum AdminCall {
     AddItself,
-    /// With a wrong address, which must not replace its own.
+    /// Uses a wrong address, which must not replace the member's own.
     RegisterItself,
     AddZero,
     AddRemoved(MemberId),
@@ -82,31 +84,31 @@ pub enum AdminCall {
     RemoveUnknown,
     AskIfRemoved,
     WrongGroup,
-    /// Succeeds if a caller of another group is told that reason.
+    /// Succeeds if a caller from another cluster receives that reason for its rejection.
     ReadRefusal,
     WrongMember,
     WrongProtocol,
-    /// A call behind more silent connections than the member keeps.
+    /// A call made after opening more idle connections than the member allows.
     Flood,
 }
 
-/// What the health record says of a Raft cluster at one moment.
+/// A Raft cluster's health at one point in time, derived from the health record.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
-    /// A healthy, connected majority that no degraded leader holds up; otherwise empty.
+    /// A healthy, connected majority that is not blocked by a degraded leader; otherwise empty.
     pub quorum: Vec<MemberId>,
-    /// Since when it has lost no member, and no fault has struck the whole cluster.
+    /// Since when the quorum has lost no member, and no fault has affected the whole cluster.
     pub quorum_since: Duration,
     pub primary: Option<MemberId>,
-    /// When a fault last struck the whole cluster.
+    /// When a fault last affected the whole cluster.
     pub disturbed_at: Duration,
-    /// Since when all members run and reach each other, with whatever disks and bandwidth.
+    /// Since when all members are up and connected, regardless of disks and bandwidth.
     pub connected_since: Option<Duration>,
     /// Since when all members are healthy.
     pub unimpaired_since: Option<Duration>,
     /// Whether three voters or more have been healthy for the settling time, without a membership change.
     pub is_settled: bool,
-    /// Whether it was settled, and only followers' disks have been slow since.
+    /// Whether the cluster was settled, and only followers' disks have been slow since.
     pub is_stable: bool,
     /// Voters that are down, paused, or reach no other member.
     pub cut_off: Vec<MemberId>,

@@ -18,134 +18,135 @@ use crate::env::raft::Note;
 use crate::model::clock::Clock;
 use crate::scenario::{Configs, CrashWhen, Fault, Signed};
 
-/// Something that happens in a run.
+/// An event in a simulated run. Checkers receive it in
+/// [`Checker::on_event`](super::Checker::on_event).
 #[derive(Debug)]
 pub struct Event<'a> {
     /// Virtual time since the start of the run.
     pub now: Duration,
-    /// The member that it happens on, if it happens on one.
+    /// The member on which the event occurred, if any.
     pub member: Option<MemberId>,
     /// That member's clock; zero without a member.
     pub clock: Instant,
-    /// What happens.
+    /// The event's type and details.
     pub kind: Kind<'a>,
 }
 
-/// What happens.
+/// The type and details of an [`Event`]. "The member" is [`Event::member`].
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Debug)]
 pub enum Kind<'a> {
     // The log and its messages.
-    /// Something happened to the log.
+    /// The log reported an election, a step-down or another event of its own.
     Log(&'a Note),
-    /// The log has committed the next entry.
+    /// The log committed the next entry.
     Committed(&'a Entry),
-    /// A custom log delivers an entry other than the next to commit.
+    /// A custom log delivered an entry other than the next to commit.
     Handed {
         entry: &'a Entry,
-        /// Whether it skips an entry.
+        /// Whether the log skipped an entry.
         gap: bool,
     },
-    /// A member hands a proposal to the log.
+    /// The member submitted a proposal to the log.
     Proposed(&'a Proposal),
-    /// A member allows its log to compact up to this index.
+    /// The member allowed its log to compact up to this index.
     MayDrop(LogIndex),
-    /// A member sends a `ReadIndex` request.
+    /// The member sent a `ReadIndex` request.
     Confirm(Confirmation),
-    /// A member sends a message.
+    /// The member sent a message.
     Posted(&'a Packet),
-    /// A network fault affects a message.
+    /// A network fault affected a message.
     Disturbed {
-        /// Its number.
+        /// The message's [number](Packet::number).
         message: u64,
         disturbance: Disturbance,
     },
-    /// A message has come to a member.
+    /// The member received a message.
     Heard(&'a Packet),
 
-    // A member, as its host shows it.
-    /// It is about to handle an input. The clock is that of the input.
+    // A member's inputs and outputs, seen through the tap.
+    /// The member is about to handle an input. [`Event::clock`] is the input's timestamp.
     Input(&'a MemberInput),
-    /// It has handled an input, and its host has not taken the outputs.
+    /// The member handled an input, and its host has not yet taken the outputs.
     Handled {
         member: &'a Member,
-        /// Whether it was primary before.
+        /// Whether the member was primary before the input.
         was_primary: bool,
-        /// What its clock shows, which may be later than the input.
+        /// The member's current clock reading, which may be later than the input's timestamp.
         shows: Instant,
     },
-    /// Its host is about to do an output.
+    /// The host is about to execute an output.
     Output(&'a Output),
 
     /// A replay reached a recorded output.
     Compared {
         /// The replayed output.
         output: Option<&'a Output>,
-        /// How it differs from the recording.
+        /// How it differs from the recording, if it does.
         differs: Option<&'a str>,
     },
 
     // A member's process and its machine.
-    /// It has read its store.
+    /// The member loaded its store.
     Opened {
-        /// What was in it.
+        /// The store's contents.
         stored: &'a Stored,
-        /// How its disk was exchanged, if it was since the store was last opened.
+        /// How the disk was replaced since the store was last opened, if it was.
         exchanged: Option<Exchange>,
-        /// Whether bits have flipped on its disk.
+        /// Whether bit flips were injected into the disk.
         rotten: bool,
     },
-    /// All that is in its store was read, after a commit.
+    /// The store's contents were read back after a commit.
     ReadBack(&'a StateAt),
-    /// Its host's data was compared with the log at start-up.
+    /// The host's data was compared with the log at start-up.
     DataCompared { differs: bool },
-    /// It could not read its store.
+    /// The member could not read its store.
     Unreadable,
-    /// Another engine has locked its store.
+    /// Another engine holds the lock on the member's store.
     LockedOut,
-    /// Its store was opened a second time, or that failed for this reason.
+    /// A second engine tried to open the store. Contains the error, if it failed.
     OpenedAgain(Option<&'a str>),
-    /// Its store was rejected, yet modified.
+    /// The member rejected its store, but modified it.
     RefusedAndChanged,
     /// Engines on a separate machine created a store concurrently.
     CreatedAtOnce(&'a Creation),
-    /// Its host has stopped as it was asked to.
+    /// The host completed a graceful stop.
     Stopped,
-    /// Its host has failed.
+    /// The host exited with an error.
     Failed {
         error: &'a str,
-        /// The disk failures since it started.
+        /// The disk failures since the host started.
         met: DiskFailures,
-        /// Whether bits have flipped on its disk.
+        /// Whether bit flips were injected into the disk.
         rotten: bool,
-        /// Whether it never opened.
+        /// Whether it failed while opening the store.
         opening: bool,
     },
-    /// Its process has ended.
+    /// The member's process exited.
     Down {
-        /// Whether no process of any member runs.
+        /// Whether all members are now down.
         all: bool,
     },
-    /// Its machine has lost its power.
+    /// The member's machine lost power.
     PowerLost {
-        /// The power cut that waited for a commit or a proposal, if one did.
+        /// The commit or proposal that triggered the power cut, if any.
         waited: Option<CrashWhen>,
-        /// What became of the writes that were not synced.
+        /// What happened to the unsynced writes.
         cut: Option<PowerCut>,
     },
-    /// Its disk was asked to do something.
+    /// An operation on the member's disk.
     Disk(Noted),
-    /// Its disk takes longer for a commit, by this.
+    /// A disk fault delayed a commit by this duration.
     SlowDisk(Duration),
-    /// A commit waits for a transaction of its host.
+    /// A commit is blocked by a transaction of the host.
     StoreHeld,
-    /// Its starved engine is scheduled.
+    /// The member's CPU-starved engine was scheduled.
     Scheduled,
-    /// Its engine shut down incorrectly, as described.
+    /// The engine shut down incorrectly. Contains a description.
     EndsWrongly(&'a str),
-    /// Its host refuses to delete the keys of a lease that has ended.
+    /// The host failed to delete the keys of a revoked lease.
     DeletionRefused(LeaseId),
-    /// Its host scanned its keys, and found those of this many revoked leases.
+    /// The host scanned its keys, and found undeleted keys of `leases` revoked leases.
     KeysLeft {
         leases: usize,
         /// The count at the previous scan.
@@ -153,22 +154,22 @@ pub enum Kind<'a> {
         /// Always false: the audit checks that deletions finish.
         overdue: bool,
     },
-    /// Its host's keys do not match the leases.
+    /// The host's keys do not match the leases.
     KeysWrong {
         what: &'a str,
-        /// The lease that misses one.
+        /// The lease whose key is missing.
         lease: Option<LeaseId>,
     },
-    /// A subscription ended while the engine runs.
+    /// A subscription ended while the engine was running.
     StreamEnded,
-    /// A commit has failed, or the log of the member has.
+    /// A write to the member's store or log failed.
     WriteFailed,
-    /// Its store was given the last transaction again.
+    /// The last transaction was submitted to the store a second time.
     CommittedAgain {
         /// Whether the store rejected it.
         refused: bool,
     },
-    /// A subscriber has taken an expired batch, or was told that it missed some.
+    /// A subscriber received an expired batch, or a notice that it missed some.
     BatchTaken {
         /// The step that subscribed; `None` if the process has restarted since.
         subscriber: Option<usize>,
@@ -178,62 +179,62 @@ pub enum Kind<'a> {
     },
 
     // Faults.
-    /// A step or the liveness phase injects a fault.
+    /// A step or the liveness phase injected a fault.
     Ordered {
-        /// The step's position; those of the liveness phase follow the last one.
+        /// The step's index. Steps of the liveness phase are numbered after the scenario's.
         step: usize,
         fault: &'a Fault,
     },
-    /// A fault begins, or has its effect.
+    /// A fault began or took effect.
     Fault {
         fault: &'a Fault,
-        /// What it does, in words.
+        /// A description of the effect.
         words: &'a str,
     },
-    /// A fault that was ordered strikes members.
+    /// An injected fault hit members.
     Struck {
         fault: &'a Fault,
-        /// What they were doing.
+        /// The state of each member at that time.
         members: &'a [Situation],
     },
-    /// A fault that lasts is over.
+    /// An active fault ended.
     Over {
-        /// The position of the step that ordered it.
+        /// The index of the step that injected it.
         step: usize,
         fault: &'a Fault,
         why: OverBy,
     },
-    /// A machine starts again.
+    /// The member's machine restarted.
     Restarted,
-    /// A member's disk was replaced, losing durable data.
+    /// The member's disk was replaced, losing durable data.
     Exchanged(Exchange),
-    /// The cluster was restored from a backup, where the log restarts.
+    /// The cluster was restored from a backup, and the log restarts from it.
     BeganAnew {
         /// The settings of all members from now on.
         config: &'a Configs,
-        /// Entries that lead to the state of the copy.
+        /// Entries that reproduce the backup's state.
         entries: &'a [Entry],
     },
     /// The member became a voter, or left the cluster and shut down.
     GroupChanged { joins: bool },
-    /// A paused process resumes.
+    /// A paused process resumed.
     Resumed,
-    /// A member's clock has stepped, or runs at this rate less one, in millionths.
+    /// The member's clock stepped or changed its rate. `ppm` is its drift in parts per million.
     ClockSet { ppm: i32, step: Option<Signed> },
-    /// A clock breaks the bound that lessees rely on.
+    /// A clock exceeded the drift bound that clients rely on.
     ClockUnsteady {
-        /// Whether it is ahead, so that promises of durations cannot hold.
+        /// Whether it ran ahead, which voids TTL guarantees.
         ahead: bool,
     },
-    /// All faults are over for these members.
+    /// All faults ended for the members in `core`.
     Healed {
         core: &'a [MemberId],
-        /// Whether these are all members.
+        /// Whether `core` contains every member.
         all: bool,
     },
 
     // Clients.
-    /// A client makes a request.
+    /// A client issued a request.
     Asked {
         call: u64,
         by: Asker<'a>,
@@ -241,32 +242,31 @@ pub enum Kind<'a> {
         /// Whether it is a retry.
         again: bool,
     },
-    /// No member is available.
+    /// A client found no reachable member for its request.
     NobodyToAsk {
-        /// What would be asked.
         request: &'a Request,
-        /// The outcome for the client, in a word.
+        /// A short label for the client's outcome.
         outcome: &'static str,
     },
     /// A request is in flight to a running member.
     Sent { call: u64, request: &'a Request },
-    /// A client receives a response.
+    /// A client received a response.
     Answered {
         call: u64,
-        /// Who asked.
+        /// The client that sent the request.
         by: Asker<'a>,
         request: &'a Request,
-        /// When it was sent.
+        /// When the request was sent.
         sent: Duration,
-        /// Whether an attempt at another member failed before.
+        /// Whether an earlier attempt at another member failed.
         elsewhere: bool,
         answer: &'a Result<Response, RequestError>,
     },
-    /// A member receives a forwarded request.
+    /// The member received a forwarded request.
     Forwarded { call: u64, request: &'a Request },
     /// A forwarded request completed or was cancelled.
     ForwardingEnded { call: u64, request: &'a Request, given_up: bool },
-    /// The forwarding member relays the response.
+    /// The forwarding member relayed the response.
     BroughtBack { request: &'a Request, answer: &'a Result<Response, RequestError> },
     /// A member with forwarding enabled responded.
     Forwards {
@@ -275,19 +275,18 @@ pub enum Kind<'a> {
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
-    /// A request or response is lost in transit.
+    /// A request or response was lost in transit.
     LostOnTheWay {
         call: u64,
         by: Asker<'a>,
         request: &'a Request,
-        /// The response, if that was lost.
+        /// The lost response; `None` if the request was lost.
         answer: Option<&'a Result<Response, RequestError>>,
     },
-    /// A client times out.
+    /// A client timed out.
     GaveUp {
         call: u64,
         by: Asker<'a>,
-        /// What was asked.
         request: &'a Request,
         /// Whether the request or response was lost.
         lost: bool,
@@ -297,25 +296,25 @@ pub enum Kind<'a> {
         /// The lease, which no other client renews.
         lease: LeaseId,
         news: GuardNews<'a>,
-        /// The outcome for the client, in a word; `None` if it is ignored.
+        /// A short label for the client's outcome; `None` if the client ignores the event.
         outcome: Option<&'static str>,
     },
 
-    // The end.
-    /// A scenario expects something of this moment.
+    // Expectations and the end of the run.
+    /// An expectation of the scenario was evaluated.
     Expected {
-        /// What was found.
+        /// The actual value.
         found: &'a str,
-        /// Whether that is what it expects.
+        /// Whether it matches the expected value.
         met: bool,
-        /// The lease that it is about.
+        /// The lease concerned, if any.
         lease: Option<LeaseId>,
-        /// In which line.
+        /// The expectation's line in the scenario file.
         line: usize,
     },
-    /// The code under test has panicked.
+    /// The code under test panicked.
     Panicked(&'a str),
-    /// The scenario has ended.
+    /// The scenario ended.
     Ended(&'a End),
 }
 
@@ -324,58 +323,58 @@ pub enum Kind<'a> {
 pub enum Asker<'a> {
     /// A step of the scenario.
     Step {
-        /// The name of its lessee.
+        /// The name of its client.
         lessee: Option<&'a str>,
-        /// The member that it asks, if it names one.
+        /// The member that the step addresses, if it names one.
         member: Option<MemberId>,
         /// The line of the scenario; 0 if generated.
         line: usize,
     },
-    /// A client in a group.
+    /// A client of a client group.
     Herd {
-        /// The outcome for the client, in a word.
+        /// A short label for the client's outcome.
         outcome: &'static str,
     },
     /// An expectation of the scenario.
     Expectation,
 }
 
-/// What a link does to a message.
+/// The effect of a network fault on a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Disturbance {
-    /// Nothing passes.
+    /// The link is blocked.
     Blocked,
-    /// It is dropped at random.
+    /// The message is dropped at random.
     Lost,
-    /// It takes longer.
+    /// The message is delayed.
     Slowed,
-    /// It comes twice.
+    /// The message is duplicated.
     Doubled,
     /// The sender or receiver is down.
     Dead,
 }
 
-/// What ends a fault that lasts.
+/// Why an active fault ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OverBy {
-    /// Its duration has passed.
+    /// Its duration elapsed.
     Time,
-    /// The fault `heal`.
+    /// A `heal` step ended it.
     Heal,
-    /// The liveness phase.
+    /// The liveness phase began.
     Ending,
-    /// The process that it was in has ended.
+    /// The affected process exited.
     Process,
     /// It had no target.
     Nothing,
 }
 
-/// How a disk is exchanged for another one.
+/// What a disk is replaced with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Exchange {
-    /// For an empty one.
+    /// An empty disk.
     Empty,
-    /// For one with what was copied earlier.
+    /// An earlier copy.
     Older,
 }
 
@@ -383,19 +382,19 @@ pub enum Exchange {
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, Copy, Debug)]
 pub enum GuardNews<'a> {
-    /// A client creates a guard on this clock, which renews at this member.
+    /// A client created a guard, which uses `clock` and renews at member `of`.
     Wanted {
         of: MemberId,
         clock: Clock,
-        /// Whether the clock keeps the bound that lessees rely on.
+        /// Whether the clock stays within the drift bound that clients rely on.
         in_bound: bool,
     },
-    /// It reads its clock. The last reading before a renew arrives is the send time.
+    /// The guard read its clock. The last reading before a renew arrives is its send time.
     Looks,
-    /// Its first renew has succeeded.
+    /// The guard's first renew succeeded.
     Lives { call: u64 },
-    /// It reports the lease as lost.
+    /// The guard reported the lease as lost.
     Lost { why: &'a CallError },
-    /// The client drops it.
+    /// The client dropped the guard.
     Dropped,
 }

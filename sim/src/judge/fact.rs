@@ -15,60 +15,58 @@ use lessor_spec::Deviation;
 use super::event::GuardNews;
 use crate::model::{Applied, Difference, Metrics, State};
 
-/// Something that the oracle saw.
+/// An observation that the oracle derives from events and its model of the log. Checkers receive it
+/// in [`Checker::on_fact`](super::Checker::on_fact), with a [`Scene`].
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Debug, strum::EnumDiscriminants)]
 #[strum_discriminants(name(FactKind), vis(pub(super)), derive(strum::EnumCount))]
 pub enum Fact<'a> {
-    /// The log has committed an entry.
+    /// The log committed an entry.
     Agreed {
         entry: &'a Entry,
-        /// What it does.
+        /// Its effect on the model.
         applied: &'a Applied,
     },
     /// The cluster was restored from a backup. The surviving entries are committed again.
     BeganAnew,
-    /// A standalone member lost the entries that its store does not have.
+    /// A standalone member lost the entries that had not reached its store.
     Vanished { after: LogIndex },
-    /// A member has loaded its store.
+    /// A member loaded its store.
     Opened {
-        /// What was in it.
+        /// The store's contents.
         stored: &'a Stored,
-        /// The first difference to the log at the same index; `None` if the log is not that long.
+        /// The first difference from the log's state at the same index: `Some(None)` if they match,
+        /// and `None` if the log does not reach that index.
         difference: Option<Option<Difference>>,
-        /// Whether bits have flipped on its disk.
+        /// Whether bit flips were injected into the disk.
         rotten: bool,
     },
     /// A member's store could not be read.
     Unreadable,
     /// A member rejected its corrupt store.
     Refused,
-    /// A member's machine has got an empty disk.
+    /// A member's disk was replaced.
     Replaced,
     /// A member installed a snapshot.
     Installed,
-    /// A member has applied an entry in memory.
+    /// A member applied an entry in memory.
     Applied {
         entry: &'a Entry,
         /// Its effect on the model.
         applied: &'a Applied,
     },
     /// A member's applied index and digest, after a start or an input.
-    Stands {
-        applied: LogIndex,
-        /// The member's digest.
-        digest: Digest,
-    },
-    /// A member was promoted, or promoted again.
+    Stands { applied: LogIndex, digest: Digest },
+    /// A member was promoted.
     Promoted {
         /// Whether it was primary already.
         again: bool,
         /// The last entry of an earlier term, which it must have applied.
         barrier: LogIndex,
     },
-    /// A member was demoted, or has ended.
+    /// A member was demoted, or its process exited.
     Demoted,
-    /// A member's process has ended.
+    /// A member's process exited.
     Gone,
     /// A keep-alive guard's event.
     Guard {
@@ -84,62 +82,55 @@ pub enum Fact<'a> {
         /// The entry committed at its index; `None` if there is none, or after a gap.
         agreed: Option<&'a Entry>,
     },
-    /// A member is told that it leads a term.
+    /// The log notified a member that it leads `term`.
     Leads { term: Term },
     /// A member's timer fired.
     Timer {
-        /// Whether it is due again immediately, without work.
+        /// Whether the timer is spinning: due again immediately, without any work done.
         idle: bool,
     },
     /// A member's state after an input, if it has few leases or was just promoted.
     After {
-        /// Its leases.
+        /// The member's leases.
         records: &'a [LeaseRecord],
-        /// Each of them with its deadline, if it has one.
+        /// Each lease's deadline, if it has one.
         deadlines: &'a BTreeMap<LeaseId, Option<Instant>>,
-        /// Whether its lessor has a timer set.
+        /// Whether the member's `Lessor` has a timer set.
         timer: bool,
-        /// Whether it is primary.
         primary: bool,
         /// The holder of each item.
         items: &'a BTreeMap<Item, LeaseId>,
     },
-    /// A member has decided that these leases have expired.
-    Expired {
-        /// The leases.
-        batch: &'a ExpiredBatch,
-    },
+    /// A member expired a batch of leases.
+    Expired { batch: &'a ExpiredBatch },
     /// A member received a request.
     Came {
         /// Identifies the response.
         ticket: Ticket,
         request: &'a Request,
     },
-    /// Subscriber backpressure starts or ends.
+    /// Subscriber backpressure started or ended.
     Held {
         /// Whether expired batches must wait.
         hold: bool,
     },
-    /// A subscriber takes a batch of a member, or learns that it has missed some.
+    /// A subscriber received an expired batch from a member, or a notice that it missed some.
     Heard {
-        /// Its number.
+        /// The index of the step that subscribed.
         subscriber: usize,
         batch: &'a Result<ExpiredBatch, Missed>,
     },
-    /// A subscriber learns that it has missed batches of a member.
+    /// A subscriber received a notice that it missed batches.
     Missed,
-    /// A subscriber took a batch, and no other is stalled.
+    /// A subscriber received a batch, and no other subscriber is stalled.
     Taken,
-    /// A subscription ended while its engine runs.
+    /// A subscription ended while its engine was running.
     StreamEnded,
     /// A member decided a response, to be sent once the state it depends on is durable.
     Decided { ticket: Ticket, answer: &'a Result<Response, RequestError> },
-    /// A member learnt that a request was cancelled.
-    Forgot {
-        /// The request's ticket.
-        ticket: Ticket,
-    },
-    /// A member is asked to stop, and takes no more requests.
+    /// A member received the cancellation of a request.
+    Forgot { ticket: Ticket },
+    /// A member began a graceful stop, and admits no more requests.
     Stopping,
     /// A renew waits for the revoke of its lease.
     Waits { ticket: Ticket },
@@ -152,35 +143,34 @@ pub enum Fact<'a> {
         /// Whether its outcome is unknown: it may never have been admitted.
         unknown: bool,
     },
-    /// A member relays the leader's response to a forwarded request.
+    /// A member relayed the leader's response to a forwarded request.
     BroughtBack { request: &'a Request, answer: &'a Result<Response, RequestError> },
     /// A client timed out and cancelled its request.
     GivenUp { call: u64, request: &'a Request },
-    /// A member or its engine stops, as it was asked to.
+    /// A member or its engine stopped gracefully.
     Stopped {
         /// An admitted request that lacks a response.
         unanswered: Option<(Ticket, &'a Request)>,
     },
     /// A paused process resumed.
     Resumed,
-    /// A starved engine was scheduled.
+    /// A CPU-starved engine was scheduled.
     Scheduled,
     /// A member decided on a successful response.
     Served {
-        /// What was asked.
         request: &'a Request,
-        /// When it came in, on the member's clock.
+        /// The request's timestamp, on the member's clock.
         asked: Instant,
-        /// When it came in.
+        /// When the request arrived, in true time.
         came: Duration,
         response: &'a Response,
     },
-    /// A member hands a transaction to its store. Everything up to the last one is durable.
+    /// A member submitted a transaction to its store. All earlier transactions are durable.
     Commit {
         transaction: &'a Transaction,
-        /// The revokes that the log has in it, in order.
+        /// The revokes among the log entries that the transaction covers, in order.
         revoked: &'a [(LeaseId, Vec<lessor::Item>)],
-        /// The range deletes that the transaction has in it, in order.
+        /// The transaction's range deletes, in order.
         deletes: &'a [&'a RangeDelete],
         /// The first difference between store and log afterwards.
         difference: Option<Difference>,
@@ -198,43 +188,43 @@ pub enum Fact<'a> {
     KeysWrong { what: &'a str, lease: Option<LeaseId> },
     /// A host's data was compared with its commands in the log.
     DataCompared { differs: bool },
-    /// A member's store was handed its last transaction once more.
+    /// A member's last transaction was submitted to its store a second time.
     Repeated {
         /// Whether the store rejected it.
         refused: bool,
     },
-    /// A member sends a response.
+    /// A member sent a response.
     Told {
         ticket: Ticket,
         /// Whether the request was pending.
         asked: bool,
-        /// The index on which a success depends.
+        /// The log index that must be durable before this response; zero for an error.
         speaks_of: LogIndex,
-        /// Up to where its store is durable.
+        /// The store's durable index.
         durable: LogIndex,
     },
-    /// An output was compared with that of a twin that gets the same inputs.
+    /// An output was compared with that of a twin: a copy of the member with the same inputs.
     Twin {
-        /// What differs, in words.
+        /// A description of the difference, if any.
         differs: Option<String>,
-        /// The lease that this is about, if it is about one.
+        /// The lease concerned, if any.
         lease: Option<LeaseId>,
     },
     /// A recording of a member was replayed.
     Recorded {
-        /// What is wrong with it, if anything is.
+        /// How the replay differs from the run, if it does.
         differs: Option<String>,
     },
     /// A member deviated from its specification, and no other property failed.
     Deviated(&'a Deviation),
-    /// A client sends a request.
+    /// A client sent a request.
     Asked { request: &'a Request },
     /// A client received a definite response.
     Answered {
         request: &'a Request,
-        /// When it was sent, in true time.
+        /// When the request was sent, in true time.
         began: Duration,
-        /// The same on the clients' clock.
+        /// When the request was sent, on the clients' clock.
         sent: Duration,
         answer: &'a Result<Response, RequestError>,
     },
@@ -245,25 +235,25 @@ pub enum Fact<'a> {
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
-    /// A member's metrics, with the bounds of each.
+    /// A member's reported metrics, with lower and upper bounds for each.
     Shows { shown: &'a Metrics, least: &'a Metrics, most: &'a Metrics },
-    /// The code under test has panicked.
+    /// The code under test panicked.
     Panicked {
-        /// Where, and what it said.
+        /// The panic's location and message.
         what: &'a str,
     },
-    /// The scenario has ended.
+    /// The scenario ended.
     Ended { end: &'a End },
 }
 
-/// How a run ended, for liveness.
+/// The cluster's state at the end of a run, for liveness checks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct End {
     /// The leader, if one is up, reaches a majority and is promoted.
     pub primary: Option<MemberId>,
     /// The members that reach the leader.
     pub connected: Vec<MemberId>,
-    /// Whether a majority runs and is connected, so that liveness is owed.
+    /// Whether a majority is up and connected, so that liveness properties apply.
     pub owed: bool,
     /// Always empty: a member that hangs while starting or stopping fails the run before its end.
     pub unsettled: Vec<MemberId>,
@@ -271,13 +261,13 @@ pub struct End {
     pub with_old_keys: Option<MemberId>,
     /// When the last fault of that majority ended, with the operations that it delayed.
     pub stable_since: Duration,
-    /// How many proposals were lost on purpose.
+    /// The number of injected proposal losses.
     pub losses: u32,
-    /// The requests that connected members have not answered.
+    /// The pending requests at connected members.
     pub unanswered: Vec<Unanswered>,
-    /// The clock of the primary.
+    /// The primary's clock.
     pub clock: Instant,
-    /// What a revoke takes from its decision to the last member, without losses.
+    /// The time for a revoke to reach all members, without losses.
     pub latency: Duration,
 }
 
@@ -289,27 +279,27 @@ pub struct Unanswered {
     pub member: MemberId,
     /// Identifies the response.
     pub ticket: Ticket,
-    /// When it came in.
+    /// When the request arrived.
     pub came: Duration,
     pub request: Request,
 }
 
-/// The context of a fact.
+/// The context of a [`Fact`]: the time, the member, and the model's state.
 #[derive(Clone, Copy, Debug)]
 pub struct Scene<'a> {
     /// True time since the start of the run.
     pub now: Duration,
-    /// The same on the clients' clock.
+    /// The current time on the clients' clock.
     pub lessees: Duration,
     /// Whether no clock has run too fast, so that TTL guarantees apply.
     pub clocks_hold: bool,
-    /// Whether no clock has stepped or gone too slow either.
+    /// Whether, in addition, no clock has stepped or run too slowly.
     pub clocks_steady: bool,
     /// When the faults ended, on the clients' clock.
     pub healed: Option<Duration>,
-    /// How far the rate of any clock may be from true time, in millionths.
+    /// The maximum drift of any clock from true time, in parts per million.
     pub bound_ppm: u32,
-    /// The member that it happened on; 0 for what belongs to none.
+    /// The member that the fact concerns; 0 if it concerns none.
     pub member: MemberId,
     /// That member's clock.
     pub clock: Instant,
@@ -320,8 +310,8 @@ pub struct Scene<'a> {
     pub latest: Instant,
     /// Leases renewed between a checkpoint reset and a revoke in the current delivery.
     pub renewed_and_gone: &'a BTreeSet<LeaseId>,
-    /// What that member has applied in memory; for no member, what the log has committed.
+    /// The state that the member has applied in memory; without a member, the committed state.
     pub state: &'a State,
-    /// The settings of that member; for no member, the slowest of all.
+    /// The member's settings; without a member, the slowest of all members' settings.
     pub config: &'a Config,
 }

@@ -1,5 +1,6 @@
-//! The one definition of health: until when injected faults, and the operations that they delayed, impair each member
-//! and link. Nothing that the code under test does by itself, such as an election, changes the record.
+//! The single definition of health: until when injected faults, and the operations that they
+//! delayed, impair each member and link. Actions of the code under test, such as elections, never
+//! change the record.
 
 use std::time::Duration;
 
@@ -8,10 +9,10 @@ use lessor::MemberId;
 /// A part of the cluster that a fault can impair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Part {
-    /// Its process, clock or host.
+    /// A member's process, clock or host.
     Process(MemberId),
     Disk(MemberId),
-    /// The bandwidth of its connections.
+    /// The bandwidth of a member's connections.
     Bandwidth(MemberId),
     Link {
         from: MemberId,
@@ -24,7 +25,7 @@ pub(crate) struct HealthRecord {
     members: usize,
     /// For each member its process, disk and bandwidth, then its links.
     parts: Vec<Impairment>,
-    /// How long a member that recovers now may take to receive what it has missed.
+    /// How long a member that recovers now may take to catch up.
     catch_up: Duration,
     disturbed_at: Duration,
 }
@@ -68,7 +69,7 @@ impl HealthRecord {
         impairment.healthy_from = impairment.healthy_from.max(until.saturating_add(self.catch_up));
     }
 
-    /// Records a fault of the whole cluster, such as an ordered election or a restore.
+    /// Records a fault of the whole cluster, such as an injected election or a restore.
     pub(crate) fn disturb(&mut self, now: Duration) {
         self.disturbed_at = now;
     }
@@ -77,13 +78,13 @@ impl HealthRecord {
         self.disturbed_at
     }
 
-    /// From when on these members and the links between them are healthy, which may lie ahead. `None` while a fault is
-    /// active.
+    /// Since when these members and the links between them are healthy, which may be in the future.
+    /// `None` while a fault is active.
     pub(crate) fn healthy_since(&self, members: &[MemberId]) -> Option<Duration> {
         self.healthy_since_except(members, |_| false)
     }
 
-    /// The same, whatever happens to some parts.
+    /// Like `healthy_since`, but ignores some parts.
     pub(crate) fn healthy_since_except(
         &self,
         members: &[MemberId],
@@ -93,7 +94,7 @@ impl HealthRecord {
         self.latest(parts, |impairment| impairment.healthy_from)
     }
 
-    /// From when on these members run and reach each other, with whatever disks and bandwidth.
+    /// Since when these members are up and connected, regardless of disks and bandwidth.
     pub(crate) fn connected_since(&self, members: &[MemberId]) -> Option<Duration> {
         let parts = parts_of(members);
         let parts = parts.filter(|part| matches!(part, Part::Process(_) | Part::Link { .. }));

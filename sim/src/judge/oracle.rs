@@ -41,7 +41,7 @@ pub struct Oracle {
     slowest: Config,
     clocks: Clocks,
     twins: bool,
-    /// Whether no clock has gone too fast, and whether none has stepped or gone too slow either.
+    /// Whether no clock has run too fast; and whether none has stepped or run too slowly either.
     clocks_hold: bool,
     clocks_steady: bool,
     /// When the faults ended, on the clients' clock.
@@ -49,11 +49,11 @@ pub struct Oracle {
     checkers: Checkers,
     judged: Judgements,
     violations: Vec<Violation>,
-    /// What the log has committed.
+    /// The committed entries.
     log: Vec<Entry>,
-    /// When each of these entries was.
+    /// The commit time of each entry.
     committed_at: Vec<Duration>,
-    /// Whether a user's checker may want [`Fact::After`] for every input.
+    /// Whether a custom checker may need [`Fact::After`] for every input.
     inspects_always: bool,
     /// Whether committed entries cannot be observed.
     logless: bool,
@@ -63,13 +63,13 @@ pub struct Oracle {
     has_queue: bool,
     /// Whether the log is a standalone member's, whose entries commit only once stored.
     local: bool,
-    /// When the log last restarted from an older copy.
+    /// When the cluster was last restored from a backup.
     restored_at: Duration,
-    /// Whether the commits of a store are durable only with what the log saves next.
+    /// Whether a store's commits become durable only with the log's next fsync.
     synced_by_log: bool,
     agreed: State,
     members: BTreeMap<MemberId, Watched>,
-    /// When each lease first was in an expired batch.
+    /// When each lease first appeared in an expired batch.
     expired: BTreeMap<LeaseId, Duration>,
     /// The first deviation from the specification.
     deviated: Option<Deviated>,
@@ -327,7 +327,7 @@ impl Oracle {
         self.report_violation(now, NO_MEMBER, finding);
     }
 
-    /// Counts a check that was made outside of the oracle.
+    /// Counts a check that was made outside the oracle.
     pub(crate) fn count_check(&mut self, property: PropertyDef) {
         match Property::of_id(property.id) {
             Some(released) => self.judged.add_one(released),
@@ -345,17 +345,17 @@ impl Oracle {
         self.checkers.inapplicable()
     }
 
-    /// The log cannot be observed: checks only panics and twins.
+    /// Declares that the log cannot be observed, so that only panics and twins are checked.
     pub fn knows_no_log(&mut self) {
         self.logless = true;
     }
 
-    /// Members run on a custom host, which need not show their inputs and outputs.
+    /// Declares that members run on a custom host, which need not use the tap.
     pub(crate) fn tap_is_optional(&mut self) {
         self.tapless = true;
     }
 
-    /// The host of some member is not the product's driver.
+    /// Declares that some member's host is not the built-in driver.
     pub(crate) fn has_own_hosts(&mut self) {
         self.has_queue = false;
     }
@@ -374,23 +374,23 @@ impl Oracle {
         }
     }
 
-    /// When the log last restarted from an older copy.
+    /// When the cluster was last restored from a backup.
     pub(crate) fn restored_at(&self) -> Duration {
         self.restored_at
     }
 
-    /// The only member's store serves as the log.
+    /// Declares that the only member's store serves as the log.
     pub fn log_is_local(&mut self) {
         self.local = true;
     }
 
-    /// A commit becomes durable with the log's next fsync. Until then the store may fall back, and
-    /// the log redelivers.
+    /// Declares that a commit becomes durable with the log's next fsync. Until then the store may
+    /// roll back, and the log redelivers.
     pub fn log_makes_durable(&mut self) {
         self.synced_by_log = true;
     }
 
-    /// The log has committed the next entry.
+    /// Handles the next committed entry.
     fn committed(&mut self, now: Duration, entry: &Entry) {
         // An entry of a local log counts once it is durable, which only the tap shows.
         self.logless |= self.local && self.tapless && entry.proposal.is_some();
@@ -407,7 +407,7 @@ impl Oracle {
         self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Agreed { entry, applied: &applied });
     }
 
-    /// The only member has the log up to here in its store.
+    /// Commits the entries that a standalone member has stored.
     fn local_log_is_durable(&mut self, now: Duration, up_to: LogIndex) {
         while self.agreed.applied < up_to
             && let Some(entry) = entry_after(&self.log, self.agreed.applied).cloned()
@@ -416,7 +416,7 @@ impl Oracle {
         }
     }
 
-    /// A client received the response to a request sent at `sent`.
+    /// Checks the response to a request that a client sent at `sent`.
     fn answered(
         &mut self,
         now: Duration,
@@ -432,7 +432,7 @@ impl Oracle {
         }
     }
 
-    /// The scenario has ended. The oracle itself adds the unanswered requests.
+    /// Runs the final checks, after adding the pending requests to `end`.
     fn finish(&mut self, now: Duration, mut end: End) {
         for member in self.members.keys().copied().collect::<Vec<_>>() {
             self.replay_recording(now, member);
@@ -541,12 +541,12 @@ fn entry_at(log: &[Entry], index: LogIndex) -> Option<&Entry> {
     log.binary_search_by_key(&index, |entry| entry.index).ok().map(|at| &log[at])
 }
 
-/// The next entry that is known: in the log of a recording some are missing.
+/// The next known entry. The log of a recording may have gaps.
 fn entry_after(log: &[Entry], applied: LogIndex) -> Option<&Entry> {
     log.get(log.partition_point(|entry| entry.index <= applied))
 }
 
-/// Stands for the member of a fact that belongs to none.
+/// The placeholder for a fact that concerns no member.
 const NO_MEMBER: MemberId = MemberId(0);
 
 #[cfg(test)]

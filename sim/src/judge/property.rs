@@ -1,8 +1,9 @@
-//! The fixed properties: ID, name, preconditions and known violations.
+//! The catalogue of built-in properties: ID, name, preconditions and known violations.
 
 macro_rules! catalogue {
     ($($id:ident $title:literal $needs:literal $broken_by:literal)*) => {
-        /// A property of docs/PROPERTIES.md. A [`Checker`](super::Checker) defines its own.
+        /// A built-in property, as listed in docs/PROPERTIES.md. A [`Checker`](super::Checker)
+        /// defines its own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Property {
             $(
@@ -12,10 +13,10 @@ macro_rules! catalogue {
         }
 
         impl Property {
-            /// All of them.
+            /// All variants, including retired ones.
             pub const ALL: [Self; [$($title),*].len()] = [$(Self::$id),*];
 
-            /// Its identifier.
+            /// The property's identifier, such as `S1a`.
             #[must_use]
             pub fn id(self) -> &'static str {
                 match self {
@@ -23,7 +24,7 @@ macro_rules! catalogue {
                 }
             }
 
-            /// Its short name.
+            /// The property's short name, such as "smoothing".
             #[must_use]
             pub fn title(self) -> &'static str {
                 match self {
@@ -31,13 +32,13 @@ macro_rules! catalogue {
                 }
             }
 
-            /// The one with this id, such as `S1a`.
+            /// Looks up a property by its identifier, such as `S1a`.
             #[must_use]
             pub fn of_id(id: &str) -> Option<Self> {
                 Self::ALL.into_iter().find(|property| property.id() == id)
             }
 
-            /// Its preconditions; empty if it has none.
+            /// The property's preconditions; empty if it has none.
             #[must_use]
             pub fn needs(self) -> &'static str {
                 match self {
@@ -57,13 +58,13 @@ macro_rules! catalogue {
 }
 
 impl Property {
-    /// Whether it is a liveness property.
+    /// Whether this is a liveness property rather than a safety property.
     #[must_use]
     pub fn is_liveness(self) -> bool {
         self.id().starts_with('L')
     }
 
-    /// Whether it concerns a store's content.
+    /// Whether the property concerns a store's contents.
     #[must_use]
     pub fn is_of_storage(self) -> bool {
         matches!(self, Self::S4 | Self::S4a | Self::S4b | Self::S4c | Self::S4d)

@@ -5,22 +5,22 @@ use std::fmt;
 use strum::{IntoStaticStr, VariantArray};
 
 /// A member's role and activity.
-#[expect(missing_docs, reason = "the names say it all")]
+#[expect(missing_docs, reason = "some variants are self-explanatory")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Situation {
     Down,
-    /// It reads its store.
+    /// The member is loading its store.
     Opening,
     Running(Role, Doing),
 }
 
 /// A running member's role.
-#[expect(missing_docs, reason = "the names say it all")]
+#[expect(missing_docs, reason = "some variants are self-explanatory")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "lowercase")]
 pub enum Role {
     Primary,
-    /// It leads, and is not promoted yet.
+    /// The member leads, but is not yet promoted.
     Leader,
     Follower,
 }
@@ -31,13 +31,13 @@ pub enum Role {
 pub enum Doing {
     /// The process is paused.
     Paused,
-    /// It was asked to stop.
+    /// A graceful stop is in progress.
     Stopping,
     /// A commit is in flight.
     Committing,
     /// Requests are pending.
     Asked,
-    /// Nothing.
+    /// No work is in progress.
     Idle,
 }
 

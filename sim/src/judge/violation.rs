@@ -10,16 +10,16 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 use super::checker::PropertyDef;
 use super::property::Property;
 
-/// A property that does not hold.
+/// A failed check of a [`Property`].
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Broken {
     pub property: Property,
     /// What was expected and what happened.
     pub what: String,
-    /// On which member, if that is not where the event happened.
+    /// The member at fault, if it is not the event's.
     pub member: Option<MemberId>,
-    /// The lease that it is about: the first one, if the sentence names several.
+    /// The lease concerned; the first, if the message names several.
     pub lease: Option<LeaseId>,
 }
 
@@ -30,7 +30,7 @@ impl Broken {
         Self { property, what, member: None, lease: None }
     }
 
-    /// Attributes it to a member other than the event's.
+    /// Attributes the violation to a member other than the event's.
     #[must_use]
     pub fn of(self, member: MemberId) -> Self {
         Self { member: Some(member), ..self }
@@ -63,21 +63,21 @@ impl Finding {
     }
 }
 
-/// A property that did not hold, with when and where.
+/// A violated property, with the time, member and lease.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// For a [`Checker`](super::Checker), a stand-in: `SPEC` for safety, `L12` for liveness.
+    /// For a [`Checker`](super::Checker), a placeholder: `SPEC` for safety, `L12` for liveness.
     /// [`id`](Self::id) and [`title`](Self::title) give the actual property.
     pub property: Property,
     /// What was expected and what happened.
     pub what: String,
-    /// When, in virtual time.
+    /// The virtual time of the violation.
     pub at: Duration,
-    /// On which member, if on one.
+    /// The member concerned, if any.
     pub member: Option<MemberId>,
-    /// The lease that it is about, if any.
+    /// The lease concerned, if any.
     pub lease: Option<LeaseId>,
-    /// Whose lease that is, where the scenario has a name for it.
+    /// The client that holds the lease, if the scenario names it.
     pub lessee: Option<String>,
 }
 
@@ -153,7 +153,7 @@ impl Judgements {
         Property::ALL.into_iter().zip(self.fixed)
     }
 
-    /// Adds those of another run.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         for (sum, count) in self.fixed.iter_mut().zip(other.fixed) {
             *sum += count;

@@ -1,37 +1,37 @@
-//! A member's clock: it runs at a rate of its own, and can be stepped.
+//! A simulated clock that can drift and step.
 
 use std::time::Duration;
 
 use lessor::Instant;
 
-/// What a clock shows, as a function of true time. Its rate changes and its steps take effect at once.
+/// A clock's reading as a function of true time. Rate changes and steps take effect immediately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Clock {
-    /// True time at the last change, and what it showed then, in nanoseconds.
+    /// True time at the last change, and the reading then, in nanoseconds.
     at: Duration,
     shown: u128,
-    /// Its rate, less one, in millionths; at -1,000,000 it is stopped.
+    /// The drift in parts per million; at -1,000,000 the clock is stopped.
     ppm: i32,
 }
 
 impl Clock {
-    /// A clock that shows `offset` at the start.
+    /// A clock that reads `offset` at the start, and drifts by `ppm` parts per million.
     #[must_use]
     pub fn new(offset: Duration, ppm: i32) -> Self {
         Self { at: Duration::ZERO, shown: offset.as_nanos(), ppm }
     }
 
-    /// A clock that shows this at that moment, and runs as time does.
+    /// A clock without drift that reads `shown` at true time `at`.
     #[must_use]
     pub fn that_shows(shown: Instant, at: Duration) -> Self {
         Self { at, shown: shown.as_nanos().into(), ppm: 0 }
     }
 
-    /// What it shows, up to the last moment that there is.
+    /// The reading at true time `now`. Saturates on overflow.
     #[must_use]
     pub fn read(&self, now: Duration) -> Instant {
         let passed = now.saturating_sub(self.at).as_nanos() * self.rate();
-        // Almost always 64 bits are enough, whose division is much cheaper.
+        // 64 bits almost always suffice, and make the division much cheaper.
         let passed = match u64::try_from(passed) {
             Ok(passed) => u128::from(passed / 1_000_000),
             Err(_) => passed / MILLION,
@@ -40,28 +40,28 @@ impl Clock {
         Instant::ZERO.saturating_add(Duration::from_nanos(nanos))
     }
 
-    /// Lets it run at this rate from now on, and says whether that is another one.
+    /// Sets the drift from `now` on, and returns whether it changed.
     pub fn set_rate(&mut self, now: Duration, ppm: i32) -> bool {
         let is_other = self.ppm != ppm;
         *self = Self { at: now, shown: self.nanos(now), ppm };
         is_other
     }
 
-    /// Its rate, less one, in millionths.
+    /// The drift in parts per million.
     #[must_use]
     pub fn ppm(&self) -> i32 {
         self.ppm
     }
 
-    /// Lets it show more or less than it does, but not less than nothing.
+    /// Steps the clock forward or back, saturating at zero.
     pub fn step(&mut self, now: Duration, by: Duration, back: bool) {
         let (shown, by) = (self.nanos(now), by.as_nanos());
         let shown = if back { shown.saturating_sub(by) } else { shown.saturating_add(by) };
         *self = Self { at: now, shown, ppm: self.ppm };
     }
 
-    /// How long it takes until it shows `deadline`, if it stays as it is; never longer than
-    /// [`LONGEST`], after which to ask again.
+    /// The true time until the clock reads `deadline`, at its current rate. Capped at [`LONGEST`],
+    /// after which the caller must check again.
     #[must_use]
     pub fn until(&self, now: Duration, deadline: Instant) -> Duration {
         let left = deadline.saturating_since(self.read(now)).as_nanos();
@@ -79,14 +79,14 @@ impl Clock {
         u128::from(self.read(now).as_nanos())
     }
 
-    /// Its rate, in millionths.
+    /// The rate, in millionths of true time.
     fn rate(&self) -> u128 {
         u128::try_from(1_000_000 + i64::from(self.ppm)).unwrap_or(0)
     }
 }
 
 const MILLION: u128 = 1_000_000;
-/// After so long a sleeper looks again at a clock that was far from its deadline.
+/// The longest sleep before a task checks its clock again.
 pub const LONGEST: Duration = Duration::from_secs(3_600);
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
-//! What the host of the simulated members keeps: a text under each key, to which commands append.
+//! The simulated host's data: a value for each key, to which commands append.
 //!
-//! So a command that is lost, repeated or out of order shows in every later reply.
+//! A lost, duplicated or reordered command therefore shows in every later reply.
 
 use std::collections::BTreeMap;
 
 use lessor::{Change, HostCommand, Item, LeaseId};
 
-/// The texts by their keys.
+/// The host's values by key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HostData(BTreeMap<Item, Vec<u8>>);
 
 impl HostData {
-    /// What [`encode`](Self::encode) has returned; `None` if it is something else.
+    /// Decodes the output of [`encode`](Self::encode); `None` if the bytes are invalid.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let rows: Vec<(Item, Vec<u8>)> =
@@ -19,15 +19,15 @@ impl HostData {
         Some(Self(rows.into_iter().collect()))
     }
 
-    /// All of it, as one member hands it to another: no bytes if there is nothing.
+    /// Encodes the data for a snapshot. Empty data encodes as no bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let rows: Vec<_> = self.0.iter().collect();
         if rows.is_empty() { Vec::new() } else { serde_json::to_vec(&rows).expect("it is data") }
     }
 
-    /// Appends the payload under each key, or deletes the keys if there is no payload. The reply is the text under the
-    /// first one.
+    /// Appends the payload to each key's value, or deletes the keys if the payload is empty.
+    /// Returns the first key's value as the reply.
     pub fn apply(&mut self, command: &HostCommand) -> Vec<u8> {
         for item in &command.items {
             if command.payload.is_empty() {
@@ -40,14 +40,14 @@ impl HostData {
         first.cloned().unwrap_or_else(|| b"nothing".to_vec())
     }
 
-    /// The leases of these keys have ended.
+    /// Deletes keys whose lease was revoked.
     pub fn delete<'a>(&mut self, items: impl IntoIterator<Item = &'a Item>) {
         for item in items {
             self.0.remove(item);
         }
     }
 
-    /// Makes a change of a commit, and returns the reply if it is a command.
+    /// Applies one change of a transaction, and returns the reply if it is a host command.
     pub fn change(&mut self, change: &Change) -> Option<Vec<u8>> {
         match change {
             Change::Host(_, command) => return Some(self.apply(command)),
@@ -58,14 +58,14 @@ impl HostData {
         None
     }
 
-    /// Whether it has something under this key.
+    /// Whether the key has a value.
     #[must_use]
     pub fn has(&self, item: &Item) -> bool {
         self.0.contains_key(item)
     }
 
-    /// Commands that make this of nothing, and give each key to its lease: as few as there can be, because a log may
-    /// have had no more.
+    /// Commands that rebuild this data and attach each key to its lease. Their number is minimal,
+    /// so that it cannot exceed the length of the original log.
     pub fn commands(
         &self,
         holder: impl Fn(&Item) -> Option<LeaseId>,

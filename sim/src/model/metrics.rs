@@ -1,11 +1,11 @@
-//! What an engine shows to the operator.
+//! An engine's metrics.
 
 use std::ops::{Index, IndexMut};
 
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
-/// A metric of an engine, by the name that it has for exporters.
-#[expect(missing_docs, reason = "docs/EMBEDDING.md says what each is")]
+/// An engine metric. Converts to its exported name.
+#[expect(missing_docs, reason = "docs/EMBEDDING.md describes each")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, EnumString, IntoStaticStr, VariantArray)]
 pub enum Metric {
     #[strum(serialize = "lessor_lease_granted_total")]
@@ -36,7 +36,7 @@ pub enum Metric {
     Primary,
 }
 
-/// A value for each metric; for a histogram, the sum of all that was recorded.
+/// A value for each metric; for a histogram, the sum of its samples.
 #[derive(Clone, Copy, PartialEq, Default, Debug)]
 pub struct Metrics([f64; Metric::VARIANTS.len()]);
 

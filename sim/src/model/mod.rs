@@ -1,4 +1,4 @@
-//! Nouns that know nothing but `lessor`: what a log means, what is stored, what a clock shows.
+//! Models that depend only on `lessor`: the replicated state, a store's contents, and clocks.
 
 pub mod clock;
 mod host_data;

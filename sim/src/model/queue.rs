@@ -6,14 +6,14 @@ use std::fmt;
 use lessor::driver::simulation::QUEUES;
 use lessor::{Item, LogIndex};
 
-/// A lock or an election.
+/// The wait queue of a lock or an election.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Queue {
     pub(crate) is_election: bool,
     pub(crate) name: Item,
 }
 
-/// What an item of a queue stands for. A waiter waits for arrivals first, then for lower tickets.
+/// The meaning of an item in a queue. A waiter waits for arrivals first, then for lower tickets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Place<'a> {
     Arrival,
@@ -57,7 +57,7 @@ impl fmt::Display for Queue {
     }
 }
 
-/// A name or value, which may have thousands of bytes.
+/// Quotes a name or value, and truncates it, since it may have thousands of bytes.
 pub(crate) fn brief(text: &Item) -> String {
     match text.key().split_at_checked(32) {
         Some((start, [_, ..])) => {

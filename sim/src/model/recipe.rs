@@ -1,5 +1,5 @@
-//! What the built-in clients report of their calls, to the trace and to the checkers. Not a stable API.
-#![allow(missing_docs, reason = "it is hidden")]
+//! Events that the built-in clients report to the trace and the checkers. Not a stable API.
+#![allow(missing_docs, reason = "not a stable API")]
 
 use std::fmt;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::queue::{Queue, brief};
 #[derive(Debug)]
 pub enum RecipeEvent<'a> {
     Began(u64, &'a Call),
-    /// Its arrival is in the queue.
+    /// The call's arrival item is in the queue.
     Queued(u64),
     /// A result, and the time since the call began on the client's clock. A guard, observation or watch has several.
     Returned(u64, &'a Outcome<'a>, Duration),
@@ -32,7 +32,7 @@ pub enum RecipeEvent<'a> {
 #[derive(Clone, Debug)]
 pub struct Call {
     pub method: Method,
-    /// Of its session.
+    /// The lease of the call's session.
     pub lease: Option<LeaseId>,
 }
 
@@ -82,7 +82,7 @@ pub struct Leader {
     pub value: Item,
 }
 
-/// What keeps the built-in clients from being finished.
+/// An unfinished call of a built-in client.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
     /// Names the client, its call and the item that blocks it.
@@ -92,7 +92,7 @@ pub(crate) struct Pending {
 }
 
 impl Method {
-    /// The queue that it joins.
+    /// The queue that the call joins.
     pub(crate) fn contends_for(&self) -> Option<&Queue> {
         let (Self::Lock(queue) | Self::TryLock(queue) | Self::Campaign(queue, _)) = self else {
             return None;

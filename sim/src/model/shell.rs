@@ -1,8 +1,8 @@
-//! The words of commands that the user pastes into a POSIX shell.
+//! Quoting for commands that the user pastes into a POSIX shell.
 
 use std::path::Path;
 
-/// Quotes a word, if it needs that.
+/// Quotes a word, if necessary.
 pub(crate) fn quote(word: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-./:,+@".contains(c);
     if !word.is_empty() && word.chars().all(is_safe) {
@@ -18,10 +18,10 @@ pub(crate) fn quote_path(path: impl AsRef<Path>) -> String {
     quote(&format!("{prefix}{path}"))
 }
 
-/// A seed: a number, also in hexadecimal.
+/// Parses a seed, in decimal or hexadecimal.
 pub(crate) fn seed(text: &str) -> Result<u64, String> {
     let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
-    // The number parsers of std take a sign as well.
+    // `from_str_radix` also accepts a sign.
     let number = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
     number.ok_or_else(|| {
         "a seed is a number from 0 to 2^64 - 1 = 18446744073709551615, or 0x followed by up to 16 \

@@ -1,5 +1,5 @@
-//! What a log means: the replicated state as a plain fold over the entries, written from
-//! docs/SEMANTICS.md, slow and simple, sharing no logic with the lessor.
+//! The reference model of the replicated state: a plain fold over the log's entries. It is written
+//! from docs/SEMANTICS.md, and shares no logic with the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,42 +10,42 @@ use super::{Difference, HostData, Store};
 /// The replicated state at one index of the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct State {
-    /// The last entry that is in it.
+    /// The index of the last applied entry.
     pub applied: LogIndex,
-    /// The leases by id.
+    /// The leases by ID.
     pub leases: BTreeMap<LeaseId, Lease>,
     /// The holder of each item.
     pub holders: BTreeMap<Item, LeaseId>,
-    /// What the simulated host keeps.
+    /// The simulated host's data.
     pub host: HostData,
 }
 
-/// A lease as the log knows it.
+/// A lease's replicated state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// The ttl it was granted with.
+    /// The granted TTL.
     pub ttl: Ttl,
-    /// What its last checkpoint noted, unless that was taken back.
+    /// The remaining time at the last checkpoint, unless that was reset.
     pub remaining: Option<Ttl>,
-    /// Its items.
+    /// The attached items.
     pub items: BTreeSet<Item>,
 }
 
-/// What one entry did.
+/// The effect of one entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Applied {
-    /// The lease that it revoked, with the items that it ended, in ascending order.
+    /// The revoked lease, with its deleted items in ascending order.
     pub revoked: Option<(LeaseId, Vec<Item>)>,
     /// Leases that may have changed.
     pub leases: BTreeSet<LeaseId>,
-    /// Items that may have changed hands.
+    /// Items whose holder may have changed.
     pub items: BTreeSet<Item>,
-    /// What the host replies, if it carried out a command.
+    /// The host's reply, if the entry executed a host command.
     pub reply: Option<Vec<u8>>,
 }
 
 impl State {
-    /// Applies the next entry. A refused command changes nothing but the index.
+    /// Applies the next entry. A rejected command changes nothing but the index.
     pub fn apply(&mut self, entry: &Entry) -> Applied {
         self.applied = entry.index;
         let mut applied = Applied::default();
@@ -92,7 +92,7 @@ impl State {
                 self.hold(&command.items, command.lease, &mut applied);
                 applied.reply = Some(self.host.apply(command));
             }
-            // Refused.
+            // Rejected.
             Some(
                 Command::Grant { .. }
                 | Command::Attach { .. }
@@ -111,7 +111,7 @@ impl State {
         applied
     }
 
-    /// From now on this lease holds the items, or none does.
+    /// Attaches the items to lease `by`, or detaches them.
     fn hold(&mut self, items: &[Item], by: Option<LeaseId>, applied: &mut Applied) {
         for item in items {
             let before = self.holders.remove(item);
@@ -128,7 +128,7 @@ impl State {
         }
     }
 
-    /// All of it, as a member takes it.
+    /// The leases and items as a snapshot.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let record = |(id, lease): (&LeaseId, &Lease)| LeaseRecord {
@@ -142,8 +142,7 @@ impl State {
         }
     }
 
-    /// The lease with everything that differs between this state and a snapshot, in words; `None` if
-    /// they are equal.
+    /// The first difference between this state and a snapshot; `None` if they are equal.
     #[must_use]
     pub fn difference(&self, snapshot: &Snapshot) -> Option<Difference> {
         let mut store = Store::default();

@@ -1,4 +1,4 @@
-//! What a member has stored, as its transactions say, and how that differs from the log.
+//! A model of a member's store, built from its transactions, and its comparison with the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,39 +7,39 @@ use lessor::{Change, Item, LeaseId, RangeDelete, Transaction, Ttl, Write};
 
 use super::State;
 
-/// What was written to a member's store: the transactions and nothing else.
+/// The contents of a member's store, derived only from its transactions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Store {
-    /// The records.
+    /// Each lease's TTL and checkpoint.
     pub leases: BTreeMap<LeaseId, (Ttl, Option<Ttl>)>,
-    /// The rows of the items.
+    /// The holder of each item.
     pub items: BTreeMap<Item, LeaseId>,
 }
 
-/// Where a store and the log part.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// A difference between a store and the log.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Difference {
-    /// A record is not what the log says.
+    /// A lease record differs.
     Lease {
         id: LeaseId,
-        /// As stored.
+        /// The TTL and checkpoint in the store.
         stored: Option<(Ttl, Option<Ttl>)>,
-        /// As the log has it.
+        /// The TTL and checkpoint according to the log.
         log: Option<(Ttl, Option<Ttl>)>,
     },
-    /// An item is held by another lease than the log says.
+    /// An item's holder differs.
     Item {
         item: Item,
-        /// As stored.
+        /// The holder in the store.
         stored: Option<LeaseId>,
-        /// As the log has it.
+        /// The holder according to the log.
         log: Option<LeaseId>,
     },
 }
 
 impl Difference {
-    /// Whether something is gone that the log still has.
+    /// Whether the store lacks a lease or item that the log has.
     #[must_use]
     pub fn is_loss(&self) -> bool {
         match self {
@@ -48,7 +48,7 @@ impl Difference {
         }
     }
 
-    /// The lease that it is about; of an item, the one that holds it in the store, or else by the log.
+    /// The lease concerned. For an item, that is its holder in the store, or else in the log.
     #[must_use]
     pub fn lease(&self) -> Option<LeaseId> {
         match self {
@@ -90,7 +90,7 @@ impl fmt::Display for Difference {
 }
 
 impl Store {
-    /// Does what a transaction says, and returns the range deletes in it.
+    /// Applies a transaction, and returns its range deletes.
     pub fn commit<'a>(&mut self, transaction: &'a Transaction) -> Vec<&'a RangeDelete> {
         if transaction.reset {
             *self = Self::default();
@@ -122,7 +122,7 @@ impl Store {
         deletes
     }
 
-    /// The first difference to a state among these leases and items.
+    /// The first difference from `state` among these leases and items.
     pub fn compare<'a>(
         &self,
         state: &State,
@@ -162,7 +162,7 @@ pub fn named(transaction: &Transaction) -> (BTreeSet<LeaseId>, BTreeSet<Item>) {
                 items.insert(item.clone());
             }
             Change::RangeDelete(delete) => items.extend(delete.items.iter().cloned()),
-            // Its items have changes of their own.
+            // Their items appear in separate changes.
             Change::Host(..) | Change::HostState(_) => {}
         }
     }

@@ -1,5 +1,5 @@
-//! How inputs and moments read in a trace, and of which leases something speaks. Outputs have the words of the
-//! specification, requests and commands have their own.
+//! Formats inputs and times for traces, and finds the leases that a value refers to. The
+//! specification formats outputs; requests and commands implement `Display`.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
@@ -13,7 +13,7 @@ pub(crate) use lessor_spec::words::{
     SHOWN, answer, changes, ids_in_words, keys, list, output, proposal,
 };
 
-/// What a member is told.
+/// Formats a member's input.
 pub(crate) fn input(input: &MemberInput) -> impl Display {
     fmt::from_fn(move |f| match input {
         MemberInput::Request { ticket, request } => write!(f, "request {}: {request}", ticket.0),
@@ -44,12 +44,12 @@ pub(crate) fn input(input: &MemberInput) -> impl Display {
     })
 }
 
-/// The lease that a request names, if it names one.
+/// The lease that a request names, if any.
 pub(crate) fn leases_of_request(request: &Request) -> BTreeSet<LeaseId> {
     request.lease().into_iter().collect()
 }
 
-/// The lease that an answer names, if it names one and only that.
+/// The lease that a response names, if it names exactly one.
 pub(crate) fn lease_of_answer(answer: &Result<Response, RequestError>) -> Option<LeaseId> {
     match answer {
         Ok(Response::Granted { id, .. } | Response::LeaseOf(Some(id)))
@@ -95,7 +95,7 @@ pub(crate) fn leases_of_command(command: &Command) -> BTreeSet<LeaseId> {
     }
 }
 
-/// The lease that a change is of, if it names one.
+/// The lease that a change names, if any.
 pub(crate) fn lease_of_change(change: &Change) -> Option<LeaseId> {
     match change {
         Change::Write(Write::PutLease(record)) => Some(record.id),
@@ -107,7 +107,7 @@ pub(crate) fn lease_of_change(change: &Change) -> Option<LeaseId> {
     }
 }
 
-/// The leases that are named by what a member is told.
+/// The leases that an input names.
 pub(crate) fn leases_of_input(input: &MemberInput) -> BTreeSet<LeaseId> {
     match input {
         MemberInput::Request { request, .. } => leases_of_request(request),
@@ -127,7 +127,7 @@ pub(crate) fn leases_of_input(input: &MemberInput) -> BTreeSet<LeaseId> {
     }
 }
 
-/// The leases that are named by what a member says.
+/// The leases that an output names.
 pub(crate) fn leases_of_output(output: &Output) -> BTreeSet<LeaseId> {
     match output {
         Output::Propose(proposal) => leases_of_command(&proposal.command),
@@ -144,7 +144,6 @@ pub(crate) fn leases_of_output(output: &Output) -> BTreeSet<LeaseId> {
     }
 }
 
-/// The name of a command.
 pub(crate) fn name_of_command(command: &Command) -> &'static str {
     match command {
         Command::Grant { .. } => "grant",
@@ -157,7 +156,7 @@ pub(crate) fn name_of_command(command: &Command) -> &'static str {
     }
 }
 
-/// The name of a request: as a step of a scenario has it, if one can ask so.
+/// The name of a request, as in a scenario step where there is one.
 pub(crate) fn name_of_request(request: &Request) -> &'static str {
     match request {
         Request::Grant { .. } => "grant",
@@ -178,7 +177,7 @@ pub(crate) fn name_of_request(request: &Request) -> &'static str {
     }
 }
 
-/// What a command is called when many are counted.
+/// The label for a count of such commands.
 pub(crate) fn label(command: &Command) -> &'static str {
     match command {
         Command::Grant { .. } => "granted",
@@ -191,12 +190,12 @@ pub(crate) fn label(command: &Command) -> &'static str {
     }
 }
 
-/// A moment of virtual time, as a trace has it.
+/// Formats a virtual time as in a trace.
 pub(crate) fn moment(at: Duration) -> String {
     format!("{}.{:03}", at.as_secs(), at.subsec_millis())
 }
 
-/// A span in milliseconds, in the unit of scenarios.
+/// Formats a duration as in a scenario, to the millisecond.
 pub(crate) fn span(span: Duration) -> String {
     lessor_spec::words::millis(span.as_millis())
 }

@@ -14,7 +14,7 @@ pub(super) const STORE: &str = "/leases.redb";
 pub(super) struct Directory {
     pub(super) cached: BTreeSet<PathBuf>,
     durable: BTreeSet<PathBuf>,
-    /// Tells a file that has lost its names from raw storage.
+    /// Distinguishes an unlinked file from raw storage.
     pub(super) has_unlinked: bool,
 }
 

@@ -40,7 +40,7 @@ use crate::scenario::Unsynced;
 pub struct FaultyDisk(Arc<Mutex<DiskState>>);
 
 impl FaultyDisk {
-    /// An empty disk with its power on.
+    /// Creates an empty disk with its power on.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -48,7 +48,7 @@ impl FaultyDisk {
 
     /// Arms a fuse that cuts the power at a future operation, replacing any other fuse.
     ///
-    /// Any power cut disarms it; a kill does not. A no-op while the power is off.
+    /// Any power cut disarms it; killing the process does not. A no-op while the power is off.
     pub fn set_fuse(&self, fuse: Fuse) {
         let mut state = self.state();
         if !state.off {
@@ -86,7 +86,7 @@ impl FaultyDisk {
         }
     }
 
-    /// Invalidates all mounts, but loses no data.
+    /// Simulates a process kill: invalidates all mounts, but loses no data.
     ///
     /// Unsynced operations stay in the page cache, where the next process sees them.
     pub fn kill_process(&self) {
@@ -173,7 +173,7 @@ impl FaultyDisk {
         flipped
     }
 
-    /// Swaps in an empty disk. The disk must not be mounted.
+    /// Replaces the disk with an empty one. The disk must not be mounted.
     pub fn replace(&self) {
         let mut state = self.state();
         state.erase();
@@ -205,7 +205,7 @@ impl FaultyDisk {
         state.media.failing = None;
     }
 
-    /// The failures since the last call.
+    /// Returns and resets the counts of failed operations.
     pub fn take_met(&self) -> DiskFailures {
         std::mem::take(&mut self.state().media.failures)
     }

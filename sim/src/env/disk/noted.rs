@@ -1,4 +1,5 @@
-//! Disk events for traces. Operations are numbered from 1, so that a fate can refer to its write.
+//! Disk events for traces. Operations are numbered from 1, so that an outcome can refer to its
+//! write.
 
 use std::fmt;
 
@@ -21,11 +22,11 @@ pub enum Noted {
         /// The new length in bytes.
         len: usize,
     },
-    /// An fsync that made so many operations durable.
+    /// An fsync, with the number of operations that it made durable.
     Sync(usize),
     /// An operation was rejected because the disk is full.
     NoRoom,
-    /// A failed fsync, with so many operations in doubt.
+    /// A failed fsync, with the number of operations in doubt.
     FailedSync(usize),
     /// The outcome of an unsynced operation after a power cut or a failed fsync.
     Fate {
@@ -41,15 +42,15 @@ pub enum Noted {
 /// How much of an unsynced operation became durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OnPlatter {
-    /// All.
+    /// The entire operation.
     Kept,
-    /// Nothing.
+    /// None of it.
     Dropped,
     /// Some of its sectors.
     Torn {
         /// Durable sectors.
         kept: usize,
-        /// All sectors of the write.
+        /// The total number of sectors in the write.
         of: usize,
     },
 }

@@ -5,11 +5,11 @@ use crate::scenario::Unsynced;
 /// Cuts the power at a future operation, possibly inside a commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fuse {
-    /// When it blows.
+    /// When the fuse blows.
     pub at: FuseAt,
-    /// What happens to the operations that are unsynced then.
+    /// What happens to the operations that are unsynced at that point.
     pub unsynced: Unsynced,
-    /// The seed of the cut.
+    /// The seed that decides how writes are torn.
     pub seed: u64,
 }
 
@@ -30,7 +30,7 @@ pub enum FuseAt {
 /// The report of a power cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PowerCut {
-    /// Unsynced operations: the sum of the next three fields.
+    /// The number of unsynced operations: the sum of `kept`, `dropped` and `torn`.
     pub unsynced: u64,
     /// Operations that became durable.
     pub kept: u64,

@@ -13,17 +13,17 @@ use crate::scenario::Unsynced;
 /// Counts of the operations that took effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counters {
-    /// Reads.
+    /// The number of reads.
     pub reads: u64,
-    /// Writes.
+    /// The number of writes.
     pub writes: u64,
-    /// The bytes of all writes.
+    /// The total size of all writes.
     pub bytes_written: u64,
-    /// Length changes.
+    /// The number of length changes.
     pub set_lens: u64,
     /// Fsyncs, including those directly followed by a power cut.
     pub syncs: u64,
-    /// Power cuts, by a fuse or not.
+    /// Power cuts, including those triggered by a fuse.
     pub power_cuts: u64,
 }
 

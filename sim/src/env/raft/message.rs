@@ -1,18 +1,17 @@
-//! What peers say to each other.
+//! Messages between Raft peers.
 
 use std::fmt;
 
 use lessor::{Entry, LogIndex, MemberId, Term};
 
-/// A message in flight. As text it names its entries by their indexes and terms, which say what is in
-/// them: two logs that have an entry of the same term at the same index are equal up to there.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// A message in flight. Its `Display` identifies entries by index and term, which suffices by
+/// Raft's log matching property.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Envelope {
-    /// Who sent it.
     pub from: MemberId,
     pub to: MemberId,
-    /// The term of the sender.
+    /// The sender's term.
     pub term: Term,
     pub message: Message,
 }
@@ -59,7 +58,7 @@ impl Envelope {
         (self.from, self.term, fields)
     }
 
-    /// What it says, for people.
+    /// A human-readable description.
     #[must_use]
     pub fn in_words(&self) -> String {
         let Self { from, to: _, term, message } = self;
@@ -85,42 +84,41 @@ impl Envelope {
     }
 }
 
-/// What a message says.
+/// A Raft message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
-    /// Vote for me; my log ends with an entry of this term, at this index.
+    /// `RequestVote`, with the term and index of the candidate's last entry.
     Vote(Term, LogIndex),
-    /// You have my vote, or not.
+    /// The response to `RequestVote`: whether the vote is granted.
     Voted(bool),
-    /// These entries follow.
+    /// `AppendEntries`.
     Append(Append),
-    /// My log is yours up to here, and I know of commits up to `committed`.
+    /// The response to `AppendEntries` or `InstallSnapshot`.
     Appended {
-        /// The last index that is known to be equal; if `agrees` is not set, the last that may be.
+        /// The match index; after a rejection, a hint at the last index that may match.
         matched: LogIndex,
-        /// Whether the entries followed.
+        /// Whether the follower accepted the entries.
         agrees: bool,
-        /// The last committed index that it knows.
+        /// The follower's commit index.
         committed: LogIndex,
-        /// The round that it answers.
+        /// The `ReadIndex` round that this acknowledges.
         round: u64,
     },
-    /// My log no longer has what you need: everything up to this index is committed, and the entry
-    /// there is of this term.
+    /// `InstallSnapshot`, with the snapshot's last index and term, and the `ReadIndex` round.
     Install(LogIndex, Term, u64),
 }
 
-/// Entries, and what goes before them.
+/// The arguments of `AppendEntries`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Append {
     /// The index before the first entry.
     pub previous: LogIndex,
-    /// The term of the entry there.
+    /// The term of the entry at `previous`.
     pub previous_term: Term,
-    /// The entries.
+    /// The entries to append.
     pub entries: Vec<Entry>,
-    /// Up to where the leader knows commits.
+    /// The leader's commit index.
     pub committed: LogIndex,
-    /// Counts the leader's questions whether it still leads.
+    /// The leader's latest `ReadIndex` round.
     pub round: u64,
 }

@@ -1,11 +1,10 @@
-//! Raft, with everything that it allows and nothing that it forbids, and no
-//! clock or I/O of its own.
+//! A sans-IO model of Raft that exhibits all the behaviour that the protocol allows.
 //!
-//! Each peer decides from what it keeps and what it was told, and tells others by messages, which the
-//! network may lose, delay, repeat and reorder. Who campaigns is decided from outside
-//! ([`elect`](Raft::elect)); so there are no heartbeats, and where nothing is outstanding nothing
-//! is sent. A leader that is cut off goes on believing in itself. Across the group two things are
-//! asserted of the model itself: one leader a term, and what was committed once stays.
+//! Each peer acts only on its own state and its messages, which the network may drop, delay,
+//! duplicate and reorder. The caller decides who campaigns ([`elect`](Raft::elect)), so there are
+//! no heartbeats, and an idle cluster sends nothing. A partitioned leader does not step down. The
+//! model asserts two invariants of its own: a term has at most one leader, and a committed entry is
+//! never lost.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -28,74 +27,73 @@ mod suite;
 #[cfg(test)]
 mod tests;
 
-/// The log and the leadership of a group of members.
+/// The replicated log and leadership of a cluster.
 #[derive(Debug)]
 pub struct Raft {
     delays: Delays,
     compact_every: Option<u64>,
     random: ChaCha8Rng,
     peers: Vec<Peer>,
-    /// What is committed: a view that no member has.
+    /// The committed entries: a global view that no member has.
     committed: Vec<Entry>,
     leaders: BTreeMap<Term, MemberId>,
     messages: VecDeque<Envelope>,
     events: VecDeque<(MemberId, LogEvent)>,
-    /// What a trace says of the log itself.
+    /// Log events for the trace.
     notes: Vec<Note>,
-    /// A rule that is broken on purpose.
     #[cfg(test)]
     planted: Option<tests::Planted>,
 }
 
-/// Something that happened to the log.
-#[expect(missing_docs, reason = "the names of some fields say it all")]
+/// An event of the log itself.
+#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Note {
-    /// A member leads from now on.
+    /// A member was elected leader.
     Elected {
         leader: MemberId,
         term: Term,
         /// The last entry of earlier terms.
         barrier: LogIndex,
-        /// How many entries some log has that are not committed.
+        /// The number of uncommitted entries in the longest log.
         in_flight: u64,
         /// How many of these are in the new leader's log.
         survived: u64,
     },
-    /// A member cannot be elected.
+    /// A campaign failed.
     NotElected { candidate: MemberId, why: &'static str },
-    /// A leader leads no more, and knows it.
+    /// A leader stepped down.
     Deposed { leader: MemberId, term: Term },
-    /// A proposal was lost on purpose.
+    /// An injected fault dropped a proposal.
     Lost { member: MemberId, proposal: Proposal },
-    /// Entries that were never committed gave way to those of a newer leader.
+    /// A newer leader overwrote uncommitted entries.
     Overwritten {
         member: MemberId,
         count: u64,
         /// How many of these were revokes.
         revokes: u64,
     },
-    /// A member that was too far behind took a snapshot.
+    /// A lagging member installed a snapshot.
     Installed { member: MemberId, index: LogIndex },
-    /// A message came twice on purpose.
+    /// An injected fault duplicated a message.
     Repeated,
     /// A non-leader's proposal was rejected.
     Fenced { member: MemberId, proposal: Proposal },
 }
 
 impl Raft {
-    /// Replaces its RNG.
+    /// Replaces the RNG.
     pub fn draw_from(&mut self, random: ChaCha8Rng) {
         self.random = random;
     }
 
-    /// Applies to what begins from now on.
+    /// Sets the delays of operations that start from now on.
     pub(crate) fn set_delays(&mut self, delays: Delays) {
         self.delays = delays;
     }
 
-    /// A log of `members` members, named from 1 on, all down, which compact their logs after so many
-    /// entries.
+    /// Creates a cluster of `members` members with IDs from 1, all down. Each compacts its log
+    /// every `compact_every` entries.
     #[must_use]
     pub fn new(
         members: u8,
@@ -118,8 +116,8 @@ impl Raft {
         }
     }
 
-    /// The log begins anew behind an index, for members that are down and know everything up to there. Terms go
-    /// on from there, so those that came later come again. Returns the last one.
+    /// Restarts the log after `applied`, as in a restore, and returns the term at that index. All
+    /// members must be down and have the state at `applied`. Later terms are reused.
     pub fn begin_anew(&mut self, applied: LogIndex) -> Term {
         self.committed.truncate(usize::try_from(applied.0).unwrap_or(usize::MAX));
         let term = self.committed.last().map_or(Term(0), |entry| entry.term);
@@ -132,8 +130,8 @@ impl Raft {
         term
     }
 
-    /// A member's process begins, with everything up to `applied` in its store. It may be handed some
-    /// of that again; if its log begins later, it is handed a snapshot first.
+    /// Starts a member whose store has the entries up to `applied`. The log may redeliver some of
+    /// them. If the log is compacted past `applied`, it delivers a snapshot first.
     pub fn start(&mut self, now: Duration, member: MemberId, applied: LogIndex) {
         let again = self.random.next_u64() % (MOST_AGAIN + 1);
         let deaf_until = now + self.delays.apply;
@@ -151,7 +149,7 @@ impl Raft {
         }
         self.tell_role(member);
         for leader in self.peers.iter_mut().filter_map(Peer::leader) {
-            // What it knew of commits is gone, and heartbeats would tell it.
+            // The member has lost its commit index, which heartbeats would resend.
             if let Some(follower) = leader.followers.get_mut(&member) {
                 follower.committed = LogIndex(0);
             }
@@ -160,7 +158,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// A member's process ends; term, vote and log stay.
+    /// Crashes a member. Its term, vote and log persist.
     pub fn crash(&mut self, now: Duration, member: MemberId) {
         self.step_down(member);
         let peer = self.peer_mut(member);
@@ -178,7 +176,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Lets a member campaign in a new term.
+    /// Makes a member campaign in a new term.
     pub fn elect(&mut self, now: Duration, candidate: MemberId) {
         let peer = self.peer_mut(candidate);
         if !peer.runs() || matches!(peer.part, Part::Leader(_)) {
@@ -194,35 +192,35 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Lets the newest leader give up.
+    /// Makes the newest leader step down.
     pub fn depose(&mut self, now: Duration) {
         if let Some(leader) = self.leader() {
             self.resign(now, leader);
         }
     }
 
-    /// Loses the next `count` proposals of this kind that a member makes.
+    /// Drops the member's next `count` proposals of this kind.
     pub fn lose(&mut self, member: MemberId, loss: Loss, count: u64) {
         self.peer_mut(member).loss = Some((loss, count));
     }
 
-    /// Repeats the next `count` of these: appends that a member sends, and answers to its questions.
+    /// Duplicates the member's next `count` appends and `ReadIndex` responses.
     pub fn repeat(&mut self, member: MemberId, count: u64) {
         self.peer_mut(member).repeats = count;
     }
 
-    /// Hands a member its next committed entries as a snapshot, once it follows.
+    /// Delivers a member's next committed entries as a snapshot, once it is a follower.
     pub(crate) fn send_snapshot_next(&mut self, member: MemberId) {
         self.peer_mut(member).wants_snapshot = true;
     }
 
-    /// Takes back what was ordered by [`lose`](Self::lose) and [`repeat`](Self::repeat).
+    /// Cancels [`lose`](Self::lose) and [`repeat`](Self::repeat).
     pub fn lose_nothing(&mut self, member: MemberId) {
         let peer = self.peer_mut(member);
         (peer.loss, peer.repeats) = (None, 0);
     }
 
-    /// Takes a proposal of a member.
+    /// Handles a member's proposal.
     pub fn propose(&mut self, now: Duration, member: MemberId, proposal: Proposal) {
         let ready = now + self.delays.commit;
         let peer = self.peer_mut(member);
@@ -240,7 +238,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Takes a member's ReadIndex request. A partitioned member gets no response.
+    /// Handles a member's `ReadIndex` request. A partitioned member gets no response.
     pub fn confirm(&mut self, now: Duration, member: MemberId, confirmation: Confirmation) {
         let ready = now + self.delays.confirm;
         if let Some(leader) = self.peer_mut(member).leader() {
@@ -254,12 +252,12 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Takes a member's wish to lead.
+    /// Handles a member's request to campaign.
     pub fn campaign(&mut self, now: Duration, member: MemberId) {
         self.elect(now, member);
     }
 
-    /// Takes a member's wish not to lead.
+    /// Handles a member's request to step down.
     pub fn resign(&mut self, now: Duration, member: MemberId) {
         if self.step_down(member) {
             self.tell_role(member);
@@ -267,7 +265,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// The next message to be carried.
+    /// The next message to send.
     pub fn poll_message(&mut self) -> Option<Envelope> {
         self.messages.pop_front()
     }
@@ -277,7 +275,7 @@ impl Raft {
         self.events.pop_front()
     }
 
-    /// What happened since the last call.
+    /// Drains the log's events since the last call.
     pub fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
     }
@@ -307,13 +305,13 @@ impl Raft {
         self.committed.iter().skip(index)
     }
 
-    /// How many losses that were ordered have not happened.
+    /// The number of injected proposal losses that are still pending.
     #[must_use]
     pub fn losses_left(&self) -> u64 {
         self.peers.iter().filter_map(|peer| peer.loss).map(|(_, left)| left).sum()
     }
 
-    /// The names of all members.
+    /// The IDs of all members.
     pub fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
         (1..=self.peers.len() as u64).map(MemberId)
     }
@@ -332,14 +330,14 @@ impl Raft {
     }
 }
 
-/// The most entries that a member is handed again when it starts.
+/// The maximum number of entries redelivered to a member at start-up.
 const MOST_AGAIN: u64 = 3;
 
 fn position(member: MemberId) -> usize {
     usize::try_from(member.0 - 1).expect("members are few")
 }
 
-/// Whether a command is lost.
+/// Whether an injected loss applies to a command.
 fn meets(loss: Loss, command: &Command) -> bool {
     match loss {
         Loss::Revokes => matches!(command, Command::Revoke { .. }),

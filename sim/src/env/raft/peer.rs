@@ -1,4 +1,4 @@
-//! One peer: what it keeps for ever, and what a process of it knows.
+//! The persistent and volatile state of one Raft peer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,31 +9,31 @@ use crate::scenario::Loss;
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    // What survives a crash.
+    // Persistent state.
     pub(super) term: Term,
     pub(super) voted: Option<MemberId>,
     /// The entries after `base`, up to which the log was compacted.
     pub(super) log: VecDeque<Entry>,
     pub(super) base: LogIndex,
     pub(super) base_term: Term,
-    // What does not.
+    // Volatile state.
     pub(super) up: bool,
     pub(super) paused: bool,
     pub(super) part: Part,
     pub(super) committed: LogIndex,
-    /// The last entry that its member was handed.
+    /// The last entry delivered to the member.
     pub(super) handed: LogIndex,
-    /// Commits that its member is handed later: up to where, and when.
+    /// Commit indexes awaiting delivery, each with its delivery time.
     pub(super) ready: VecDeque<(LogIndex, Duration)>,
-    /// Its member is handed nothing before this moment.
+    /// No entries are delivered before this time.
     pub(super) deaf_until: Duration,
-    // Orders of the scenario.
+    // Injected faults.
     pub(super) loss: Option<(Loss, u64)>,
     pub(super) repeats: u64,
     pub(super) wants_snapshot: bool,
 }
 
-/// What it takes itself for.
+/// A peer's Raft role.
 #[derive(Debug)]
 pub(super) enum Part {
     Follower { leader: Option<MemberId> },
@@ -58,20 +58,20 @@ pub(super) struct Leader {
     pub(super) asked: VecDeque<Question>,
 }
 
-/// What a leader knows of another peer.
+/// A leader's view of a follower's progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Follower {
     pub(super) matched: LogIndex,
-    /// The first entry that was not sent yet.
+    /// The next entry to send.
     pub(super) next: LogIndex,
     pub(super) committed: LogIndex,
     pub(super) round: u64,
-    /// When to say again what is not answered, and how long to wait then.
+    /// When to retransmit, and the current backoff.
     pub(super) again: Duration,
     pub(super) wait: Duration,
 }
 
-/// A question whether a member leads.
+/// A pending `ReadIndex` request.
 #[derive(Debug)]
 pub(super) struct Question {
     pub(super) confirmation: Confirmation,
@@ -101,19 +101,19 @@ impl Peer {
         self.log.get(usize::try_from(behind).ok()?)
     }
 
-    /// The entries from an index on up to another.
+    /// The entries from `first` to `last`, inclusive.
     pub(super) fn between(&self, first: LogIndex, last: LogIndex) -> Vec<Entry> {
         (first.0..=last.0).filter_map(|index| self.entry(LogIndex(index)).cloned()).collect()
     }
 
-    /// Forgets everything up to an index.
+    /// Discards the entries up to `to`.
     pub(super) fn compact(&mut self, to: LogIndex, term: Term) {
         let count = usize::try_from(to.0.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
         self.log.drain(..count.min(self.log.len()));
         (self.base, self.base_term) = (to, term);
     }
 
-    /// Whether it can do anything.
+    /// Whether the peer is up and not paused.
     pub(super) fn runs(&self) -> bool {
         self.up && !self.paused
     }
@@ -127,7 +127,7 @@ impl Peer {
 }
 
 impl Follower {
-    /// Whether it has not answered for all that a leader has to say.
+    /// Whether the follower has yet to acknowledge an entry, the commit index or the round.
     pub(super) fn owes(&self, last: LogIndex, committed: LogIndex, round: u64) -> bool {
         self.matched < last || self.committed < committed || self.round < round
     }

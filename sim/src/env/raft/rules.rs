@@ -1,11 +1,11 @@
-//! The rules of Raft.
+//! Raft's election, replication and `ReadIndex` rules.
 
 #[allow(clippy::wildcard_imports, reason = "one module in two files")]
 use super::*;
 use crate::scenario::MOST_MEMBERS;
 
 impl Raft {
-    /// Takes a message that has arrived. A peer that is down hears nothing.
+    /// Handles a message. A peer that is down drops it.
     pub fn received(&mut self, now: Duration, envelope: Envelope) {
         let Envelope { from, to, term, message } = envelope;
         if !self.peer(to).up {
@@ -14,7 +14,7 @@ impl Raft {
         if term > self.peer(to).term {
             let names_leader = matches!(message, Message::Append(_) | Message::Install(..));
             if names_leader && let Some(leader) = self.peer_mut(to).leader() {
-                // It learns at once who leads instead, and what was asked of it is forgotten.
+                // The message names the new leader; pending `ReadIndex` requests get no response.
                 leader.asked.clear();
                 self.step_down(to);
             } else if self.step_down(to) {
@@ -49,7 +49,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn advance(&mut self, now: Duration) {
         for member in self.members() {
             if !self.peer(member).runs() {
@@ -148,7 +148,7 @@ impl Raft {
         self.append(now, member, now + self.delays.commit, None);
     }
 
-    /// Asks for votes again, and gives up at last.
+    /// Sends or resends `RequestVote`, and abandons the campaign after the last attempt.
     fn campaign_again(&mut self, now: Duration, member: MemberId) {
         let Part::Candidate { tries, again, .. } = &mut self.peer_mut(member).part else { return };
         if *again > now {
@@ -167,7 +167,7 @@ impl Raft {
         }
     }
 
-    /// A leader puts an entry into its log, and sends it.
+    /// Appends an entry to a leader's log, and replicates it.
     pub(super) fn append(
         &mut self,
         now: Duration,
@@ -184,14 +184,14 @@ impl Raft {
         self.broadcast(now, member);
     }
 
-    /// Sends to all followers what they have not been sent.
+    /// Sends each follower its pending updates.
     pub(super) fn broadcast(&mut self, now: Duration, member: MemberId) {
         for other in self.members().filter(|other| *other != member) {
             self.update(now, member, other);
         }
     }
 
-    /// Sends a follower what it has not been sent: entries, commits, the question of a round.
+    /// Sends a follower its pending entries, the commit index and the `ReadIndex` round.
     fn update(&mut self, now: Duration, member: MemberId, other: MemberId) {
         let peer = &mut self.peers[position(member)];
         let (base, last, committed) = (peer.base, peer.last(), peer.committed);
@@ -219,7 +219,7 @@ impl Raft {
         self.send(member, other, message);
     }
 
-    /// Says again what was not answered.
+    /// Resends unacknowledged messages, with exponential backoff.
     fn say_again(&mut self, now: Duration, member: MemberId) {
         for other in self.members().filter(|other| *other != member) {
             let peer = &mut self.peers[position(member)];
@@ -235,8 +235,7 @@ impl Raft {
         }
     }
 
-    /// A peer is reachable again, as heartbeats would soon tell: what is unanswered is sent
-    /// again as at first.
+    /// Resets the retransmission backoff when a peer becomes reachable, as heartbeats would.
     pub fn reconnected(&mut self, now: Duration) {
         for leader in self.peers.iter_mut().filter_map(Peer::leader) {
             for follower in leader.followers.values_mut() {
@@ -256,8 +255,8 @@ impl Raft {
         let known =
             previous <= peer.committed || peer.term_at(previous) == Some(append.previous_term);
         if !known {
-            // What may be equal ends before all that it has of the term that is wrong there: one step
-            // back for each answer would take longer than a long log of that term has time.
+            // Skip the whole conflicting term: backing up one entry per round trip is too slow for
+            // a long log.
             let (mut hint, wrong) = (previous.min(peer.last().next()), peer.term_at(previous));
             loop {
                 hint = LogIndex(hint.0.saturating_sub(1));
@@ -293,8 +292,9 @@ impl Raft {
         self.answer(to, from, matched, true, append.round);
     }
 
-    /// Tells the sender of a message from an earlier term the current one. It may lead that term too, and would take
-    /// its old round for an acknowledgement of as many new ones.
+    /// Sends the current term to the sender of a stale message. The round is zero: the sender may
+    /// lead the current term too, and would mistake its old round for an acknowledgement of new
+    /// ones.
     fn reject_stale(&mut self, member: MemberId, sender: MemberId) {
         self.answer(member, sender, LogIndex(0), false, 0);
     }
@@ -323,14 +323,14 @@ impl Raft {
         }
     }
 
-    /// The last index that a majority has.
+    /// The highest index replicated on a quorum.
     fn reach(&self, member: MemberId) -> LogIndex {
         let Part::Leader(leader) = &self.peer(member).part else { return LogIndex(0) };
         let followers = leader.followers.values().map(|f| f.matched);
         self.of_a_majority(followers.chain([self.peer(member).last()]))
     }
 
-    /// The last round that a majority has answered.
+    /// The highest `ReadIndex` round acknowledged by a quorum.
     fn heard(&self, member: MemberId) -> u64 {
         let Part::Leader(leader) = &self.peer(member).part else { return 0 };
         #[cfg(test)]
@@ -340,8 +340,7 @@ impl Raft {
         self.of_a_majority(leader.followers.values().map(|f| f.round).chain([leader.round]))
     }
 
-    /// The most that a majority has, of what each peer has. It is asked for at each event, so it goes
-    /// without a list of its own in memory.
+    /// The highest value that a quorum has reached. Called at every event, so it does not allocate.
     fn of_a_majority<T: Copy + Default + Ord>(&self, each: impl Iterator<Item = T>) -> T {
         let mut sorted = [T::default(); MOST_MEMBERS as usize];
         for (count, one) in each.enumerate() {
@@ -352,8 +351,8 @@ impl Raft {
         sorted[(self.peers.len() - 1) / 2]
     }
 
-    /// Commits what a majority has, once its time has come: entries of earlier terms only together
-    /// with one of its own.
+    /// Commits the entries on a quorum whose commit delay has passed. Entries of earlier terms
+    /// commit only together with one of the current term.
     fn commit(&mut self, now: Duration, member: MemberId) {
         let peer = self.peer_mut(member);
         let nothing = peer.leader().is_some_and(|leader| leader.proposed.is_empty());
@@ -427,7 +426,7 @@ impl Raft {
         }
     }
 
-    /// Hands a member what is committed, and lets its log forget that now and then.
+    /// Delivers committed entries to a member, and compacts its log periodically.
     fn hand_out(&mut self, now: Duration, member: MemberId) {
         let every = self.compact_every;
         let peer = self.peer_mut(member);
@@ -458,7 +457,7 @@ impl Raft {
         }
     }
 
-    /// Takes a snapshot in place of entries that its leader no longer has.
+    /// Restores a snapshot in place of entries that the leader has compacted.
     fn take_state(&mut self, member: MemberId, index: LogIndex, term: Term) {
         let peer = self.peer_mut(member);
         if index <= peer.committed {
@@ -475,7 +474,7 @@ impl Raft {
         self.install(member, index);
     }
 
-    /// Hands a member the state at an index, which every log agrees on.
+    /// Delivers to a member a snapshot of the committed state at `index`.
     pub(super) fn install(&mut self, member: MemberId, index: LogIndex) {
         let mut state = State::default();
         for entry in self.committed.iter().take_while(|entry| entry.index <= index) {
@@ -488,7 +487,7 @@ impl Raft {
         self.events.push_back((member, LogEvent::Installed(state)));
     }
 
-    /// Takes another for the leader of its term.
+    /// Makes a member follow `leader`.
     fn follow(&mut self, member: MemberId, leader: MemberId) {
         let peer = self.peer_mut(member);
         if !matches!(peer.part, Part::Follower { leader: Some(known) } if known == leader) {
@@ -497,7 +496,7 @@ impl Raft {
         }
     }
 
-    /// Leads no more, if it did; what was asked of it gets no for an answer.
+    /// Steps down and fails pending `ReadIndex` requests. Returns whether the member was a leader.
     pub(super) fn step_down(&mut self, member: MemberId) -> bool {
         let peer = self.peer_mut(member);
         let term = peer.term;
@@ -541,7 +540,7 @@ impl Raft {
         self.messages.push_back(envelope);
     }
 
-    /// Whether something comes twice that is ordered to now and then.
+    /// Consumes one injected duplication, if any is left.
     fn repeats(&mut self, member: MemberId) -> bool {
         let peer = self.peer_mut(member);
         let repeats = peer.repeats > 0;
@@ -558,10 +557,10 @@ fn is_revoke(entry: &Entry) -> bool {
     matches!(command, Some(Command::Revoke { .. }))
 }
 
-/// What is not answered is said again after this time, then after twice as long, up to the last.
+/// The initial retransmission timeout. It doubles up to `MAX_BACKOFF`.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LAST_WAIT: Duration = Duration::from_secs(4);
-/// So many entries a message has at most; the rest follow when it is answered.
+/// The maximum number of entries per message. The rest follow its acknowledgement.
 const MOST_ENTRIES: u64 = if cfg!(test) { 1 } else { 64 };
-/// So often a candidate asks for votes.
+/// How often a candidate sends `RequestVote`.
 const MOST_TRIES: u32 = 4;

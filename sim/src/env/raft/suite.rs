@@ -1,4 +1,4 @@
-//! The suite that every log has to pass, on the modelled Raft.
+//! Runs the log conformance suite on the modelled Raft.
 
 use std::future::{Future, poll_fn, ready};
 use std::pin::pin;
@@ -12,7 +12,7 @@ use rand_chacha::rand_core::SeedableRng;
 
 use super::*;
 
-/// A group whose network is perfect, and its clock.
+/// A cluster with a fault-free network and a virtual clock.
 #[derive(Clone)]
 struct Group(Arc<Mutex<Together>>);
 

@@ -1,11 +1,11 @@
-//! The rules one by one, then together under an adversarial network; each injected bug is found.
+//! Tests each rule, then all together under an adversarial network, and with injected bugs.
 
 use lessor::testing::LogChecker;
 use rand_chacha::rand_core::SeedableRng;
 
 use super::*;
 
-/// A rule that is broken on purpose.
+/// A deliberate violation of a Raft rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Planted {
     VotesTwice,
@@ -24,22 +24,22 @@ fn m(number: u64) -> MemberId {
     MemberId(number)
 }
 
-/// A group whose network is a list.
+/// A cluster whose network is a list of messages in flight.
 struct Group {
     log: Raft,
     now: Duration,
     mail: Vec<Envelope>,
-    /// Nothing reaches these, and nothing leaves them.
+    /// Members that are partitioned from all others.
     cut: BTreeSet<MemberId>,
     judge: LogChecker,
-    /// What each member's process was handed, by index.
+    /// The last index delivered to each member.
     handed: BTreeMap<MemberId, u64>,
     confirmed: Vec<(MemberId, u64, Option<LogIndex>)>,
     /// The commit index at each ReadIndex request, whether delivered to any member or not.
     asked_at: BTreeMap<u64, LogIndex>,
     notes: Vec<Note>,
     sequence: u64,
-    /// How often a follower has answered that entries do not follow on its log.
+    /// The number of rejected appends.
     refused: usize,
 }
 
@@ -77,7 +77,7 @@ impl Group {
         self.collect();
     }
 
-    /// How many believe that they lead.
+    /// How many members consider themselves leader.
     fn leaders(&self) -> usize {
         self.log.peers.iter().filter(|peer| matches!(peer.part, Part::Leader(_))).count()
     }
@@ -103,7 +103,7 @@ impl Group {
         self.collect();
     }
 
-    /// Takes messages and events, and checks what members are handed.
+    /// Drains messages and events, and checks the events.
     fn collect(&mut self) {
         while let Some(envelope) = self.log.poll_message() {
             self.mail.push(envelope);
@@ -111,7 +111,7 @@ impl Group {
         while let Some((member, event)) = self.log.poll_event() {
             self.judge.handle_event(member, &event).unwrap_or_else(|breach| panic!("{breach}"));
             self.handed.insert(member, self.judge.applied(member).0);
-            // The judge knows only what members are handed; this log says what it has committed.
+            // The checker sees only delivered entries, so also compare them with the committed log.
             match event {
                 LogEvent::Committed(entries) => {
                     for entry in entries {
@@ -133,7 +133,7 @@ impl Group {
         self.notes.extend(self.log.take_notes());
     }
 
-    /// Delivers one message, unless it is cut off.
+    /// Delivers one message, unless its sender or recipient is partitioned.
     fn deliver(&mut self, index: usize) {
         let envelope = self.mail.remove(index);
         let cut = self.cut.contains(&envelope.from) || self.cut.contains(&envelope.to);
@@ -145,7 +145,7 @@ impl Group {
         }
     }
 
-    /// Lets time pass with a perfect network, but for those who are cut off.
+    /// Advances time, delivering all messages except those of partitioned members.
     fn pass(&mut self, span: Duration) {
         let end = self.now + span;
         while self.now < end {
@@ -298,7 +298,7 @@ fn who_is_far_behind_takes_a_whole_state() {
     group.pass(ms(9_000));
     assert!(group.noted(|note| matches!(note, Note::Installed { member: MemberId(3), .. })) > 0);
     assert_eq!(group.handed[&m(3)], 21);
-    // And one whose store is older than its own log.
+    // A member whose store lags its own compacted log also needs a snapshot.
     group.log.crash(group.now, m(2));
     group.start(m(2), 0);
     group.propose(m(1));
@@ -306,8 +306,8 @@ fn who_is_far_behind_takes_a_whole_state() {
     assert_eq!(group.handed[&m(2)], 22);
 }
 
-/// The fifth member leads a term of which no peer hears, after the first has left an entry on the
-/// second; then the first leads again and brings that entry to a majority, but none of its own.
+/// Member 1 replicates an entry to member 2. Member 5 then wins a term but replicates nothing.
+/// Member 1 is re-elected, and replicates the old entry to a majority, but none of its new term.
 fn an_entry_of_an_earlier_term_on_a_majority(planted: Option<Planted>) -> Group {
     let mut group = Group::new(5, 1, None);
     group.log.planted = planted;
@@ -357,7 +357,7 @@ fn an_entry_of_an_earlier_term_commits_only_together_with_one_of_this_term() {
     assert_eq!(wrong.log.last(), LogIndex(2), "the canary");
 }
 
-/// Runs a group through everything that can happen to it.
+/// Runs a cluster under random faults, then heals it and checks that it converges.
 fn adversary(seed: u64, planted: Option<Planted>) -> Group {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut below =
@@ -409,7 +409,7 @@ fn adversary(seed: u64, planted: Option<Planted>) -> Group {
         }
         group.collect();
     }
-    // All heals: it converges, and serves.
+    // Once all faults heal, the cluster must converge and commit.
     group.cut.clear();
     for member in group.log.members() {
         group.log.pause(group.now, member, false);
@@ -419,7 +419,7 @@ fn adversary(seed: u64, planted: Option<Planted>) -> Group {
         }
     }
     group.pass(ms(20_000));
-    // A candidate may be behind in its term or its log, and is ahead in its term the next time.
+    // A candidate with a stale term or log loses, but has a higher term at its next attempt.
     for number in (1..=u64::from(members)).cycle().take(20) {
         if group.log.leader().is_none_or(|leader| {
             group.log.peers.iter().any(|peer| peer.term > group.log.peer(leader).term)

@@ -78,7 +78,7 @@ mod tests {
     use super::super::harness::{Checked, History};
     use super::*;
 
-    /// It is promoted though its log is not applied.
+    /// The member is promoted before it has applied its log.
     #[test]
     fn canary_a_member_that_leads_too_early_deviates() {
         let (config, state, now) = (Config::default(), StateAt::default(), Instant::ZERO);

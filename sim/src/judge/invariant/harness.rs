@@ -1,5 +1,5 @@
-//! A synthetic history for the canaries: one invariant, one state for each member, a clock that the
-//! test sets.
+//! A synthetic history for the canaries: one invariant, a state for each member, and a manual
+//! clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -207,15 +207,16 @@ pub(crate) fn transaction(after: u64, applied: u64) -> Transaction {
 }
 
 /// Whether this property's violations are ignored, to prove that its canaries notice.
-#[expect(clippy::disallowed_methods, reason = "a test asks for it, and decides what no run does")]
+#[expect(clippy::disallowed_methods, reason = "only tests read it; it affects no run")]
 pub(crate) fn is_blind(id: &str) -> bool {
     std::env::var(BLIND).is_ok_and(|blind| blind == id)
 }
 
-/// What the canary of a [`Checker`] asserts, so that `every_property_has_a_canary` sees it.
+/// Whether a check failed. Canaries of a [`Checker`] must use this, so that
+/// `every_property_has_a_canary` can disable the property.
 pub(crate) fn fails<C: Checker>(check: &Check) -> bool {
     check.is_failure() && !is_blind(C::PROPERTY.id)
 }
 
-/// The variable that names it.
+/// The environment variable that names the property to ignore.
 pub(crate) const BLIND: &str = "LESSOR_SIM_TEST_BLIND";

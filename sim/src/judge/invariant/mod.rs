@@ -58,7 +58,8 @@ pub trait Invariant: Send {
         checks: &mut Judgements,
     ) -> Result<(), Broken>;
 
-    /// Whether it observes this variant of [`Fact`]; asked once per variant. By default it observes all.
+    /// Whether the invariant observes this variant of [`Fact`]; called once per variant. By default
+    /// it observes all.
     fn wants(&self, _fact: &Fact<'_>) -> bool {
         true
     }
@@ -66,10 +67,10 @@ pub trait Invariant: Send {
     /// Never called. A [`Checker`](super::Checker) sees faults in its `on_event`.
     fn observe_fault(&mut self, _event: &super::Event<'_>) {}
 
-    /// Sees the scenario before it runs.
+    /// Receives the scenario before it runs.
     fn configure(&mut self, _scenario: &Scenario) {}
 
-    /// Whether it keeps its state when the cluster is restored from a backup.
+    /// Whether the invariant keeps its state when the cluster is restored from a backup.
     fn outlives_the_log(&self) -> bool {
         false
     }
@@ -137,7 +138,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
 
 /// [`all`], configured for a run.
 pub(super) fn for_run(script: &Script) -> Vec<Box<dyn Invariant>> {
-    // Those that need settings need no steps.
+    // The invariants need only the settings, not the steps.
     let settings = Scenario::from(&Script { steps: Vec::new(), ..script.clone() });
     let mut all = all();
     all.iter_mut().for_each(|invariant| invariant.configure(&settings));
@@ -150,7 +151,7 @@ pub(super) fn for_run(script: &Script) -> Vec<Box<dyn Invariant>> {
 /// the earlier lease; one with the same TTL guarantees no more than the new grant.
 fn promised(state: &State, request: &Request, response: &Response) -> Option<(LeaseId, Ttl)> {
     let (id, ttl) = match (request, response) {
-        // It may have been there already, and keeps its deadline.
+        // The lease may have existed already, and then keeps its deadline.
         (Request::GrantOnce { .. }, _) => return None,
         (_, Response::Granted { id, ttl, .. }) => (*id, *ttl),
         (Request::Renew { id }, Response::Renewed { ttl }) => (*id, *ttl),
@@ -184,7 +185,7 @@ mod tests {
         status.expect("the tests can be run").success()
     }
 
-    /// Without its check, the canary of a property is red.
+    /// Each property has a canary that fails when the property is disabled.
     #[test]
     fn every_property_has_a_canary() {
         assert!(canaries_are_green(""), "all are green with all checks");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lessor::{Config, Instant, Lease, LeaseId, LeaseOrder, Lessor, Snapshot};
 
-/// How the listings differ from the state, if they do.
+/// The first mismatch between the listings and the state, if any.
 pub(super) fn misread(state: &Snapshot) -> Option<&'static str> {
     let mut lessor = Lessor::new(&Config::default());
     if lessor.recover(Instant::ZERO, state).is_err() {
@@ -32,7 +32,7 @@ pub(super) fn misread(state: &Snapshot) -> Option<&'static str> {
     (!expected.eq(&until)).then_some("the listing up to a deadline differs")
 }
 
-/// All leases in an order, in a few pages.
+/// Lists all leases in `order`, using several pages.
 fn listed(lessor: &Lessor, order: LeaseOrder) -> Vec<Lease> {
     let (mut all, limit) = (Vec::new(), 2 + lessor.len() / 4);
     loop {

@@ -8,7 +8,7 @@ use lessor_spec::{Deviation, Specification};
 use super::Oracle;
 use crate::judge::{Fact, Property, Violation};
 
-/// The first deviation of a run, and where.
+/// The first deviation of a run, with its time and member.
 #[derive(Clone, Debug)]
 pub(super) struct Deviated {
     at: Duration,
@@ -17,7 +17,7 @@ pub(super) struct Deviated {
     deviation: Deviation,
 }
 
-/// The specification of a member that begins with this state.
+/// The specification for a member that starts from `state`; `None` if it has too many leases.
 pub(super) fn beside(config: &Config, state: &StateAt) -> Option<Box<Specification>> {
     let few = state.snapshot.leases.len() <= SPECIFIED_LEASES;
     few.then(|| Box::new(Specification::new(config, state)))
@@ -64,5 +64,6 @@ impl Oracle {
     }
 }
 
-/// Above this, the specification is off until a restart, because it scans all leases at each input.
+/// Above this many leases, the specification is disabled until a restart, because it scans all
+/// leases at each input.
 pub(super) const SPECIFIED_LEASES: usize = 256;

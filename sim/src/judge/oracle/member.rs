@@ -15,7 +15,7 @@ use crate::judge::{Fact, Property};
 use crate::model::{State, Store, named, text};
 
 impl Oracle {
-    /// A member has loaded its store.
+    /// Resets a member's model when it has loaded its store.
     pub(super) fn opened(
         &mut self,
         now: Duration,
@@ -75,7 +75,7 @@ impl Oracle {
         self.describe_difference(before, member, &stored.snapshot);
     }
 
-    /// A member is about to handle an input.
+    /// Runs before a member handles an input.
     pub(super) fn before(
         &mut self,
         now: Duration,
@@ -340,7 +340,7 @@ impl Oracle {
         }
     }
 
-    /// Ends the recording of a member, and compares it with what happened.
+    /// Ends a member's recording, and checks its replay.
     pub(super) fn replay_recording(&mut self, now: Duration, member: MemberId) {
         if let Some(recording) = self.watched(member).recording.take() {
             self.judge(now, member, Instant::ZERO, &Fact::Recorded { differs: recording.replay() });
@@ -413,7 +413,7 @@ impl Oracle {
                     revoked.extend(applied.revoked.filter(|_| !installed));
                 }
                 if transaction.reset {
-                    // All of it is compared.
+                    // Compare the entire state.
                     leases.extend(watched.durable.leases.keys().copied());
                     items.extend(watched.durable.holders.keys().cloned());
                 }
@@ -456,12 +456,12 @@ impl Oracle {
     }
 }
 
-/// The outputs that a host has not taken yet, without commits, which grow until they are taken.
+/// The outputs that the host has not yet taken, except commits, which grow until taken.
 fn decided(member: &Member) -> impl Iterator<Item = &Output> {
     member.outputs().filter(|output| !matches!(output, Output::Commit(_)))
 }
 
-/// How an output of a member differs from that of its twin.
+/// Describes how a member's output differs from its twin's.
 fn differs(twin: Option<&Output>, output: &Output) -> String {
     let says = text::output(output);
     match twin {
@@ -478,7 +478,7 @@ const RECENT_RESPONSES: usize = 256;
 /// `Lessor::check` runs after each input up to this many leases, and proportionally less often
 /// above.
 const CHECKED_LEASES: usize = 8;
-/// Checking so many bytes of keys costs as much as checking a lease.
+/// Checking this many bytes of keys costs as much as checking a lease.
 const BYTES_PER_LEASE: usize = 64;
-/// Up to this many leases, users' checkers see all of them after each input.
+/// Up to this many leases, custom checkers see all of them after each input.
 const SEEN_LEASES: usize = 16;

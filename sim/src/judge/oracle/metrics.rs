@@ -8,7 +8,7 @@ use super::Oracle;
 use crate::judge::Fact;
 use crate::model::{Applied, Metric, Metrics};
 
-/// What happened at a member since its engine was opened.
+/// The expected metrics of a member since its engine was opened.
 #[derive(Debug, Default)]
 pub(super) struct Counted {
     counters: Metrics,

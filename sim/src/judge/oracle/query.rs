@@ -23,7 +23,7 @@ impl Oracle {
         &self.judged
     }
 
-    /// When each lease first was in an expired batch.
+    /// When each lease first appeared in an expired batch.
     #[must_use]
     pub fn expired(&self) -> &BTreeMap<LeaseId, Duration> {
         &self.expired
@@ -41,12 +41,12 @@ impl Oracle {
         self.members.get(&member).map(|watched| watched.persisted)
     }
 
-    /// The index up to which a member's disk has its state, in its store or in its log.
+    /// The highest index that a member can recover from its disk, through its store or its log.
     pub(crate) fn recoverable(&self, member: MemberId) -> LogIndex {
         self.members.get(&member).map(|watched| watched.recoverable).unwrap_or_default()
     }
 
-    /// What a member has applied in memory.
+    /// The state that a member has applied in memory.
     #[must_use]
     pub fn applied(&self, member: MemberId) -> Option<&State> {
         self.members.get(&member).map(|watched| &watched.state)
@@ -64,7 +64,7 @@ impl Oracle {
         self.members.get(&member).map_or(0, |watched| watched.asked.len())
     }
 
-    /// What the log has committed.
+    /// The committed state.
     #[must_use]
     pub fn agreed_state(&self) -> &State {
         &self.agreed
@@ -78,7 +78,7 @@ impl Oracle {
         state
     }
 
-    /// The last entry that the log has committed.
+    /// The index of the last committed entry.
     #[must_use]
     pub fn last_committed(&self) -> LogIndex {
         self.log.last().map_or(LogIndex(0), |entry| entry.index)

@@ -83,7 +83,7 @@ impl MemberRecording {
         self.recorder.output(output);
     }
 
-    /// Whether it is time for the next one.
+    /// Whether the recording is long enough to be replayed and replaced.
     pub(super) fn is_long(&self) -> bool {
         self.expected.inputs >= LONG
     }
@@ -146,7 +146,7 @@ pub(crate) fn is_whole_recording(file: &[u8]) -> bool {
     replay_file(file, &mut found).is_ok() && found.inputs > 0
 }
 
-/// Replays a file into `found`, and returns why it starts and its size limit.
+/// Replays a file into `found`, and returns why the file was started and its size limit.
 fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'static str> {
     let mut reader = Reader::new(file).map_err(|_| "a header is invalid")?;
     let Some(Record::Start(start)) = reader.next() else {
@@ -197,7 +197,7 @@ fn corrupted(file: &[u8], draw: u64) -> Vec<u8> {
     file
 }
 
-/// Whether a reader finds nothing wrong with a file.
+/// Whether a reader accepts the entire file.
 fn is_read_whole(file: &[u8]) -> bool {
     Reader::new(file).is_ok_and(|mut reader| {
         reader.by_ref().for_each(drop);
@@ -207,7 +207,7 @@ fn is_read_whole(file: &[u8]) -> bool {
 
 /// Inputs per recording.
 const LONG: u32 = 500;
-/// In bytes; small enough to force rotation and deletion.
+/// The size limit in bytes; small enough to force rotation and deletion.
 const LIMIT: u64 = 16 << 10;
 /// The backlog above which the recorder may drop records.
 const MAY_WAIT: u64 = LIMIT / 4;
@@ -215,7 +215,7 @@ const MAY_WAIT: u64 = LIMIT / 4;
 const HEADS: usize = 8 * (LONG / TURN) as usize;
 /// Inputs per block, as on a busy engine.
 const TURN: u32 = 16;
-/// The same, if the disk is slow.
+/// Inputs per block on a slow disk.
 const SLOW_TURN: u32 = 240;
 
 /// Files in memory.

@@ -1,4 +1,4 @@
-//! Tells a spinning timer from one that drives incremental work on the listing indexes.
+//! Distinguishes a spinning timer from one that drives incremental work on the listing indexes.
 
 /// Counts consecutive timeouts that produce no output and leave the timer due.
 #[derive(Debug, Default)]
@@ -11,8 +11,9 @@ pub(super) struct SpinDetector {
 impl SpinDetector {
     /// Counts one such timeout, and returns whether there are more than index work can explain.
     ///
-    /// Without a new listing, at most two passes over the table follow each other: a build, then the teardown of
-    /// an unused expiry index. The last piece of a pass does not leave the timer due.
+    /// Without a new listing, at most two passes over the table follow each other: a build, then
+    /// the teardown of an unused expiry index. The last chunk of a pass does not leave the timer
+    /// due.
     pub(super) fn handle_timeout(&mut self, leases: usize, piece: usize) -> bool {
         self.timeouts += 1;
         self.peak_leases = self.peak_leases.max(leases);

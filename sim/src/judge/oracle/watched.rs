@@ -22,19 +22,18 @@ pub(super) struct Watched {
     pub(super) recording: Option<MemberRecording>,
     /// Present while the member has few leases.
     pub(super) specification: Option<Box<Specification>>,
-    /// What its metrics must show.
     pub(super) counted: Counted,
     /// The budget, in leases, accrued since the last `Lessor::check`.
     pub(super) unchecked: usize,
-    /// What its items added to the cost of that check, in leases.
+    /// The cost that its items added to that check, in leases.
     pub(super) item_cost: usize,
-    /// Whether its current input is its timer.
+    /// Whether the current input is a timeout.
     pub(super) timer: bool,
     pub(super) inspected: Option<Inspected>,
     pub(super) spin: SpinDetector,
     /// The highest clock reading of this process.
     pub(super) latest: Instant,
-    /// What it has applied in memory.
+    /// The state that it has applied in memory.
     pub(super) state: State,
     /// The log's state at the stored index.
     pub(super) durable: State,
@@ -54,8 +53,8 @@ pub(super) struct Watched {
     pub(super) undurable: Undurable,
     /// The durable index.
     pub(super) persisted: LogIndex,
-    /// The part of it that its own disk can rebuild after a power loss. A snapshot counts once an entry follows it: a
-    /// replicated log syncs the store only with its next save.
+    /// The index that its disk can recover after a power loss. A snapshot counts once an entry
+    /// follows it: a replicated log syncs the store only with its next save.
     pub(super) recoverable: LogIndex,
     /// The barrier of its latest term as leader.
     pub(super) barrier: LogIndex,
@@ -94,14 +93,14 @@ impl Inspected {
 #[derive(Debug, Default)]
 pub(super) struct Undurable {
     pub(super) leases: BTreeMap<LeaseId, LogIndex>,
-    /// Where any lease lost an item.
+    /// The last index at which any lease lost an item.
     pub(super) losses: LogIndex,
     /// The index of the last snapshot.
     pub(super) installed: LogIndex,
 }
 
 impl Undurable {
-    /// Notes which leases the next entry changes; `state` has not applied it.
+    /// Records which leases `entry` changes. `state` must not have applied it yet.
     pub(super) fn note(&mut self, state: &State, entry: &Entry) {
         let Some(proposal) = &entry.proposal else { return };
         let mut changed: Vec<LeaseId> = Vec::new();
@@ -180,14 +179,14 @@ impl Watched {
         self.latest = self.latest.max(clock);
     }
 
-    /// Notes that a lease's TTL may start anew now.
+    /// Records that a lease's TTL may restart now.
     pub(super) fn refresh(&mut self, id: LeaseId) {
         if self.primary && self.state.leases.contains_key(&id) {
             self.refreshed_at.insert(id, self.latest);
         }
     }
 
-    /// Notes what the entry that was just applied means for renews and deadlines.
+    /// Records the effect of the entry just applied on renews and deadlines.
     pub(super) fn note_applied(&mut self, entry: &Entry, applied: &Applied) {
         match entry.proposal.as_ref().map(|proposal| &proposal.command) {
             Some(Command::Checkpoint { checkpoints }) => {

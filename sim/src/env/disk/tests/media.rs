@@ -16,7 +16,7 @@ fn open(disk: &FaultyDisk) -> Result<RedbBackend, BackendError> {
     RedbBackend::with_storage(disk.mount())
 }
 
-/// The transaction that grants the lease with the number of its index.
+/// The transaction at `index`, which grants the lease with that ID.
 fn grant(index: u64) -> Transaction {
     let record = |index: u64| {
         let id = LeaseId::new(i64::try_from(index).expect("small")).expect("not zero");

@@ -157,7 +157,7 @@ mod tests {
         Command::Claim { id: lease(id), items: vec!["k".into()] }
     }
 
-    /// Claims the item; the response takes a millisecond.
+    /// Checks the response to a claim, which arrives after a millisecond.
     fn ask(
         history: &mut History<Claims>,
         id: i64,
@@ -179,7 +179,7 @@ mod tests {
         Err(RequestError::Refused(Error::ItemHeld(lease(id))))
     }
 
-    /// Two leases, of which the first claims at index 3 and the second cannot at index 4.
+    /// Two leases: the first claims the item at index 3, and the second fails at index 4.
     fn claims() -> History<Claims> {
         let mut history = History::<Claims>::default();
         history.log(1, granted(7, 10_000));

@@ -1,5 +1,5 @@
-//! S36, denied write: a write that was refused, or answered "not primary" or "stopped", never takes
-//! effect. Identical requests cannot be told apart in the log, so they are counted: a write takes
+//! S36, denied write: a write that was rejected, or got "not primary" or "stopped", never takes
+//! effect. Identical requests are indistinguishable in the log, so they are counted: a write takes
 //! effect at most as often as it was sent and not denied.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +14,13 @@ use crate::scenario::Script;
 #[derive(Default)]
 pub(crate) struct DeniedWrite {
     writes: BTreeMap<Write, Counts>,
-    /// The proposals of grants whose ID no request had named, so that the primary has picked it.
+    /// The proposals of grants whose ID no request named, so the primary generated it.
     generated: BTreeSet<(Term, u64)>,
-    /// The engine revokes these by itself.
+    /// Expired leases, which the engine revokes without a request.
     expired: BTreeSet<LeaseId>,
-    /// A restore commits its state anew, in entries that no client has sent.
+    /// A restore recommits its state, in entries that no client has sent.
     restored_at: Option<Duration>,
-    /// Whether the host shows which leases expire.
+    /// Whether the host reports which leases expire.
     sees_expiry: bool,
 }
 
@@ -50,7 +50,7 @@ impl DeniedWrite {
         Self::default()
     }
 
-    /// The write of a client that this entry has carried out.
+    /// The client write that this entry applied.
     fn effect(&self, proposal: &Proposal, applied: &Applied, state: &State) -> Option<Write> {
         let exists = |id| state.leases.contains_key(id);
         Some(match &proposal.command {
@@ -143,7 +143,7 @@ impl Checker for DeniedWrite {
             Fact::Expired { batch } => self.expired.extend(&batch.leases),
             Fact::Promoted { .. } => self.sees_expiry = true,
             Fact::BeganAnew => {
-                // Terms come again.
+                // Terms are reused after a restore.
                 self.generated.clear();
                 self.restored_at = Some(scene.now);
             }
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use crate::judge::invariant::harness::{Observed, entry, granted, lease};
 
-    /// Whether it fails if a grant is sent so often, gets this error once, and commits.
+    /// Whether the checker fails if a grant is sent `sent` times, gets `error` once, and commits.
     fn fails(sent: usize, error: RequestError, commits_first: bool) -> bool {
         let mut run = Observed::new(DeniedWrite::default());
         let request = &Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(1) };

@@ -386,7 +386,8 @@ mod tests {
         history.holds(Fact::Told { ticket, asked: true, speaks_of, durable });
     }
 
-    /// A guard of a lease of 10 s, asked for at 5 s and answered at 6 s, on a clock that shows an hour more.
+    /// The guard of a 10 s lease, whose renew was sent at 5 s and acknowledged at 6 s. Its clock is
+    /// an hour ahead.
     fn guarded() -> History<KeepAlive> {
         guarded_after(History::default())
     }
@@ -509,7 +510,7 @@ mod tests {
         assert_eq!(news(&mut history, GuardNews::Looks), Err(Property::S18));
     }
 
-    /// For instance that of an earlier guard, which a slow network brings to the member.
+    /// For example, an earlier guard's renew that the network has delayed.
     #[test]
     fn a_renew_of_another_client_is_not_taken_for_one_of_the_guard() {
         let mut history = guarded();
@@ -616,7 +617,7 @@ mod tests {
     fn the_clock_that_counts_is_its_own() {
         let mut history = History::<KeepAlive>::default();
         history.log(1, granted(7, 10_000));
-        // Ten seconds on it are twenty.
+        // Ten seconds on this clock take twenty in true time.
         let clock = Clock::new(Duration::ZERO, -500_000);
         let wanted = GuardNews::Wanted { of: MemberId(1), clock, in_bound: false };
         assert_eq!(news(&mut history, wanted), Ok(Checked::NotConcerned));

@@ -23,7 +23,7 @@ use crate::scenario::{PartName, Scenario};
 pub(crate) struct Linearizability {
     leases: BTreeMap<LeaseId, Vec<(LogIndex, Option<Lease>)>>,
     holders: BTreeMap<Item, Vec<(LogIndex, Option<LeaseId>)>>,
-    /// How many leases there were.
+    /// The number of leases over time.
     counts: Vec<(LogIndex, usize)>,
     /// Effective writes, by lease.
     done: BTreeMap<LeaseId, Vec<(LogIndex, Command)>>,
@@ -134,7 +134,7 @@ impl Linearizability {
                 let command = Command::Grant { id: *id, ttl: *ttl };
                 self.index_of_change(&command, *id, only(*index, between))
             }
-            // Granted there, or found.
+            // The lease was granted at that index, or already existed.
             (Request::GrantOnce { request, .. }, Ok(Response::Granted { id, ttl, index })) => {
                 let granted = |lease: Option<&Lease>| {
                     *id == request.lease() && lease.is_some_and(|is| is.ttl == *ttl)
@@ -316,7 +316,7 @@ mod tests {
         Checked, History, granted, lease, renew, renewed, revoked,
     };
 
-    /// Sends a request; the response takes a millisecond.
+    /// Checks the response to a request, which arrives after a millisecond.
     fn ask(
         history: &mut History<Linearizability>,
         at: u64,

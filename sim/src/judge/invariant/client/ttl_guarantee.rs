@@ -20,7 +20,7 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 #[derive(Debug, Default)]
 pub(crate) struct TtlGuarantee {
     until: BTreeMap<LeaseId, Duration>,
-    /// The same for requests sent after the faults.
+    /// Like `until`, for requests sent after the faults.
     healed_until: BTreeMap<LeaseId, Duration>,
     revokes: Revokes,
 }
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn canary_a_checkpoint_that_leaves_less_than_was_promised_is_found() {
-        // Promised until 15 s.
+        // Guaranteed until 15 s.
         let mut history = promised_until_15_s();
         history.at(7_000);
         assert_eq!(history.try_log(2, checkpointed(7, 8_000)), Ok(Checked::Holds));

@@ -1,8 +1,8 @@
-//! S34, administration: a member refuses every caller whose handshake is not meant for it. In an
-//! unimpaired cluster, each call of an operator has the result that docs/CLUSTER.md gives.
+//! S34, administration: a member rejects every caller whose handshake is not meant for it. In an
+//! unimpaired cluster, each admin RPC has the result that docs/CLUSTER.md gives.
 //!
-//! L21, membership progress: while the cluster is unimpaired, a change of its members completes in
-//! 12 s, plus the time to transfer the state. A removal has 12 s even if that member has failed.
+//! L21, membership progress: while the cluster is unimpaired, a membership change completes in 12
+//! s, plus the time to transfer the state. A removal has 12 s even if that member has failed.
 
 use std::time::Duration;
 

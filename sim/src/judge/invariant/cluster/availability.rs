@@ -21,7 +21,7 @@ use crate::scenario::Script;
 struct Gap {
     began: Duration,
     is_open: bool,
-    /// Who served before it, or serves since.
+    /// The primary before the gap, or since it closed.
     primary: Option<MemberId>,
 }
 

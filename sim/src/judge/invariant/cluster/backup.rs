@@ -1,6 +1,6 @@
-//! S27, backup: a restored store has the log's state at the backup's index, which covers all that its
-//! source had acknowledged. Its index exceeds every fencing token issued before. A store that
-//! leaves its group keeps all that it had acknowledged: its index, and the state at that index.
+//! S27, backup: a restored store has the log's state at the backup's index, which covers all that
+//! its source had acknowledged. Its index exceeds every fencing token issued before. A store that
+//! leaves its cluster keeps all that it had acknowledged: its index, and the state at that index.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::scenario::Script;
 pub(crate) struct Backup {
     applies: bool,
     committed: LogIndex,
-    /// The proposals that were never committed. A store that leaves its group may apply them.
+    /// The proposals that were never committed. A store that leaves its cluster may apply them.
     uncommitted: BTreeSet<(Term, u64)>,
 }
 

@@ -1,6 +1,6 @@
-//! L22, eviction: a voter of a settled cluster that returns with an empty or outdated store ends
-//! within 5 s, unless another fault strikes. An outdated store ends once most of the voters that it
-//! lists object, so it must list the current ones, and at least three.
+//! L22, eviction: a voter of a settled cluster that returns with an empty or outdated store exits
+//! within 5 s, unless another fault occurs. An outdated store exits once a majority of the voters
+//! that it lists reject it, so it must list the current ones, and at least three.
 
 use std::time::Duration;
 

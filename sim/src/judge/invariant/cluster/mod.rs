@@ -22,7 +22,7 @@ pub(super) mod status;
 mod tests;
 pub(super) mod votes;
 
-/// The entries or the snapshot chunk of one message, at most.
+/// The maximum size of the entries or the snapshot chunk in one message.
 pub(crate) fn message_bytes(max_log_bytes: u64) -> u64 {
     (max_log_bytes / 128).clamp(16, 256 << 10)
 }
@@ -35,7 +35,8 @@ fn within<const N: usize>(bounds: [(&str, u64, u64); N]) -> Check {
     }
 }
 
-/// Whether it runs the Raft host with round trips well below a tick, and without packet loss.
+/// Whether the scenario runs the Raft host with round trips well below a tick, and without packet
+/// loss.
 fn is_fast_cluster(scenario: &Script) -> bool {
     scenario.runs_raft_host()
         && Bounds::new(scenario).is_fast()
@@ -43,7 +44,7 @@ fn is_fast_cluster(scenario: &Script) -> bool {
         && scenario.clocks.bound_ppm <= 20_000
 }
 
-/// What an entry counts against the log's limits, at most.
+/// An upper bound on what an entry counts against the log's limits.
 pub(crate) fn entry_bytes(proposal: Option<&Proposal>) -> u64 {
     160 + postcard::serialize_with_flavor(&proposal, Size::default()).unwrap_or(0) as u64
 }

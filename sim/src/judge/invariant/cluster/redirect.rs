@@ -14,7 +14,7 @@ use crate::scenario::Script;
 pub(crate) struct Redirect {
     applies: bool,
     bound: Duration,
-    /// The last leader that each member was told of, and when.
+    /// The last leader that each member learnt of, and when.
     told: BTreeMap<MemberId, (Option<MemberId>, Duration)>,
 }
 
@@ -38,7 +38,7 @@ impl Checker for Redirect {
                 let leader = if let Role::Follower { leader } = role { *leader } else { None };
                 self.told.insert(member, (leader, event.now));
             }
-            // A pause or a crash may come between the news and the release.
+            // A pause or a crash may come between the role change and the release.
             (Some(member), Kind::Fault { .. } | Kind::Down { .. }) => {
                 self.told.remove(&member);
             }

@@ -80,7 +80,7 @@ impl Checker for Resources {
     }
 }
 
-/// Whether it has no empty key, and is far below the limit.
+/// Whether the request has no empty key, and is far below the size limit.
 fn is_valid(request: &Request) -> bool {
     let items = match request {
         Request::Attach { items, .. }

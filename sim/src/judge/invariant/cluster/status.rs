@@ -1,6 +1,7 @@
 //! S33, truthful status: a member's `Status` is consistent. In a settled cluster it has the true
-//! leader, term, voters and progress, and a leader does not hear a member that is down. A member
-//! that fails with an intact store asks for a restart, and one that has lost its log for a replacement.
+//! leader, term, voters and progress, and a leader does not report a member that is down as
+//! responsive. The remedy is a restart for a member that fails with an intact store, and a
+//! replacement for one that has lost its log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,7 +22,8 @@ pub(crate) struct TruthfulStatus {
     bounds: Bounds,
     health: Health,
     term: Term,
-    /// The last entry that all must know to be committed, and the later ones with their times.
+    /// The last entry that all members must know to be committed, and the later ones with their
+    /// times.
     old_commit: LogIndex,
     new_commits: VecDeque<(Duration, LogIndex)>,
     /// Since when each member is down, or in the healthy majority.

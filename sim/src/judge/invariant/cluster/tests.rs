@@ -26,7 +26,7 @@ const TWO: MemberId = MemberId(2);
 struct Run<C>(C);
 
 impl<C: Checker> Run<C> {
-    /// After six calm seconds under member 1.
+    /// Starts after six fault-free seconds with member 1 as leader.
     fn new(new: fn(&Script) -> C) -> Self {
         let text = "schema = 2\nmembers = 3\nforwards = true\nduration = '60s'\nlog.name = 'raft'";
         let mut run = Self(new(&Script::from_toml("x", text).unwrap()));
@@ -55,7 +55,7 @@ impl<C: Checker> Run<C> {
     }
 }
 
-/// Of member 1, which leads three voters.
+/// The status of member 1, which leads three voters.
 fn status() -> Status {
     let voter = |member| json!({ "member": member, "votes": true, "is_heard": true, "behind": 0 });
     let status = json!({

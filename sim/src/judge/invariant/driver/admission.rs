@@ -243,7 +243,7 @@ mod tests {
         history.holds(Fact::Sent { call: 2, request: &look(8) });
         history.holds(Fact::Forgot { ticket: Ticket(1) });
         history.holds(Fact::Came { ticket: Ticket(2), request: &look(8) });
-        // If this one is still outside, the other one is not.
+        // If this request was not admitted, the other one was.
         history.holds(Fact::GivenUp { call: 1, request: &look(8) });
         history.holds(Fact::Forgot { ticket: Ticket(2) });
         assert_eq!(history.verdict_at(60_000), None);

@@ -1,5 +1,5 @@
-//! S32, role change: `promote` and `demote` succeed only if the member has said so. Their response
-//! carries nothing that could be checked against the log.
+//! S32, role change: `promote` and `demote` succeed only if the member has output a success. Their
+//! response carries nothing that could be checked against the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

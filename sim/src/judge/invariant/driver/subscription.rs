@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
-    /// A subscriber is full from 1 s on, and a lease expires this many milliseconds later.
+    /// A subscriber is full from 1 s on. A lease expires 10 ms before its timeout, plus `after` ms.
     fn missed(after: u64) -> Result<Checked, Broken> {
         let mut history = History::<Subscription>::default();
         let timeout = u64::try_from(history.config.subscriber_patience.as_millis());

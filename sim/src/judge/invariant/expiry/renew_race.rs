@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_renew_holds_off_the_expiry_for_its_request_timeout_and_no_longer() {
-        // Seven seconds.
+        // The request timeout is seven seconds.
         assert_eq!(expires_at(&mut renewed_at(9_000), 15_999), Err(Property::S1d));
         assert_eq!(expires_at(&mut renewed_at(9_000), 16_000), Ok(Checked::Holds));
     }

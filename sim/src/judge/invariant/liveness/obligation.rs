@@ -22,11 +22,11 @@ pub(crate) const WAKE_UP: PropertyDef = PropertyDef::liveness("L19", "wake-up");
 pub(crate) const MEMBERSHIP_PROGRESS: PropertyDef =
     PropertyDef::liveness("L21", "membership progress");
 
-/// Something that has yet to happen.
+/// Pending work that must complete within the bound.
 #[derive(Clone, Debug)]
 pub(crate) struct Obligation {
     pub(crate) property: PropertyDef,
-    /// When it arose; for a lease, that may lie ahead.
+    /// When the obligation arose; for a lease, that may be in the future.
     pub(crate) since: Duration,
     /// Completes "expected …".
     pub(crate) expected: String,
@@ -89,7 +89,7 @@ impl Healthy {
         Err(Finding { member: Some(leader), ..Finding::new(Property::L7.into(), message) })
     }
 
-    /// Whether what arose at `since` should be done by now.
+    /// Whether an obligation that arose at `since` should be met by now.
     pub(crate) fn is_overdue(self, now: Duration, since: Duration) -> bool {
         now >= since.max(self.since).saturating_add(self.bound)
     }

@@ -22,7 +22,7 @@ pub(crate) struct Calls {
     /// Clients that have stopped their handle.
     pub(super) stopped: BTreeSet<String>,
     active: BTreeMap<u64, Active>,
-    /// Those of running processes.
+    /// The sessions of running processes, each with its client.
     sessions: BTreeMap<LeaseId, String>,
     /// Orders events that have the same time.
     sequence: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Active {
     pub(super) began: Moment,
     pub(super) queued: Option<Moment>,
     pub(super) acquired: Option<(Moment, LogIndex)>,
-    /// On the client's clock, at its latest result.
+    /// The time from the call's start to its latest result, on the client's clock.
     pub(super) elapsed: Duration,
     /// Whether another caller may have detached its ticket.
     pub(super) is_evicted: bool,

@@ -1,4 +1,4 @@
-//! When the log had each item of the locks and elections.
+//! The log's history of the items of locks and elections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::model::recipe::Leader;
 #[derive(Default)]
 pub(super) struct History {
     applied: LogIndex,
-    /// In the order of their starts.
+    /// Sorted by start index.
     tenures: BTreeMap<Queue, Vec<Tenure>>,
     /// The arrival that each entry claimed, and for which lease. The entry's index may become its token.
     claims: BTreeMap<LogIndex, (Item, LeaseId)>,
@@ -26,7 +26,7 @@ pub(super) struct Tenure {
     pub(super) during: Range<LogIndex>,
 }
 
-/// The end of a tenure that lasts.
+/// The end index of a current tenure.
 const OPEN: LogIndex = LogIndex(u64::MAX);
 
 impl History {
@@ -115,7 +115,7 @@ impl Tenure {
         Queue::parse(&self.item).expect("it is an item of a queue").1
     }
 
-    /// What it announces.
+    /// The leader that the item announces.
     pub(super) fn leader(&self) -> Option<Leader> {
         let Place::Announcement(token, value) = self.place() else { return None };
         Some(Leader { token, lease: self.lease, value: value.into() })

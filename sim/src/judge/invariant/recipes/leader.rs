@@ -1,5 +1,5 @@
 //! S28a, current leader: what `Election::leader` or an observation returns, including "no leader",
-//! was so in the log at some index between the call and the result. An observation moves forward,
+//! was true in the log at some index between the call and the result. An observation moves forward,
 //! and reports only changes. A candidate is elected with the value that it gave.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
-//! S28, mutual exclusion: no two calls hold one lock or lead one election, and whoever reads the
-//! leader meanwhile gets the holder.
+//! S28, mutual exclusion: no two calls hold one lock or lead one election, and a concurrent read of
+//! the leader returns the holder.
 //!
-//! S29, rising tokens: each holder's token is larger than those before, and so is each token that an
-//! observer reports.
+//! S29, rising tokens: each holder's token is larger than those before, and so is each token that
+//! an observer reports.
 //!
 //! S30, fairness: no call overtakes one that was queued before it began.
 

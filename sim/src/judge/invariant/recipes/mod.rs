@@ -92,7 +92,7 @@ impl<R: Rule> Checker for Recipe<R> {
         let check = match *event {
             RecipeEvent::Returned(id, outcome, elapsed) => match self.calls.returns(id, elapsed) {
                 Some(call) => self.rule.on_result(&self.calls, &call, outcome),
-                // It began before a restore.
+                // The call began before a restore.
                 None => Check::skip(),
             },
             _ => self.rule.on_recipe(&self.calls, client, event),

@@ -22,7 +22,7 @@ struct Run<R> {
     checker: Recipe<R>,
     state: State,
     last_call: u64,
-    /// Of the last result.
+    /// The message of the last check.
     message: String,
 }
 

@@ -85,7 +85,7 @@ impl Invariant for StaleLeader {
                 }
                 return checks.hold(&[Property::S2a]);
             }
-            // A lease that was there already keeps its ttl.
+            // An existing lease keeps its TTL.
             Fact::Served {
                 request: Request::GrantOnce { request, .. },
                 response: Response::Granted { id, ttl, .. },

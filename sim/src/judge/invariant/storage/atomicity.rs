@@ -66,7 +66,7 @@ impl Invariant for Atomicity {
             }
             Fact::Refused => checks.hold(&[Property::S4d]),
             Fact::Opened { stored, difference, rotten: true } => {
-                // Falling back would lose committed data.
+                // Rolling back would lose committed data.
                 let lost = self.durable.get(&scene.member).is_some_and(|at| stored.applied < *at);
                 if lost || *difference != Some(None) {
                     let what = "expected a corrupt store to be rejected, but it opened".to_owned();
