@@ -10,20 +10,20 @@ use crate::scenario::{Fault, FaultKind};
 
 /// The active faults, keyed by the index of the step that injected each.
 #[derive(Clone, Debug, Default)]
-pub struct Lasting(BTreeMap<usize, Begun>);
+pub struct Lasting(BTreeMap<usize, ActiveFault>);
 
 /// An active fault, and whether it has had an effect.
 #[derive(Clone, Debug)]
-struct Begun {
+struct ActiveFault {
     fault: Fault,
-    met: bool,
+    had_effect: bool,
 }
 
 /// The effect of a fault while it is active.
 #[derive(Clone, Copy, Debug)]
 enum Effect<'a> {
     /// Partitions these members from the others.
-    CutsOff(&'a [MemberId]),
+    Partitions(&'a [MemberId]),
     /// Blocks messages in one direction.
     Blocks { from: MemberId, to: MemberId },
     /// Delays messages in one direction.
@@ -37,9 +37,9 @@ enum Effect<'a> {
     /// Changes the rate of a member's clock.
     Drifts { member: MemberId, ppm: i32 },
     /// Holds a resource in a member's process, and ends when the process exits.
-    Opens(MemberId),
+    HoldsResource(MemberId),
     /// The world polls for the fault with [`Lasting::has`].
-    IsAskedFor,
+    Polled,
     /// The fault has no duration.
     Nothing,
 }
@@ -60,47 +60,47 @@ pub struct Link {
 impl Lasting {
     /// Activates the fault of a step.
     pub fn begin(&mut self, step: usize, fault: Fault) {
-        self.0.insert(step, Begun { fault, met: false });
+        self.0.insert(step, ActiveFault { fault, had_effect: false });
     }
 
     /// Ends the fault of a step and returns it; `None` if it is not active.
     pub fn end(&mut self, step: usize) -> Option<Fault> {
-        self.0.remove(&step).map(|begun| begun.fault)
+        self.0.remove(&step).map(|active| active.fault)
     }
 
     /// Ends and returns the network faults of one member, or of all.
     pub fn heal(&mut self, member: Option<MemberId>) -> Vec<(usize, Fault)> {
-        let healed = |fault: &Fault| member.is_none_or(|member| fault.touches(member));
-        self.end_if(|fault| fault.is_of_links() && healed(fault))
+        let healed = |fault: &Fault| member.is_none_or(|member| fault.affects(member));
+        self.end_if(|fault| fault.is_network_fault() && healed(fault))
     }
 
     /// Ends and returns all faults that affect one of these members, and all noise.
     pub fn end_for(&mut self, members: &[MemberId]) -> Vec<(usize, Fault)> {
         self.end_if(|fault| {
             matches!(fault, Fault::Noise { .. })
-                || members.iter().any(|member| fault.touches(*member))
+                || members.iter().any(|member| fault.affects(*member))
         })
     }
 
     /// Ends and returns the faults that match the predicate.
     fn end_if(&mut self, ends: impl Fn(&Fault) -> bool) -> Vec<(usize, Fault)> {
-        let ended = self.0.extract_if(.., |_, begun| ends(&begun.fault));
-        ended.map(|(step, begun)| (step, begun.fault)).collect()
+        let ended = self.0.extract_if(.., |_, active| ends(&active.fault));
+        ended.map(|(step, active)| (step, active.fault)).collect()
     }
 
     /// Marks the matching faults as having had an effect, and returns the kinds of those newly
     /// marked.
     pub fn meet(&mut self, which: impl Fn(&Fault) -> bool) -> Vec<FaultKind> {
-        let fresh = self.0.values_mut().filter(|begun| !begun.met && which(&begun.fault));
-        let meet = |begun: &mut Begun| {
-            begun.met = true;
-            begun.fault.kind()
+        let fresh = self.0.values_mut().filter(|active| !active.had_effect && which(&active.fault));
+        let meet = |active: &mut ActiveFault| {
+            active.had_effect = true;
+            active.fault.kind()
         };
         fresh.map(meet).collect()
     }
 
     fn faults(&self) -> impl Iterator<Item = &Fault> {
-        self.0.values().map(|begun| &begun.fault)
+        self.0.values().map(|active| &active.fault)
     }
 
     /// The effect on messages from `from` to `to`.
@@ -171,7 +171,7 @@ impl Lasting {
 
     /// Ends and returns the faults that held a resource in a member's process, which has exited.
     pub fn process_ended(&mut self, member: MemberId) -> Vec<(usize, Fault)> {
-        self.end_if(|fault| matches!(fault.effect(), Effect::Opens(of) if of == member))
+        self.end_if(|fault| matches!(fault.effect(), Effect::HoldsResource(of) if of == member))
     }
 
     /// The drift added to a member's clock, in parts per million.
@@ -194,7 +194,7 @@ impl Fault {
     #[must_use]
     pub fn blocks(&self, from: MemberId, to: MemberId) -> bool {
         let effect = self.effect();
-        matches!(effect, Effect::CutsOff(side) if side.contains(&from) != side.contains(&to))
+        matches!(effect, Effect::Partitions(side) if side.contains(&from) != side.contains(&to))
             || matches!(effect, Effect::Blocks { from: a, to: b } if (from, to) == (a, b))
     }
 
@@ -204,25 +204,25 @@ impl Fault {
         matches!(self.effect(), Effect::Slows { from: a, to: b, .. } if (from, to) == (a, b))
     }
 
-    fn is_of_links(&self) -> bool {
+    fn is_network_fault(&self) -> bool {
         matches!(
             self.effect(),
-            Effect::CutsOff(_)
+            Effect::Partitions(_)
                 | Effect::Blocks { .. }
                 | Effect::Slows { .. }
                 | Effect::Noise { .. }
         )
     }
 
-    fn touches(&self, member: MemberId) -> bool {
+    fn affects(&self, member: MemberId) -> bool {
         self.members().contains(&member)
     }
 
     /// The match is exhaustive, so that a new fault must be classified here.
     fn effect(&self) -> Effect<'_> {
         match self {
-            Self::Isolate { member, .. } => Effect::CutsOff(slice::from_ref(member)),
-            Self::Partition { side, .. } => Effect::CutsOff(side),
+            Self::Isolate { member, .. } => Effect::Partitions(slice::from_ref(member)),
+            Self::Partition { side, .. } => Effect::Partitions(side),
             Self::Block { from, to, .. } => Effect::Blocks { from: *from, to: *to },
             Self::Delay { from, to, by, .. } => Effect::Slows { from: *from, to: *to, by: by.0 },
             Self::Noise { loss_ppm, duplicate_ppm, .. } => {
@@ -232,12 +232,12 @@ impl Fault {
             Self::Starve { member, by, .. } => Effect::Starves { member: *member, by: by.0 },
             Self::Drift { member, ppm, .. } => Effect::Drifts { member: *member, ppm: *ppm },
             Self::Subscribe { member, .. } | Self::HoldStore { member, .. } => {
-                Effect::Opens(*member)
+                Effect::HoldsResource(*member)
             }
             Self::FullDisk { .. }
             | Self::RefuseDeletion { .. }
             | Self::LoseRequests { .. }
-            | Self::LoseAnswers { .. } => Effect::IsAskedFor,
+            | Self::LoseAnswers { .. } => Effect::Polled,
             Self::Elect { .. }
             | Self::Crash(_)
             | Self::Kill { .. }
@@ -283,15 +283,19 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_blocks_both_ways_and_a_block_one() {
-        let parted = lasting([Fault::Partition { side: vec![A], span: None }]);
-        assert!(!parted.connects(A, B) && !parted.connects(C, A) && parted.connects(B, C));
+    fn partition_and_one_way_block() {
+        let partitioned = lasting([Fault::Partition { side: vec![A], span: None }]);
+        assert!(
+            !partitioned.connects(A, B)
+                && !partitioned.connects(C, A)
+                && partitioned.connects(B, C)
+        );
         let one_way = lasting([Fault::Block { from: A, to: B, span: None }]);
         assert!(one_way.link(A, B).blocked && !one_way.link(B, A).blocked);
     }
 
     #[test]
-    fn a_link_heals_when_each_of_its_faults_has_ended() {
+    fn overlapping_faults_heal_separately() {
         let isolate = |member| Fault::Isolate { member, span: None };
         let mut both = lasting([isolate(A), isolate(B)]);
         both.heal(Some(A));
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lasts_adds_up() {
+    fn overlapping_effects_accumulate() {
         let span = None;
         let by = Span(Duration::from_secs(1));
         let mut all = lasting([

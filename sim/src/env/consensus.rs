@@ -82,21 +82,21 @@ impl Consensus {
     pub fn crash(&mut self, now: Duration, member: MemberId) {
         match self {
             Self::Modelled(raft) => raft.crash(now, member),
-            Self::Own(log) => log.follows(member),
+            Self::Own(log) => log.step_down(member),
         }
     }
 
     /// Records a member's applied index, at start-up or after a snapshot.
     pub fn stands(&mut self, member: MemberId, index: LogIndex) {
         if let Self::Own(log) = self {
-            log.handed.insert(member, index);
+            log.delivered.insert(member, index);
         }
     }
 
     /// Records that a custom log delivered an entry. Returns whether it skipped one.
     pub fn hands(&mut self, member: MemberId, index: LogIndex) -> bool {
         let Self::Own(log) = self else { return false };
-        let last = log.handed.entry(member).or_default();
+        let last = log.delivered.entry(member).or_default();
         let gap = index > last.next();
         *last = index.max(*last);
         gap
@@ -123,30 +123,30 @@ impl Consensus {
 #[derive(Debug, Default)]
 pub struct OwnLog {
     /// The members that consider themselves leader, with their terms.
-    leads: BTreeMap<MemberId, Term>,
+    leaders: BTreeMap<MemberId, Term>,
     /// The last entry delivered to each member.
-    handed: BTreeMap<MemberId, LogIndex>,
+    delivered: BTreeMap<MemberId, LogIndex>,
     notes: Vec<Note>,
 }
 
 impl OwnLog {
     fn role(&mut self, member: MemberId, role: &Role) {
-        self.follows(member);
+        self.step_down(member);
         if let Role::Leader { term, barrier } = *role {
-            self.leads.insert(member, term);
+            self.leaders.insert(member, term);
             let (leader, in_flight, survived) = (member, 0, 0);
             self.notes.push(Note::Elected { leader, term, barrier, in_flight, survived });
         }
     }
 
     /// Records that a member is no longer a leader.
-    fn follows(&mut self, member: MemberId) {
-        if let Some(term) = self.leads.remove(&member) {
+    fn step_down(&mut self, member: MemberId) {
+        if let Some(term) = self.leaders.remove(&member) {
             self.notes.push(Note::Deposed { leader: member, term });
         }
     }
 
     fn leader(&self) -> Option<MemberId> {
-        self.leads.iter().max_by_key(|(_, term)| **term).map(|(member, _)| *member)
+        self.leaders.iter().max_by_key(|(_, term)| **term).map(|(member, _)| *member)
     }
 }

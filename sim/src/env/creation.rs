@@ -66,18 +66,18 @@ impl Creation {
 #[must_use]
 pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let folder = Folder::default();
+    let directory = Directory::default();
     // The errors of file systems without hard links.
-    folder.names().linkless = match random.next_u64() % 8 {
+    directory.entries().link_error = match random.next_u64() % 8 {
         0 => Some(io::ErrorKind::Unsupported),
         1 => Some(io::ErrorKind::PermissionDenied),
         _ => None,
     };
     let mut creation = Creation::default();
     if random.next_u64().is_multiple_of(4) {
-        folder.names().full = true;
-        let opened = finish(RedbBackend::open_in(&folder, Path::new(STORE), || 0)).is_ok();
-        let Names { now, full, .. } = &mut *folder.names();
+        directory.entries().full = true;
+        let opened = finish(RedbBackend::open_in(&directory, Path::new(STORE), || 0)).is_ok();
+        let Entries { now, full, .. } = &mut *directory.entries();
         *full = false;
         creation.left_over = now.len();
         if opened {
@@ -88,9 +88,9 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut leases = (1..).filter_map(LeaseId::new);
     for power_fails in [true, false].into_iter().filter(|fails| power_fails || !fails) {
         let leases = leases.by_ref().take(engines.into());
-        let turns = power_fails.then(|| random.next_u64() % (u64::from(engines) * TURNS));
-        let is_new = !folder.names().now.contains_key(Path::new(STORE));
-        let stores = start_together(&folder, leases, turns, &mut random);
+        let steps = power_fails.then(|| random.next_u64() % (u64::from(engines) * YIELD_POINTS));
+        let is_new = !directory.entries().now.contains_key(Path::new(STORE));
+        let stores = start_together(&directory, leases, steps, &mut random);
         creation.opened = stores.iter().filter(|(_, store)| store.is_ok()).count();
         for (lease, store) in &stores {
             match store {
@@ -101,16 +101,18 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
         }
         // Only an engine that creates the store removes temporary files.
         if is_new && !power_fails {
-            creation.left_over += folder.names().now.len().saturating_sub(1);
+            creation.left_over += directory.entries().now.len().saturating_sub(1);
         }
     }
-    if folder.names().now.contains_key(Path::new(STORE)) {
-        meet_a_rival(&folder, &mut leases, &mut random, &mut granted, &mut creation.errors);
-        let mistake = lose_the_file(&folder, &mut leases, &mut random, &mut granted);
+    if directory.entries().now.contains_key(Path::new(STORE)) {
+        race_with_rival(&directory, &mut leases, &mut random, &mut granted, &mut creation.errors);
+        let mistake = replace_open_file(&directory, &mut leases, &mut random, &mut granted);
         creation.errors.extend(mistake);
-        creation.errors.extend(meet_something_else(&folder, &mut random));
+        creation.errors.extend(open_invalid_file(&directory, &mut random));
     }
-    match finish(RedbBackend::open_in(&folder, Path::new(STORE), || 0)).and_then(|mut s| s.load()) {
+    match finish(RedbBackend::open_in(&directory, Path::new(STORE), || 0))
+        .and_then(|mut s| s.load())
+    {
         Ok(stored) => {
             let found: BTreeSet<_> = stored.snapshot.leases.iter().map(|lease| lease.id).collect();
             creation.lost = granted.into_iter().filter(|lease| !found.contains(lease)).collect();
@@ -126,81 +128,82 @@ fn not_opened(error: &BackendError) -> String {
 
 /// Opens the store while, between two steps, another process renames a copy over it or briefly runs
 /// an engine on it.
-fn meet_a_rival(
-    folder: &Folder,
+fn race_with_rival(
+    directory: &Directory,
     leases: &mut impl Iterator<Item = LeaseId>,
     random: &mut ChaCha8Rng,
     granted: &mut Vec<LeaseId>,
     errors: &mut Vec<String>,
 ) {
     let mut next = || leases.next().expect("there are more ids");
-    let (lease, of_rival, copies) = (next(), next(), random.next_u64().is_multiple_of(2));
-    let came = Arc::new(AtomicBool::new(false));
-    let (theirs, has_come) = (folder.clone(), came.clone());
-    let disk = folder.names().now[Path::new(STORE)].disk.clone();
+    let (lease, rival_lease, copies) = (next(), next(), random.next_u64().is_multiple_of(2));
+    let rival_ran = Arc::new(AtomicBool::new(false));
+    let (rival_directory, rival_flag) = (directory.clone(), rival_ran.clone());
+    let disk = directory.entries().now[Path::new(STORE)].disk.clone();
     let after = 1 + u32::try_from(random.next_u64() % 3).expect("it is below 3");
     disk.set_rival(after, move || {
         if copies {
-            theirs.names().move_copy_over(Path::new(STORE));
+            rival_directory.entries().move_copy_over(Path::new(STORE));
         } else {
-            has_come.store(finish(start(&theirs, of_rival)).is_ok(), Ordering::Relaxed);
+            rival_flag
+                .store(finish(start(&rival_directory, rival_lease)).is_ok(), Ordering::Relaxed);
         }
     });
-    let started = finish(start(folder, lease));
+    let started = finish(start(directory, lease));
     disk.remove_rival();
     match started {
         Ok(_) => granted.push(lease),
         Err(error) => errors.push(not_opened(&error)),
     }
-    if came.load(Ordering::Relaxed) {
-        granted.push(of_rival);
+    if rival_ran.load(Ordering::Relaxed) {
+        granted.push(rival_lease);
     }
 }
 
 /// While an engine has the store open, another process renames a copy over it, removes it,
 /// overwrites it with old state, or denies access to its directory. Returns the violation, if any:
 /// the engine may commit only to its own file, and must not modify a replacement.
-fn lose_the_file(
-    folder: &Folder,
+fn replace_open_file(
+    directory: &Directory,
     leases: &mut impl Iterator<Item = LeaseId>,
     random: &mut ChaCha8Rng,
     granted: &mut Vec<LeaseId>,
 ) -> Option<String> {
     let (path, mut next) = (Path::new(STORE), || leases.next().expect("there are more ids"));
     let (lease, another) = (next(), next());
-    let own = folder.names().now[path].clone();
+    let own = directory.entries().now[path].clone();
     let old = own.disk.copy();
-    let opened = finish(start(folder, lease));
+    let opened = finish(start(directory, lease));
     let opened = opened.and_then(|mut store| grant(&mut store, another).map(|next| (store, next)));
     let (mut store, next) = match opened {
         Ok(opened) => opened,
         Err(error) => return Some(not_opened(&error)),
     };
     granted.push(lease);
-    let whole = own.disk.copy();
+    let intact = own.disk.copy();
     let what = random.next_u64() % 4;
     match what {
-        0 => folder.names().move_copy_over(path),
-        1 => drop(folder.names().now.remove(path)),
+        0 => directory.entries().move_copy_over(path),
+        1 => drop(directory.entries().now.remove(path)),
         2 => own.disk.mount().write(0, &old).expect("the disk is sound"),
-        _ => folder.names().closed = true,
+        _ => directory.entries().is_denied = true,
     }
-    let there = || folder.names().now.get(path).map(|named| named.disk.copy());
+    let there = || directory.entries().now.get(path).map(|inode| inode.disk.copy());
     let before = there();
     let committed = store.commit(next);
     drop(store);
-    let is_touched = there() != before;
-    folder.names().now.insert(path.into(), own.clone());
-    if std::mem::take(&mut folder.names().closed) {
+    let is_modified = there() != before;
+    directory.entries().now.insert(path.into(), own.clone());
+    if std::mem::take(&mut directory.entries().is_denied) {
         granted.push(another);
         return committed.err().map(|error| {
             format!("an engine that may not look into the folder of its store fails: {error}")
         });
     }
-    own.disk.put_back(&whole);
+    own.disk.put_back(&intact);
     match committed {
         Ok(()) => Some("a lease was granted in a store whose file was taken away".to_owned()),
-        Err(BackendError::Replaced { .. }) => is_touched
+        Err(BackendError::Replaced { .. }) => is_modified
             .then(|| "an engine wrote over what somebody put in place of its store".to_owned()),
         Err(error) => Some(format!("an engine whose store was taken away says: {error}")),
     }
@@ -208,11 +211,11 @@ fn lose_the_file(
 
 /// Opens a path that holds something other than a valid store. Returns the violation, if any: the
 /// engine must report what it found, and leave it unchanged.
-fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<String> {
+fn open_invalid_file(directory: &Directory, random: &mut ChaCha8Rng) -> Option<String> {
     let path = Path::new(STORE);
-    let own = folder.names().now.remove(path)?;
+    let own = directory.entries().now.remove(path)?;
     let mut content = own.disk.copy();
-    let (says, refusal) = match random.next_u64() % 6 {
+    let (expected, open_error) = match random.next_u64() % 6 {
         0 => {
             content.clear();
             ("not a lease store (an empty file)", None)
@@ -233,44 +236,44 @@ fn meet_something_else(folder: &Folder, random: &mut ChaCha8Rng) -> Option<Strin
         4 => ("it is a directory", Some(io::ErrorKind::IsADirectory)),
         _ => ("not a lease store (not a regular file)", Some(io::ErrorKind::InvalidInput)),
     };
-    let other = folder.names().create(path).expect("the name is free");
+    let other = directory.entries().create(path).expect("the name is free");
     other.disk.put_back(&content);
-    folder.names().refusal = refusal;
-    let opened = finish(RedbBackend::open_in(folder, path, || 0));
-    folder.names().refusal = None;
-    let is_touched = other.disk.copy() != content;
-    folder.names().now.insert(path.into(), own);
+    directory.entries().open_error = open_error;
+    let opened = finish(RedbBackend::open_in(directory, path, || 0));
+    directory.entries().open_error = None;
+    let is_modified = other.disk.copy() != content;
+    directory.entries().now.insert(path.into(), own);
     match opened {
-        _ if is_touched => {
-            Some(format!("an engine wrote to what it found in place of its store: {says}"))
+        _ if is_modified => {
+            Some(format!("an engine wrote to what it found in place of its store: {expected}"))
         }
-        Ok(_) => Some(format!("an engine took something else for its store: {says}")),
-        Err(error) if error.to_string().contains(says) => None,
-        Err(error) => Some(format!("in place of \"{says}\" an engine says: {error}")),
+        Ok(_) => Some(format!("an engine took something else for its store: {expected}")),
+        Err(error) if error.to_string().contains(expected) => None,
+        Err(error) => Some(format!("in place of \"{expected}\" an engine says: {error}")),
     }
 }
 
 /// The approximate number of yield points in the creation of a store.
-const TURNS: u64 = 16;
+const YIELD_POINTS: u64 = 16;
 const STORE: &str = "/leases.redb";
 
 type Started = (LeaseId, Result<RedbBackend, BackendError>);
 
-/// Runs engines that each open the store and grant a lease, in a random interleaving. If `turns` is
+/// Runs engines that each open the store and grant a lease, in a random interleaving. If `steps` is
 /// set, the power fails after that many steps.
 fn start_together(
-    folder: &Folder,
+    directory: &Directory,
     leases: impl Iterator<Item = LeaseId>,
-    mut turns: Option<u64>,
+    mut steps: Option<u64>,
     random: &mut ChaCha8Rng,
 ) -> Vec<Started> {
     let mut starting: Vec<Pin<Box<dyn Future<Output = Started>>>> = Vec::new();
     for lease in leases {
-        starting.push(Box::pin(async move { (lease, start(folder, lease).await) }));
+        starting.push(Box::pin(async move { (lease, start(directory, lease).await) }));
     }
     let mut started = Vec::new();
-    while !starting.is_empty() && turns != Some(0) {
-        turns = turns.map(|left| left - 1);
+    while !starting.is_empty() && steps != Some(0) {
+        steps = steps.map(|left| left - 1);
         let next = usize::try_from(random.next_u64() % starting.len() as u64);
         let next = next.expect("it is below their number");
         if let Poll::Ready(one) = poll(starting[next].as_mut()) {
@@ -278,15 +281,15 @@ fn start_together(
             drop(starting.remove(next));
         }
     }
-    if turns.is_some() {
+    if steps.is_some() {
         // Cut the power first, so that destructors write nothing.
-        folder.lose_power(random);
+        directory.lose_power(random);
     }
     started
 }
 
-async fn start(folder: &Folder, lease: LeaseId) -> Result<RedbBackend, BackendError> {
-    let mut store = RedbBackend::open_in(folder, Path::new(STORE), || 0).await?;
+async fn start(directory: &Directory, lease: LeaseId) -> Result<RedbBackend, BackendError> {
+    let mut store = RedbBackend::open_in(directory, Path::new(STORE), || 0).await?;
     let grant = grant(&mut store, lease)?;
     store.commit(grant)?;
     Ok(store)
@@ -325,178 +328,178 @@ pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
 
 /// A simulated directory. Clones share its entries.
 #[derive(Clone, Default)]
-struct Folder(Arc<Mutex<Names>>);
+struct Directory(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
-struct Names {
-    now: BTreeMap<PathBuf, NamedDisk>,
+struct Entries {
+    now: BTreeMap<PathBuf, Inode>,
     /// The entries that survive a power loss.
-    durable: BTreeMap<PathBuf, NamedDisk>,
+    durable: BTreeMap<PathBuf, Inode>,
     /// The number of files created so far.
     files: u64,
     /// The error for a hard link, if this file system has none.
-    linkless: Option<io::ErrorKind>,
+    link_error: Option<io::ErrorKind>,
     /// Whether new files are on a full disk.
     full: bool,
     /// Whether running engines are denied access to the directory.
-    closed: bool,
+    is_denied: bool,
     /// The error for opening something that is not a regular file.
-    refusal: Option<io::ErrorKind>,
+    open_error: Option<io::ErrorKind>,
 }
 
-impl Names {
-    fn create(&mut self, path: &Path) -> io::Result<NamedDisk> {
+impl Entries {
+    fn create(&mut self, path: &Path) -> io::Result<Inode> {
         if self.now.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         self.files += 1;
-        let named = NamedDisk { file: self.files, disk: FaultyDisk::new() };
-        named.disk.set_full(self.full);
-        self.now.insert(path.into(), named.clone());
-        Ok(named)
+        let inode = Inode { file: self.files, disk: FaultyDisk::new() };
+        inode.disk.set_full(self.full);
+        self.now.insert(path.into(), inode.clone());
+        Ok(inode)
     }
 
     /// Replaces a file with a copy of it.
     fn move_copy_over(&mut self, path: &Path) {
-        if let Some(named) = self.now.remove(path) {
+        if let Some(inode) = self.now.remove(path) {
             let copy = self.create(path).expect("the name is free");
-            copy.disk.put_back(&named.disk.copy());
+            copy.disk.put_back(&inode.disk.copy());
         }
     }
 }
 
 #[derive(Clone)]
-struct NamedDisk {
+struct Inode {
     /// The inode number. Listings sort by it, because file names contain a process ID.
     file: u64,
     disk: FaultyDisk,
 }
 
-impl Folder {
-    fn names(&self) -> MutexGuard<'_, Names> {
+impl Directory {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Yields once to the scheduler.
-    async fn turn(&self) -> MutexGuard<'_, Names> {
+    async fn yield_now(&self) -> MutexGuard<'_, Entries> {
         let mut waited = false;
         poll_fn(
             |_| if std::mem::replace(&mut waited, true) { Poll::Ready(()) } else { Poll::Pending },
         )
         .await;
-        self.names()
+        self.entries()
     }
 
     /// The RNG decides whether each name creation or removal since the last sync persists.
     fn lose_power(&self, random: &mut ChaCha8Rng) {
-        let mut names = self.names();
-        let Names { now, durable, .. } = &mut *names;
+        let mut entries = self.entries();
+        let Entries { now, durable, .. } = &mut *entries;
         let mut all: Vec<_> =
-            durable.iter().chain(&*now).map(|(path, named)| (named.file, path.clone())).collect();
+            durable.iter().chain(&*now).map(|(path, inode)| (inode.file, path.clone())).collect();
         all.sort_unstable();
         all.dedup();
         for (_, path) in all {
             if random.next_u64().is_multiple_of(2) {
                 match now.get(&path) {
-                    Some(named) => durable.insert(path, named.clone()),
+                    Some(inode) => durable.insert(path, inode.clone()),
                     None => durable.remove(&path),
                 };
             }
         }
-        for named in now.values().chain(durable.values()) {
-            named.disk.cut_power(Unsynced::Tear, random.next_u64());
+        for inode in now.values().chain(durable.values()) {
+            inode.disk.cut_power(Unsynced::Tear, random.next_u64());
         }
-        for named in durable.values() {
-            named.disk.power_on();
+        for inode in durable.values() {
+            inode.disk.power_on();
         }
         now.clone_from(durable);
     }
 
-    fn open(&self, named: &NamedDisk) -> OpenFile {
-        let (folder, file) = (self.clone(), named.file);
+    fn open(&self, inode: &Inode) -> OpenFile {
+        let (directory, file) = (self.clone(), inode.file);
         OpenFile {
-            content: Box::new(named.disk.mount()),
+            content: Box::new(inode.disk.mount()),
             is_at: Box::new(move |path| {
-                let names = folder.names();
-                if names.closed {
+                let entries = directory.entries();
+                if entries.is_denied {
                     return Err(io::ErrorKind::PermissionDenied.into());
                 }
-                names.now.get(path).map(|found| found.file == file).ok_or_else(missing)
+                entries.now.get(path).map(|found| found.file == file).ok_or_else(missing)
             }),
         }
     }
 }
 
-impl Files for Folder {
+impl Files for Directory {
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {
         let file = {
-            let names = self.turn().await;
-            if let Some(error) = names.refusal {
+            let entries = self.yield_now().await;
+            if let Some(error) = entries.open_error {
                 return Err(error.into());
             }
-            names.now.get(path).map(|named| self.open(named))
+            entries.now.get(path).map(|inode| self.open(inode))
         };
         // Other engines may run before the file is locked.
-        drop(self.turn().await);
+        drop(self.yield_now().await);
         file.ok_or_else(missing)
     }
 
     async fn create(&self, path: &Path) -> io::Result<OpenFile> {
-        let named = self.turn().await.create(path)?;
-        drop(self.turn().await);
-        Ok(self.open(&named))
+        let inode = self.yield_now().await.create(path)?;
+        drop(self.yield_now().await);
+        Ok(self.open(&inode))
     }
 
     async fn exists(&self, path: &Path) -> bool {
-        self.turn().await.now.contains_key(path)
+        self.yield_now().await.now.contains_key(path)
     }
 
     async fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut names = self.turn().await;
-        if let Some(error) = names.linkless {
+        let mut entries = self.yield_now().await;
+        if let Some(error) = entries.link_error {
             return Err(error.into());
         }
-        let named = names.now.get(from).cloned().ok_or_else(missing)?;
-        if names.now.contains_key(to) {
+        let inode = entries.now.get(from).cloned().ok_or_else(missing)?;
+        if entries.now.contains_key(to) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        names.now.insert(to.into(), named);
+        entries.now.insert(to.into(), inode);
         Ok(())
     }
 
     async fn rename_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
-        let mut names = self.turn().await;
-        if names.now.contains_key(to) {
+        let mut entries = self.yield_now().await;
+        if entries.now.contains_key(to) {
             return Ok(false);
         }
-        let named = names.now.remove(from).ok_or_else(missing)?;
-        names.now.insert(to.into(), named);
+        let inode = entries.now.remove(from).ok_or_else(missing)?;
+        entries.now.insert(to.into(), inode);
         Ok(true)
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        self.turn().await.now.remove(path).map(drop).ok_or_else(missing)
+        self.yield_now().await.now.remove(path).map(drop).ok_or_else(missing)
     }
 
-    async fn names(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        let names = self.turn().await;
-        is_known(folder)?;
-        let mut all: Vec<_> = names.now.iter().map(|(path, named)| (named.file, path)).collect();
+    async fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        let entries = self.yield_now().await;
+        require_root(directory)?;
+        let mut all: Vec<_> = entries.now.iter().map(|(path, inode)| (inode.file, path)).collect();
         all.sort_unstable();
         Ok(all.into_iter().filter_map(|(_, path)| path.file_name()).map(OsString::from).collect())
     }
 
-    async fn sync(&self, folder: &Path) -> io::Result<()> {
-        let mut names = self.turn().await;
-        is_known(folder)?;
-        names.durable = names.now.clone();
+    async fn sync(&self, directory: &Path) -> io::Result<()> {
+        let mut entries = self.yield_now().await;
+        require_root(directory)?;
+        entries.durable = entries.now.clone();
         Ok(())
     }
 }
 
 /// Only the root directory exists.
-fn is_known(folder: &Path) -> io::Result<()> {
-    if folder == Path::new("/") { Ok(()) } else { Err(missing()) }
+fn require_root(directory: &Path) -> io::Result<()> {
+    if directory == Path::new("/") { Ok(()) } else { Err(missing()) }
 }
 
 fn missing() -> io::Error {
@@ -508,7 +511,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_else_comes_of_it_is_a_mistake() {
+    fn invalid_outcomes_are_reported() {
         let right = Creation { opened: 1, ..Creation::default() };
         assert_eq!(right.mistake(), None);
         let lost = vec![LeaseId::new(3).unwrap()];
@@ -525,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_them_gets_it_in_every_order() {
+    fn one_engine_wins_creation() {
         for seed in 0..300 {
             for (engines, power_fails) in [(2, false), (3, false), (3, true)] {
                 let creation = create_at_once(engines, power_fails, seed);

@@ -21,7 +21,7 @@ pub struct JournalBackend {
     mount: Mount,
     /// The offset of the next record, and the file's length.
     end: u64,
-    room: u64,
+    capacity: u64,
     applied: LogIndex,
     /// The host's data, and its replies from the last commit.
     host: HostData,
@@ -41,7 +41,7 @@ impl JournalBackend {
             Ok(true) => Ok(Self {
                 mount,
                 end: 0,
-                room: 0,
+                capacity: 0,
                 applied: LogIndex(0),
                 host: HostData::default(),
                 replies: Vec::new(),
@@ -52,7 +52,7 @@ impl JournalBackend {
     }
 
     /// Applies a transaction to the host's data.
-    fn carry_out(&mut self, transaction: &Transaction) {
+    fn apply_to_host(&mut self, transaction: &Transaction) {
         if transaction.reset {
             self.host = HostData::default();
         }
@@ -75,20 +75,22 @@ impl Drop for JournalBackend {
 
 impl Backend for JournalBackend {
     fn load(&mut self) -> Result<Stored, BackendError> {
-        self.room = self.mount.len().map_err(|error| failed("read", error))?;
-        let mut bytes = vec![0; usize::try_from(self.room).unwrap_or(usize::MAX)];
+        self.capacity = self.mount.len().map_err(|error| failed("read", error))?;
+        let mut bytes = vec![0; usize::try_from(self.capacity).unwrap_or(usize::MAX)];
         self.mount.read(0, &mut bytes).map_err(|error| failed("read", error))?;
         let (mut rest, mut store) = (&*bytes, MemoryBackend::new());
         self.host = HostData::default();
-        while let Some((transaction, behind)) = record(rest) {
-            self.carry_out(&transaction);
+        while let Some((transaction, remainder)) = decode_record(rest) {
+            self.apply_to_host(&transaction);
             store.commit(transaction)?;
-            rest = behind;
+            rest = remainder;
         }
         let end = bytes.len() - rest.len();
         // A record's length is nonzero, so none starts in the trailing zeros.
         let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        if let Some(position) = (1..written).find(|position| record(&rest[*position..]).is_some()) {
+        if let Some(position) =
+            (1..written).find(|position| decode_record(&rest[*position..]).is_some())
+        {
             return Err(damaged(format!(
                 "a whole record at byte {} behind a broken one",
                 end + position
@@ -113,20 +115,21 @@ impl Backend for JournalBackend {
             return Err(BackendError::OutOfOrder { after, stored });
         }
         let applied = transaction.applied;
-        let record = bytes_of(&transaction);
+        let record = encode_record(&transaction);
         let end = self.end + record.len() as u64;
         let write = || {
             // Zeros after the last record mark the end of the journal.
-            let needed = end + HEAD as u64;
-            if needed > self.room {
-                self.mount.set_len(needed.next_multiple_of(GROWTH))?;
+            let needed = end + HEADER_BYTES as u64;
+            if needed > self.capacity {
+                self.mount.set_len(needed.next_multiple_of(GROWTH_BYTES))?;
             }
             self.mount.write(self.end, &record)?;
             self.mount.sync_data()
         };
         write().map_err(|error| failed("write", error))?;
-        self.carry_out(&transaction);
-        self.room = self.room.max((end + HEAD as u64).next_multiple_of(GROWTH));
+        self.apply_to_host(&transaction);
+        self.capacity =
+            self.capacity.max((end + HEADER_BYTES as u64).next_multiple_of(GROWTH_BYTES));
         (self.end, self.applied) = (end, applied);
         Ok(())
     }
@@ -143,32 +146,32 @@ impl Backend for JournalBackend {
 /// The offset of the last valid record. Corruption in that record looks like a torn write.
 pub(crate) fn last_record_offset(file: &[u8]) -> usize {
     let (mut rest, mut offset) = (file, 0);
-    while let Some((_, behind)) = record(rest) {
-        (rest, offset) = (behind, file.len() - rest.len());
+    while let Some((_, remainder)) = decode_record(rest) {
+        (rest, offset) = (remainder, file.len() - rest.len());
     }
     offset
 }
 
-fn bytes_of(transaction: &Transaction) -> Vec<u8> {
-    let mut bytes =
-        postcard::to_extend(transaction, vec![0; HEAD]).expect("it has no unsized sequence");
-    let length = (bytes.len() - HEAD) as u64;
+fn encode_record(transaction: &Transaction) -> Vec<u8> {
+    let mut bytes = postcard::to_extend(transaction, vec![0; HEADER_BYTES])
+        .expect("it has no unsized sequence");
+    let length = (bytes.len() - HEADER_BYTES) as u64;
     bytes[..8].copy_from_slice(&length.to_le_bytes());
-    let checksum = checksum(&bytes[HEAD..]);
-    bytes[8..HEAD].copy_from_slice(&checksum.to_le_bytes());
+    let checksum = checksum(&bytes[HEADER_BYTES..]);
+    bytes[8..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
     bytes
 }
 
 /// Decodes the record at the start of `bytes`, and returns it with the remaining bytes.
-fn record(bytes: &[u8]) -> Option<(Transaction, &[u8])> {
+fn decode_record(bytes: &[u8]) -> Option<(Transaction, &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (sum, rest) = rest.split_first_chunk()?;
     let length = usize::try_from(u64::from_le_bytes(*length)).ok().filter(|length| *length > 0)?;
-    let (body, behind) = rest.split_at_checked(length)?;
+    let (body, remainder) = rest.split_at_checked(length)?;
     if checksum(body) != u64::from_le_bytes(*sum) {
         return None;
     }
-    Some((postcard::from_bytes(body).ok()?, behind))
+    Some((postcard::from_bytes(body).ok()?, remainder))
 }
 
 /// FNV-1a, over eight bytes at a time.
@@ -196,9 +199,9 @@ fn path() -> PathBuf {
 }
 
 /// The size of a record's header: its length and checksum.
-const HEAD: usize = 16;
+const HEADER_BYTES: usize = 16;
 /// The journal file grows in steps of this many bytes.
-const GROWTH: u64 = 8 * 1_024;
+const GROWTH_BYTES: u64 = 8 * 1_024;
 
 #[cfg(test)]
 mod tests {
@@ -258,13 +261,13 @@ mod tests {
     }
 
     fn open(disk: &FaultyDisk) -> (JournalBackend, Stored) {
-        let mut journal = JournalBackend::new(disk.mount()).expect("nobody has it open");
+        let mut journal = JournalBackend::new(disk.mount()).expect("it is not locked");
         let stored = journal.load().expect("the disk is fine");
         (journal, stored)
     }
 
     #[test]
-    fn it_stores_what_redb_stores() {
+    fn journal_matches_redb() {
         for seed in 0..20 {
             let (one, other) = (FaultyDisk::new(), FaultyDisk::new());
             let mut redb = RedbBackend::with_storage(other.mount()).expect("it is empty");
@@ -279,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_power_cut_leaves_a_commit_whole_or_not_at_all() {
+    fn commit_atomic_under_power_cut() {
         let mut torn = 0;
         for seed in 0..60 {
             for operation in 1..=3 {
@@ -303,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_bit_that_flips_behind_the_first_page_is_noticed() {
+    fn canary_bit_flip_in_journal() {
         let (mut refused, mut intact) = (0, 0);
         for seed in 0..60 {
             let disk = FaultyDisk::new();
@@ -330,7 +333,7 @@ mod tests {
 
     /// The next valid record is far from the corrupt byte, so the scan must cover the whole file.
     #[test]
-    fn a_bit_that_flips_in_a_long_record_is_noticed() {
+    fn bit_flip_in_long_record() {
         let disk = FaultyDisk::new();
         let (mut journal, _) = open(&disk);
         let put = |number| {
@@ -355,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_that_is_open_is_locked() {
+    fn open_journal_is_locked() {
         let disk = FaultyDisk::new();
         let (journal, _) = open(&disk);
         let second = JournalBackend::new(disk.mount()).err();
@@ -365,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_is_refused() {
+    fn out_of_order_commit_fails() {
         let (mut journal, _) = open(&FaultyDisk::new());
         let transactions = history(1, 2);
         let refused = journal.commit(transactions[1].clone());

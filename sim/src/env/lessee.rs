@@ -22,11 +22,11 @@ pub struct Lessee {
     clock: Clock,
     rate_ppm: i32,
     until: Option<Duration>,
-    patience: Duration,
+    timeout: Duration,
     /// The number of consecutive timeouts.
-    in_vain: u32,
-    wants: Want,
-    whom: Whom,
+    timeouts: u32,
+    action: Action,
+    target: Whom,
 }
 
 /// The target of a client's next request: initially the leader, then as responses indicate.
@@ -42,15 +42,15 @@ pub enum Whom {
 
 /// A client's next action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Want {
+enum Action {
     Grant,
     Attach,
     Renew,
     /// Start a keep-alive guard, and wait for its first renew.
-    Guard,
+    StartGuard,
     /// Wait for the guard to report a loss.
-    Loss,
-    Nothing,
+    AwaitLoss,
+    Idle,
 }
 
 /// The outcome of a response, and when the client acts next.
@@ -72,7 +72,7 @@ impl Lessee {
             let lease = LeaseId::new(id).expect("a scenario has no lease 0");
             let items = (0..herd.items).map(|n| format!("{}/{id}/{n}", herd.name).as_str().into());
             let at = herd.start + herd.over * number / herd.leases;
-            let lessee = Self {
+            let client = Self {
                 lease,
                 ttl: herd.ttl,
                 items: items.collect(),
@@ -81,12 +81,12 @@ impl Lessee {
                 clock: Clock::new(EPOCH * (number + 1), rate_ppm),
                 rate_ppm,
                 until: herd.until,
-                patience: herd.patience(),
-                in_vain: 0,
-                wants: Want::Grant,
-                whom: Whom::Leader,
+                timeout: herd.patience(),
+                timeouts: 0,
+                action: Action::Grant,
+                target: Whom::Leader,
             };
-            (at, lessee)
+            (at, client)
         })
     }
 
@@ -97,11 +97,11 @@ impl Lessee {
             return None;
         }
         let id = self.lease;
-        match self.wants {
-            Want::Grant => Some(Request::Grant { id: Some(id), ttl: self.ttl }),
-            Want::Attach => Some(Request::Attach { id, items: self.items.clone() }),
-            Want::Renew | Want::Guard => Some(Request::Renew { id }),
-            Want::Loss | Want::Nothing => None,
+        match self.action {
+            Action::Grant => Some(Request::Grant { id: Some(id), ttl: self.ttl }),
+            Action::Attach => Some(Request::Attach { id, items: self.items.clone() }),
+            Action::Renew | Action::StartGuard => Some(Request::Renew { id }),
+            Action::AwaitLoss | Action::Idle => None,
         }
     }
 
@@ -114,7 +114,7 @@ impl Lessee {
     /// Whether the next request is a guard's first renew.
     #[must_use]
     pub fn wants_guard(&self) -> bool {
-        self.wants == Want::Guard
+        self.action == Action::StartGuard
     }
 
     /// The client's clock, which its guard uses.
@@ -135,36 +135,36 @@ impl Lessee {
         self.lease
     }
 
-    /// Handles the success of the guard's first renew at member `asked`.
-    pub fn kept(&mut self, asked: MemberId) -> Next {
-        self.in_vain = 0;
-        self.whom = Whom::Member(asked);
-        self.wants = Want::Loss;
+    /// Handles the success of the guard's first renew at `member`.
+    pub fn kept(&mut self, member: MemberId) -> Next {
+        self.timeouts = 0;
+        self.target = Whom::Member(member);
+        self.action = Action::AwaitLoss;
         Next { label: "kept", at: self.until }
     }
 
     /// Handles the guard's report that the lease is lost.
-    pub fn lost(&mut self, now: Duration, asked: MemberId, error: RequestError) -> Next {
-        self.wants = Want::Guard;
-        self.answered(now, now, Some((asked, &Err(error))))
+    pub fn lost(&mut self, now: Duration, member: MemberId, error: RequestError) -> Next {
+        self.action = Action::StartGuard;
+        self.answered(now, now, Some((member, &Err(error))))
     }
 
     /// The target of the next request.
     #[must_use]
     pub fn whom(&self) -> Whom {
-        self.whom
+        self.target
     }
 
     /// The current response timeout.
     #[must_use]
     pub fn patience(&self) -> Duration {
-        growing(self.patience, self.in_vain)
+        growing(self.timeout, self.timeouts)
     }
 
-    /// Handles a timeout at member `asked`. The client retries at another member immediately.
-    pub fn gave_up(&mut self, now: Duration, asked: MemberId) -> Next {
-        self.whom = Whom::After(asked);
-        self.in_vain += 1;
+    /// Handles a timeout at `member`. The client retries at another member immediately.
+    pub fn gave_up(&mut self, now: Duration, member: MemberId) -> Next {
+        self.target = Whom::After(member);
+        self.timeouts += 1;
         Next { label: "gave up", at: Some(now) }
     }
 
@@ -178,55 +178,55 @@ impl Lessee {
         let again = Some(now + PAUSE);
         if answer.is_some_and(|(_, answer)| matches!(answer, Ok(_) | Err(RequestError::Refused(_))))
         {
-            self.in_vain = 0;
+            self.timeouts = 0;
         }
-        self.whom = answer.map_or(Whom::Leader, |(asked, answer)| Whom::told(asked, answer));
-        let (label, at) = match (self.wants, answer.map(|(_, answer)| answer)) {
-            (Want::Grant, Some(Ok(_) | Err(RequestError::Refused(Error::LeaseExists)))) => {
+        self.target = answer.map_or(Whom::Leader, |(member, answer)| Whom::told(member, answer));
+        let (label, at) = match (self.action, answer.map(|(_, answer)| answer)) {
+            (Action::Grant, Some(Ok(_) | Err(RequestError::Refused(Error::LeaseExists)))) => {
                 if self.items.is_empty() {
                     ("granted", self.plan_renew(sent))
                 } else {
-                    self.wants = Want::Attach;
+                    self.action = Action::Attach;
                     ("granted", Some(now))
                 }
             }
-            (Want::Attach, Some(Ok(_))) => ("attached", self.plan_renew(sent)),
-            (Want::Renew, Some(Ok(_))) => ("renewed", self.plan_renew(sent)),
+            (Action::Attach, Some(Ok(_))) => ("attached", self.plan_renew(sent)),
+            (Action::Renew, Some(Ok(_))) => ("renewed", self.plan_renew(sent)),
             (_, Some(Err(RequestError::Refused(_)))) => {
-                self.wants = Want::Nothing;
+                self.action = Action::Idle;
                 ("lost", None)
             }
             (_, Some(Err(RequestError::Unknown | RequestError::Stopped))) => ("unanswered", again),
             (_, Some(Err(RequestError::NotPrimary { .. }))) => ("not primary", again),
             (_, None) => ("no member reachable", again),
-            (Want::Guard, Some(Ok(_))) => unreachable!("a guard is no answer"),
-            (Want::Loss | Want::Nothing, Some(Ok(_))) => ("done", None),
+            (Action::StartGuard, Some(Ok(_))) => unreachable!("a guard is no answer"),
+            (Action::AwaitLoss | Action::Idle, Some(Ok(_))) => ("done", None),
         };
         Next { label, at }
     }
 
     fn plan_renew(&mut self, sent: Duration) -> Option<Duration> {
         if self.keep_alive {
-            self.wants = Want::Guard;
+            self.action = Action::StartGuard;
             return Some(sent);
         }
-        self.wants = if self.renew_every.is_some() { Want::Renew } else { Want::Nothing };
+        self.action = if self.renew_every.is_some() { Action::Renew } else { Action::Idle };
         self.renew_every.map(|pause| sent + pause)
     }
 }
 
 impl Whom {
-    /// The next target after this response from member `asked`.
+    /// The next target after this response from `member`.
     #[must_use]
-    pub fn told(asked: MemberId, answer: &Result<Response, RequestError>) -> Self {
+    pub fn told(member: MemberId, answer: &Result<Response, RequestError>) -> Self {
         match answer {
-            Ok(_) | Err(RequestError::Refused(_)) => Self::Member(asked),
-            Err(RequestError::NotPrimary { leader: Some(leader) }) if *leader != asked => {
+            Ok(_) | Err(RequestError::Refused(_)) => Self::Member(member),
+            Err(RequestError::NotPrimary { leader: Some(leader) }) if *leader != member => {
                 Self::Member(*leader)
             }
             Err(
                 RequestError::NotPrimary { .. } | RequestError::Unknown | RequestError::Stopped,
-            ) => Self::After(asked),
+            ) => Self::After(member),
         }
     }
 }
@@ -234,8 +234,8 @@ impl Whom {
 /// The response timeout after `timeouts` consecutive timeouts. After a few it doubles each time, up
 /// to 64-fold, since the request may be slow at every member.
 #[must_use]
-pub fn growing(patience: Duration, in_vain: u32) -> Duration {
-    patience * (1 << in_vain.saturating_sub(3).min(6))
+pub fn growing(timeout: Duration, timeouts: u32) -> Duration {
+    timeout * (1 << timeouts.saturating_sub(3).min(6))
 }
 
 /// The delay before a client retries a failed request.
@@ -251,7 +251,7 @@ mod tests {
     const A: MemberId = MemberId(1);
     const B: MemberId = MemberId(2);
 
-    fn lessee() -> Lessee {
+    fn client() -> Lessee {
         let herd = Herd {
             name: "node".to_owned(),
             leases: 1,
@@ -270,41 +270,41 @@ mod tests {
     }
 
     #[test]
-    fn a_lessee_stays_with_whoever_served_it_and_leaves_whoever_did_not() {
-        let mut lessee = lessee();
-        assert_eq!(lessee.whom(), Whom::Leader);
+    fn client_follows_primary() {
+        let mut client = client();
+        assert_eq!(client.whom(), Whom::Leader);
         let now = Duration::from_secs(1);
         let id = LeaseId::new(7).expect("it is not 0");
-        let (ttl, place) = (Ttl::from_secs(12), lessor::LogIndex(1));
-        let granted = Ok(Response::Granted { id, ttl, index: place });
-        let next = lessee.answered(now, now, Some((A, &granted)));
-        assert_eq!((lessee.whom(), next.at), (Whom::Member(A), Some(now + 4 * now)));
-        let next = lessee.gave_up(now, A);
-        assert_eq!((lessee.whom(), next.at), (Whom::After(A), Some(now)));
+        let (ttl, index) = (Ttl::from_secs(12), lessor::LogIndex(1));
+        let granted = Ok(Response::Granted { id, ttl, index });
+        let next = client.answered(now, now, Some((A, &granted)));
+        assert_eq!((client.whom(), next.at), (Whom::Member(A), Some(now + 4 * now)));
+        let next = client.gave_up(now, A);
+        assert_eq!((client.whom(), next.at), (Whom::After(A), Some(now)));
         let elsewhere = Err(RequestError::NotPrimary { leader: Some(A) });
-        lessee.answered(now, now, Some((B, &elsewhere)));
-        assert_eq!(lessee.whom(), Whom::Member(A));
+        client.answered(now, now, Some((B, &elsewhere)));
+        assert_eq!(client.whom(), Whom::Member(A));
         // A redirect to the same member is ignored.
-        lessee.answered(now, now, Some((A, &elsewhere)));
-        assert_eq!(lessee.whom(), Whom::After(A));
+        client.answered(now, now, Some((A, &elsewhere)));
+        assert_eq!(client.whom(), Whom::After(A));
     }
 
     #[test]
-    fn patience_grows_if_it_is_in_vain_and_is_what_it_was_after_an_answer() {
-        let mut lessee = lessee();
+    fn timeout_backs_off_and_resets() {
+        let mut client = client();
         let now = Duration::from_secs(1);
         let waits = [4, 4, 4, 4, 8, 16].map(Duration::from_secs);
-        for patience in waits {
-            assert_eq!(lessee.patience(), patience);
-            lessee.gave_up(now, A);
+        for timeout in waits {
+            assert_eq!(client.patience(), timeout);
+            client.gave_up(now, A);
         }
         let renewed = Ok(Response::Renewed { ttl: Ttl::from_secs(12) });
-        lessee.answered(now, now, Some((A, &renewed)));
-        assert_eq!(lessee.patience(), Duration::from_secs(4));
+        client.answered(now, now, Some((A, &renewed)));
+        assert_eq!(client.patience(), Duration::from_secs(4));
     }
 
     #[test]
-    fn patience_is_a_third_of_the_ttl_within_bounds() {
+    fn default_timeout_follows_ttl() {
         let mut herd = Herd {
             name: String::new(),
             leases: 1,
@@ -319,9 +319,9 @@ mod tests {
             keep_alive: false,
             drift_ppm: None,
         };
-        for (ttl, patience) in [(1, 1), (12, 4), (60, 5)] {
+        for (ttl, timeout) in [(1, 1), (12, 4), (60, 5)] {
             herd.ttl = Ttl::from_secs(ttl);
-            assert_eq!(herd.patience(), Duration::from_secs(patience), "{ttl}");
+            assert_eq!(herd.patience(), Duration::from_secs(timeout), "{ttl}");
         }
     }
 }

@@ -128,7 +128,7 @@ mod tests {
     const TWO: MemberId = MemberId(2);
 
     #[test]
-    fn follows_one_redirect_for_each_attempt() {
+    fn one_redirect_per_attempt() {
         let mut probe = Probe::new(ONE, false, true);
         let redirect = Err(RequestError::NotPrimary { leader: Some(TWO) });
         let recipient = |probe: &Probe| probe.request().unwrap().0;
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_its_watch() {
+    fn probe_waits_for_watch() {
         let mut probe = Probe::new(ONE, false, true);
         let (id, index) = (LeaseId::new(7).unwrap(), LogIndex(1));
         probe.handle_response(&Ok(Response::Granted { id, ttl: Ttl::MAX, index }));

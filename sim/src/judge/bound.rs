@@ -146,14 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn failover_is_the_documented_time_on_a_fast_network() {
+    fn failover_bound_matches_docs() {
         assert_eq!(bounds("").of(Promise::Failover), Duration::from_secs(4));
         let slow = bounds("network.latency = '100ms'");
         assert!(!slow.is_fast() && slow.of(Promise::Failover) > Duration::from_secs(4));
     }
 
     #[test]
-    fn recovery_grows_with_the_backlog() {
+    fn recovery_grows_with_backlog() {
         let bounds = bounds("config.revoke_rate = 1");
         let of = |leases| bounds.of(Promise::Recovery(Backlog { leases, ..Backlog::default() }));
         assert!(of(1_000) >= of(0) + Duration::from_secs(1_000));

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_impairs_only_its_members() {
+    fn fault_impairs_only_its_members() {
         let mut record = HealthRecord::new(3);
         record.set_faulty(secs(1), Part::Link { from: ALL[0], to: ALL[2] }, true);
         record.set_faulty(secs(1), Part::Process(ALL[0]), true);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_operation_and_the_catch_up_outlast_the_fault() {
+    fn impairment_outlasts_fault() {
         let (mut record, disk) = (HealthRecord::new(3), Part::Disk(ALL[0]));
         record.set_catch_up(secs(2));
         record.set_faulty(secs(1), disk, true);

@@ -20,19 +20,19 @@ use crate::model::text;
 use crate::model::{Difference, State};
 use crate::scenario::{Clocks, Configs, Fault, Script};
 
-use self::listing::misread;
+use self::listing::listing_mismatch;
 use self::lockstep::Deviated;
+use self::member_model::MemberModel;
 pub(crate) use self::recording::is_whole_recording;
-use self::watched::Watched;
 
 mod listing;
 mod lockstep;
 mod member;
+mod member_model;
 mod metrics;
 mod query;
 mod recording;
 mod spin;
-mod watched;
 
 /// Checks one run.
 pub struct Oracle {
@@ -47,7 +47,7 @@ pub struct Oracle {
     /// When the faults ended, on the clients' clock.
     healed: Option<Duration>,
     checkers: Checkers,
-    judged: Judgements,
+    checks: Judgements,
     violations: Vec<Violation>,
     /// The committed entries.
     log: Vec<Entry>,
@@ -56,9 +56,9 @@ pub struct Oracle {
     /// Whether a custom checker may need [`Fact::After`] for every input.
     inspects_always: bool,
     /// Whether committed entries cannot be observed.
-    logless: bool,
+    is_log_opaque: bool,
     /// Whether members run on a custom host that has not used the tap so far.
-    tapless: bool,
+    is_tap_unused: bool,
     /// Whether hosts limit admitted requests to `Config::queue`.
     has_queue: bool,
     /// Whether the log is a standalone member's, whose entries commit only once stored.
@@ -68,7 +68,7 @@ pub struct Oracle {
     /// Whether a store's commits become durable only with the log's next fsync.
     synced_by_log: bool,
     agreed: State,
-    members: BTreeMap<MemberId, Watched>,
+    members: BTreeMap<MemberId, MemberModel>,
     /// When each lease first appeared in an expired batch.
     expired: BTreeMap<LeaseId, Duration>,
     /// The first deviation from the specification.
@@ -88,13 +88,13 @@ impl Oracle {
             clocks_steady: true,
             healed: None,
             checkers: Checkers::new(super::all()),
-            judged: Judgements::default(),
+            checks: Judgements::default(),
             violations: Vec::new(),
             log: Vec::new(),
             committed_at: Vec::new(),
             inspects_always: false,
-            logless: false,
-            tapless: false,
+            is_log_opaque: false,
+            is_tap_unused: false,
             has_queue: true,
             local: false,
             restored_at: Duration::ZERO,
@@ -111,35 +111,35 @@ impl Oracle {
         let Event { now, clock, .. } = *event;
         let member = event.member.unwrap_or(NO_MEMBER);
         match &event.kind {
-            Kind::Committed(entry) => self.committed(now, entry),
+            Kind::Committed(entry) => self.handle_committed(now, entry),
             Kind::BeganAnew { config, entries } => self.restore(now, config, entries),
             Kind::Handed { entry, gap } => {
                 let agreed = entry_at(&self.log, entry.index).filter(|_| !gap).cloned();
                 let handed = Fact::Handed { entry, agreed: agreed.as_ref() };
-                self.judge(now, member, clock, &handed);
+                self.check_fact(now, member, clock, &handed);
             }
             Kind::Log(note) => {
                 if let Note::Elected { term, leader, barrier, .. } = **note {
                     if let Err(broken) = check_barrier(self.log.last(), term, barrier) {
                         self.report_violation(now, leader, broken);
                     }
-                    self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
+                    self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
                 }
             }
             // Without the log, the member's starting state is unknown.
-            Kind::Input(_) | Kind::Handled { .. } | Kind::Output(_) if self.logless => {}
-            Kind::Input(input) => self.before(now, member, clock, input),
+            Kind::Input(_) | Kind::Handled { .. } | Kind::Output(_) if self.is_log_opaque => {}
+            Kind::Input(input) => self.before_input(now, member, clock, input),
             Kind::Handled { member: handled, shows, .. } => {
-                self.after(now, member, clock, *shows, handled);
+                self.after_input(now, member, clock, *shows, handled);
             }
             Kind::Output(output) => self.output(now, member, clock, output),
             Kind::Compared { output, differs } => {
                 let lease = differs.and(*output).and_then(lease_of);
                 let differs = differs.map(str::to_owned);
-                self.judge(now, member, clock, &Fact::Twin { differs, lease });
+                self.check_fact(now, member, clock, &Fact::Twin { differs, lease });
             }
             Kind::Opened { stored, rotten, .. } => self.opened(now, member, clock, stored, *rotten),
-            Kind::Unreadable => self.judge(now, member, Instant::ZERO, &Fact::Unreadable),
+            Kind::Unreadable => self.check_fact(now, member, Instant::ZERO, &Fact::Unreadable),
             Kind::OpenedAgain(None) => {
                 let what =
                     "expected the store to be locked, but a second engine opened it".to_owned();
@@ -162,7 +162,7 @@ impl Oracle {
             }
             Kind::Failed { error, met, rotten, opening } => {
                 if *rotten && *opening {
-                    self.judge(now, member, Instant::ZERO, &Fact::Refused);
+                    self.check_fact(now, member, Instant::ZERO, &Fact::Refused);
                 }
                 if *met == DiskFailures::default() && !rotten {
                     let what = format!("expected no failure on a healthy disk, got: {error}");
@@ -170,55 +170,60 @@ impl Oracle {
                 }
             }
             Kind::Down { .. } => {
-                self.watched(member).primary = false;
-                self.judge(now, member, Instant::ZERO, &Fact::Demoted);
-                self.judge(now, member, Instant::ZERO, &Fact::Gone);
+                self.model(member).primary = false;
+                self.check_fact(now, member, Instant::ZERO, &Fact::Demoted);
+                self.check_fact(now, member, Instant::ZERO, &Fact::Gone);
             }
-            Kind::WriteFailed => self.judge(now, member, Instant::ZERO, &Fact::WriteFailed),
+            Kind::WriteFailed => self.check_fact(now, member, Instant::ZERO, &Fact::WriteFailed),
             Kind::KeysLeft { overdue, .. } => {
-                self.judge(now, member, Instant::ZERO, &Fact::KeysLeft { overdue: *overdue });
+                self.check_fact(now, member, Instant::ZERO, &Fact::KeysLeft { overdue: *overdue });
             }
             Kind::ReadBack(state) => {
-                let durable = &self.watched(member).durable;
+                let durable = &self.model(member).durable;
                 let difference = durable.difference(&state.snapshot).map(|it| it.to_string());
-                let stands = (durable.applied != state.applied).then(|| {
+                let applied_index = (durable.applied != state.applied).then(|| {
                     format!("applied index {} instead of {}", state.applied, durable.applied)
                 });
-                let misread = || misread(&state.snapshot).map(str::to_owned);
-                if let Some(difference) = stands.or(difference).or_else(misread) {
+                let listing_mismatch = || listing_mismatch(&state.snapshot).map(str::to_owned);
+                if let Some(difference) = applied_index.or(difference).or_else(listing_mismatch) {
                     let what =
                         format!("expected the store to read back as committed, got: {difference}");
                     self.report_violation(now, member, Broken::new(Property::S4, what));
                 }
             }
             Kind::DataCompared { differs } => {
-                self.judge(now, member, clock, &Fact::DataCompared { differs: *differs });
+                self.check_fact(now, member, clock, &Fact::DataCompared { differs: *differs });
             }
             Kind::KeysWrong { what, lease } => {
-                self.judge(now, member, Instant::ZERO, &Fact::KeysWrong { what, lease: *lease });
+                self.check_fact(
+                    now,
+                    member,
+                    Instant::ZERO,
+                    &Fact::KeysWrong { what, lease: *lease },
+                );
             }
             Kind::CommittedAgain { refused } => {
-                self.judge(now, member, Instant::ZERO, &Fact::Repeated { refused: *refused });
+                self.check_fact(now, member, Instant::ZERO, &Fact::Repeated { refused: *refused });
             }
             Kind::Exchanged(_) => {
-                *self.watched(member) = Watched::default();
-                self.judge(now, member, Instant::ZERO, &Fact::Replaced);
+                *self.model(member) = MemberModel::default();
+                self.check_fact(now, member, Instant::ZERO, &Fact::Replaced);
             }
-            Kind::Stopped => self.stops(now, member, clock, true),
-            Kind::Resumed => self.judge(now, member, clock, &Fact::Resumed),
-            Kind::Scheduled => self.judge(now, member, clock, &Fact::Scheduled),
+            Kind::Stopped => self.check_stop(now, member, clock, true),
+            Kind::Resumed => self.check_fact(now, member, clock, &Fact::Resumed),
+            Kind::Scheduled => self.check_fact(now, member, clock, &Fact::Scheduled),
             Kind::BatchTaken { subscriber, batch, others_sleep } => {
                 if let Some(subscriber) = *subscriber {
-                    self.judge(now, member, clock, &Fact::Heard { subscriber, batch });
+                    self.check_fact(now, member, clock, &Fact::Heard { subscriber, batch });
                 }
                 if batch.is_err() {
-                    self.judge(now, member, clock, &Fact::Missed);
+                    self.check_fact(now, member, clock, &Fact::Missed);
                 } else if !others_sleep {
-                    self.judge(now, member, clock, &Fact::Taken);
+                    self.check_fact(now, member, clock, &Fact::Taken);
                 }
             }
             Kind::MayDrop(up_to) => {
-                let committed = self.watched(member).durable.applied;
+                let committed = self.model(member).durable.applied;
                 if *up_to > committed {
                     let what = format!(
                         "expected compaction up to stored index {committed} at most, got \
@@ -227,56 +232,56 @@ impl Oracle {
                     self.report_violation(now, member, Broken::new(Property::S4, what));
                 }
             }
-            Kind::StreamEnded => self.judge(now, member, clock, &Fact::StreamEnded),
+            Kind::StreamEnded => self.check_fact(now, member, clock, &Fact::StreamEnded),
             Kind::ClockUnsteady { ahead } => {
                 self.clocks_steady = false;
                 self.clocks_hold &= !ahead;
             }
             Kind::Healed { .. } => self.healed = Some(self.clocks.of_lessees(now)),
             Kind::Asked { request, .. } => {
-                self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Asked { request });
+                self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Asked { request });
             }
             Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
-                self.judge(now, member, clock, &Fact::Sent { call: *call, request });
+                self.check_fact(now, member, clock, &Fact::Sent { call: *call, request });
             }
             Kind::Answered { call, request, sent, answer, .. } => {
                 let unknown = **answer == Err(RequestError::Unknown);
-                self.judge(now, member, clock, &Fact::Left { call: *call, request, unknown });
-                self.answered(now, *sent, request, answer);
+                self.check_fact(now, member, clock, &Fact::Left { call: *call, request, unknown });
+                self.check_response(now, *sent, request, answer);
             }
             Kind::ForwardingEnded { call, request, given_up: false } => {
                 let left = Fact::Left { call: *call, request, unknown: true };
-                self.judge(now, member, clock, &left);
+                self.check_fact(now, member, clock, &left);
             }
             Kind::Forwards { request, taken, answer } => {
                 let fact = Fact::Forwards { request, taken: *taken, answer };
-                self.judge(now, member, clock, &fact);
+                self.check_fact(now, member, clock, &fact);
             }
             Kind::BroughtBack { request, answer } => {
-                self.judge(now, member, clock, &Fact::BroughtBack { request, answer });
+                self.check_fact(now, member, clock, &Fact::BroughtBack { request, answer });
             }
             Kind::GaveUp { call, request, lost: false, .. }
             | Kind::ForwardingEnded { call, request, given_up: true } => {
-                self.judge(now, member, clock, &Fact::GivenUp { call: *call, request });
+                self.check_fact(now, member, clock, &Fact::GivenUp { call: *call, request });
             }
             Kind::LostOnTheWay { call, request, answer: Some(_), .. } => {
                 let left = Fact::Left { call: *call, request, unknown: true };
-                self.judge(now, member, clock, &left);
+                self.check_fact(now, member, clock, &left);
             }
             Kind::Guard { lease, news, .. } => {
                 if let GuardNews::Lives { call } = news {
                     let request = &Request::Renew { id: *lease };
                     let left = Fact::Left { call: *call, request, unknown: false };
-                    self.judge(now, member, clock, &left);
+                    self.check_fact(now, member, clock, &left);
                 }
                 let (lease, news) = (*lease, *news);
-                self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Guard { lease, news });
+                self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Guard { lease, news });
             }
             Kind::Fault { fault: Fault::Stop { .. }, .. } => {
-                self.judge(now, member, clock, &Fact::Stopping);
+                self.check_fact(now, member, clock, &Fact::Stopping);
             }
             Kind::Panicked(what) => {
-                self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Panicked { what });
+                self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Panicked { what });
             }
             Kind::Ended(end) => self.finish(now, (*end).clone()),
             Kind::Proposed(_)
@@ -303,7 +308,7 @@ impl Oracle {
             | Kind::LostOnTheWay { answer: None, .. }
             | Kind::Expected { .. } => {}
         }
-        for finding in self.checkers.check(Input::Event(event), &mut self.judged) {
+        for finding in self.checkers.check(Input::Event(event), &mut self.checks) {
             self.report_violation(now, member, finding);
         }
         if let Kind::Ended(_) = event.kind {
@@ -317,7 +322,7 @@ impl Oracle {
         member: Option<MemberId>,
         event: &ClusterEvent<'_>,
     ) {
-        for finding in self.checkers.check(Input::Cluster(now, event), &mut self.judged) {
+        for finding in self.checkers.check(Input::Cluster(now, event), &mut self.checks) {
             self.report_violation(now, member.unwrap_or(NO_MEMBER), finding);
         }
     }
@@ -330,14 +335,14 @@ impl Oracle {
     /// Counts a check that was made outside the oracle.
     pub(crate) fn count_check(&mut self, property: PropertyDef) {
         match Property::of_id(property.id) {
-            Some(released) => self.judged.add_one(released),
-            None => self.judged.add_open(property.id, 1),
+            Some(released) => self.checks.add_one(released),
+            None => self.checks.add_open(property.id, 1),
         }
     }
 
     pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Script) {
         self.inspects_always = registry.has_custom;
-        self.checkers = registry.build(scenario, &mut self.judged);
+        self.checkers = registry.build(scenario, &mut self.checks);
     }
 
     /// The IDs of the checkers that do not apply to this run.
@@ -347,12 +352,12 @@ impl Oracle {
 
     /// Declares that the log cannot be observed, so that only panics and twins are checked.
     pub fn knows_no_log(&mut self) {
-        self.logless = true;
+        self.is_log_opaque = true;
     }
 
     /// Declares that members run on a custom host, which need not use the tap.
     pub(crate) fn tap_is_optional(&mut self) {
-        self.tapless = true;
+        self.is_tap_unused = true;
     }
 
     /// Declares that some member's host is not the built-in driver.
@@ -368,9 +373,9 @@ impl Oracle {
         self.log.clear();
         self.agreed = State::default();
         self.members.clear();
-        self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::BeganAnew);
+        self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::BeganAnew);
         for entry in entries {
-            self.committed(now, entry);
+            self.handle_committed(now, entry);
         }
     }
 
@@ -391,20 +396,20 @@ impl Oracle {
     }
 
     /// Handles the next committed entry.
-    fn committed(&mut self, now: Duration, entry: &Entry) {
+    fn handle_committed(&mut self, now: Duration, entry: &Entry) {
         // An entry of a local log counts once it is durable, which only the tap shows.
-        self.logless |= self.local && self.tapless && entry.proposal.is_some();
+        self.is_log_opaque |= self.local && self.is_tap_unused && entry.proposal.is_some();
         self.committed_at.truncate(self.log.len());
         self.committed_at.push(now);
         self.log.push(entry.clone());
         if !self.local {
-            self.agreed(now, entry);
+            self.apply_committed(now, entry);
         }
     }
 
-    fn agreed(&mut self, now: Duration, entry: &Entry) {
+    fn apply_committed(&mut self, now: Duration, entry: &Entry) {
         let applied = self.agreed.apply(entry);
-        self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Agreed { entry, applied: &applied });
+        self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Agreed { entry, applied: &applied });
     }
 
     /// Commits the entries that a standalone member has stored.
@@ -412,12 +417,12 @@ impl Oracle {
         while self.agreed.applied < up_to
             && let Some(entry) = entry_after(&self.log, self.agreed.applied).cloned()
         {
-            self.agreed(now, &entry);
+            self.apply_committed(now, &entry);
         }
     }
 
     /// Checks the response to a request that a client sent at `sent`.
-    fn answered(
+    fn check_response(
         &mut self,
         now: Duration,
         sent: Duration,
@@ -428,7 +433,7 @@ impl Oracle {
         if *answer != Err(RequestError::Unknown) && sent >= self.restored_at {
             let (began, sent) = (sent, self.clocks.of_lessees(sent));
             let answered = Fact::Answered { request, began, sent, answer };
-            self.judge(now, NO_MEMBER, Instant::ZERO, &answered);
+            self.check_fact(now, NO_MEMBER, Instant::ZERO, &answered);
         }
     }
 
@@ -438,7 +443,7 @@ impl Oracle {
             self.replay_recording(now, member);
         }
         for member in end.connected.iter().filter(|_| end.primary.is_some()) {
-            let asked = self.members.get(member).into_iter().flat_map(|m| &m.asked);
+            let asked = self.members.get(member).into_iter().flat_map(|m| &m.pending);
             let asked = asked.map(|(ticket, (came, _, request))| Unanswered {
                 member: *member,
                 ticket: *ticket,
@@ -449,14 +454,14 @@ impl Oracle {
         }
         let end = &end;
         for member in &end.connected {
-            let watched = self.watched(*member);
-            let (leases, items) = (&watched.durable.leases, &watched.durable.holders);
-            let names = leases.keys().chain(watched.store.leases.keys());
-            let keys = items.keys().chain(watched.store.items.keys());
-            let difference = watched.store.compare(&watched.durable, names, keys);
+            let model = self.model(*member);
+            let (leases, items) = (&model.durable.leases, &model.durable.holders);
+            let names = leases.keys().chain(model.store.leases.keys());
+            let keys = items.keys().chain(model.store.items.keys());
+            let difference = model.store.compare(&model.durable, names, keys);
             self.check_final_store(now, *member, difference);
         }
-        self.judge(now, NO_MEMBER, Instant::ZERO, &Fact::Ended { end });
+        self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Ended { end });
     }
 
     fn check_final_store(
@@ -471,12 +476,12 @@ impl Oracle {
         }
     }
 
-    fn judge(&mut self, now: Duration, member: MemberId, clock: Instant, fact: &Fact<'_>) {
-        if self.logless && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
+    fn check_fact(&mut self, now: Duration, member: MemberId, clock: Instant, fact: &Fact<'_>) {
+        if self.is_log_opaque && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
             return;
         }
         // These are checked against renews, expired batches and promotions, which only the tap shows.
-        if self.tapless
+        if self.is_tap_unused
             && matches!(
                 fact,
                 Fact::Guard { .. } | Fact::Heard { .. } | Fact::Missed | Fact::Ended { .. }
@@ -485,7 +490,7 @@ impl Oracle {
             return;
         }
         let (state, renewed_and_gone, latest) = match self.members.get(&member) {
-            Some(watched) => (&watched.state, &watched.renewed_and_gone, watched.latest.max(clock)),
+            Some(model) => (&model.state, &model.renewed_and_gone, model.latest.max(clock)),
             None => (&self.agreed, &BTreeSet::new(), clock),
         };
         let lessees = self.clocks.of_lessees(now);
@@ -507,7 +512,7 @@ impl Oracle {
             state,
             config,
         };
-        for finding in self.checkers.check(Input::Fact(&scene, fact), &mut self.judged) {
+        for finding in self.checkers.check(Input::Fact(&scene, fact), &mut self.checks) {
             self.report_violation(now, member, finding);
         }
     }
@@ -518,7 +523,7 @@ impl Oracle {
         self.violations.push(finding.into_violation(now));
     }
 
-    fn watched(&mut self, member: MemberId) -> &mut Watched {
+    fn model(&mut self, member: MemberId) -> &mut MemberModel {
         self.members.entry(member).or_default()
     }
 }
@@ -557,7 +562,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_that_differ_say_what_differs() {
+    fn digest_mismatch_names_difference() {
         let mut oracle = Oracle::new(&Configs::default(), &Clocks::default(), false);
         let mut open = |member, snapshot, digest| {
             let (applied, digest) = (LogIndex(0), Digest::from_u64(digest));
@@ -573,10 +578,10 @@ mod tests {
         let of_digests: Vec<_> = of_digests.collect();
         let leases: Vec<_> = of_digests.iter().map(|violation| violation.lease).collect();
         assert_eq!(leases, [Some(id), None]);
-        let said: Vec<_> = of_digests.iter().map(|violation| violation.what.as_str()).collect();
+        let messages: Vec<_> = of_digests.iter().map(|violation| violation.what.as_str()).collect();
         let wrong = "; member 2 is wrong: lease 7: expected no record as in the log, found ttl 5s";
-        assert!(said[0].ends_with(wrong), "{said:?}");
+        assert!(messages[0].ends_with(wrong), "{messages:?}");
         let right = "; member 3's leases and items match the log";
-        assert!(said[1].ends_with(right), "{said:?}");
+        assert!(messages[1].ends_with(right), "{messages:?}");
     }
 }

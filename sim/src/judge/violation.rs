@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_reads_as_a_sentence_with_time_member_and_lessee() {
+    fn violation_display() {
         let text = "TTL guarantee (S2) at 12.034 on member 2: lease 7 is gone \
             (client session/7)";
         assert_eq!(violation().to_string(), text);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_a_record_of_numbers_for_machines() {
+    fn violation_json() {
         let record = serde_json::to_value(violation()).expect("it can be written");
         assert_eq!(
             record,

@@ -98,14 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn a_fast_clock_shows_more_and_reaches_a_deadline_sooner() {
+    fn fast_clock_reaches_deadline_sooner() {
         let clock = Clock::new(secs(10), 500_000);
         assert_eq!(clock.read(secs(4)), Instant::from_secs(16));
         assert_eq!(clock.until(secs(4), Instant::from_secs(19)), secs(2));
     }
 
     #[test]
-    fn a_new_rate_holds_from_its_moment_on() {
+    fn rate_change_applies_immediately() {
         let mut clock = Clock::new(Duration::ZERO, 0);
         clock.set_rate(secs(10), -1_000_000);
         assert_eq!(clock.read(secs(60)), Instant::from_secs(10));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_goes_either_way_but_not_below_nothing() {
+    fn step_saturates_at_zero() {
         let mut clock = Clock::new(secs(5), 0);
         clock.step(secs(1), secs(4), false);
         assert_eq!(clock.read(secs(1)), Instant::from_secs(10));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_sleeps_until_a_deadline_finds_it_reached() {
+    fn sleep_reaches_deadline() {
         for ppm in [-999_999, -333_333, -7, 0, 3, 999_999] {
             let clock = Clock::new(secs(1), ppm);
             let deadline = Instant::from_millis(1_777);

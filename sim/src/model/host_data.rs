@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_command_makes_again_what_one_command_has_made() {
+    fn rebuild_uses_minimal_commands() {
         let lease = LeaseId::new(7);
         let items: Vec<Item> = ["a", "b"].map(Item::from).into();
         let made = HostCommand { lease, items: items.clone(), payload: b"x".to_vec() };

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::directory::Directory;
+use super::event::Noted;
 use super::media::DiskFailures;
-use super::noted::Noted;
 use super::power::{Fuse, PowerCut};
 use super::state::{Counters, DiskState};
 use crate::scenario::Unsynced;
@@ -112,8 +112,8 @@ impl FaultyDisk {
     }
 
     /// Turns recording for [`take_operations`](Self::take_operations) on or off.
-    pub fn note_operations(&self, noted: bool) {
-        self.state().events = noted.then(Vec::new);
+    pub fn note_operations(&self, enabled: bool) {
+        self.state().events = enabled.then(Vec::new);
     }
 
     /// The operations recorded since the last call.

@@ -5,18 +5,18 @@
 //! and seed. The disk has no clock and no threads; the simulator adds latency.
 
 mod directory;
+mod event;
 mod handle;
 mod media;
 mod mount;
-mod noted;
 mod operation;
 mod power;
 mod state;
 
+pub use self::event::{Noted, OnPlatter};
 pub use self::handle::FaultyDisk;
 pub use self::media::DiskFailures;
 pub use self::mount::Mount;
-pub use self::noted::{Noted, OnPlatter};
 pub use self::power::{Fuse, FuseAt, PowerCut};
 pub use self::state::Counters;
 

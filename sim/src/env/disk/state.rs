@@ -4,8 +4,8 @@ use std::io;
 use std::ops::Range;
 
 use super::directory::Directory;
+use super::event::{Noted, OnPlatter};
 use super::media::Media;
-use super::noted::{Noted, OnPlatter};
 use super::operation::{Fate, Operation, sample_fates};
 use super::power::{Fuse, FuseAt, PowerCut};
 use crate::scenario::Unsynced;
@@ -205,9 +205,9 @@ impl DiskState {
         self.invalidate_mounts();
     }
 
-    fn record(&mut self, noted: Noted) {
+    fn record(&mut self, event: Noted) {
         if let Some(events) = &mut self.events {
-            events.push(noted);
+            events.push(event);
         }
     }
 

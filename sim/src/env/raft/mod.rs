@@ -15,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 pub use self::message::{Append, Envelope, Message};
-use self::peer::{Follower, Leader, Part, Peer, Question};
+use self::peer::{Follower, Leader, Peer, PeerRole, PendingRead};
 use crate::model::State;
 use crate::scenario::{Delays, Loss};
 
@@ -42,7 +42,7 @@ pub struct Raft {
     /// Log events for the trace.
     notes: Vec<Note>,
     #[cfg(test)]
-    planted: Option<tests::Planted>,
+    bug: Option<tests::InjectedBug>,
 }
 
 /// An event of the log itself.
@@ -112,7 +112,7 @@ impl Raft {
             events: VecDeque::new(),
             notes: Vec::new(),
             #[cfg(test)]
-            planted: None,
+            bug: None,
         }
     }
 
@@ -121,7 +121,7 @@ impl Raft {
     pub fn begin_anew(&mut self, applied: LogIndex) -> Term {
         self.committed.truncate(usize::try_from(applied.0).unwrap_or(usize::MAX));
         let term = self.committed.last().map_or(Term(0), |entry| entry.term);
-        self.leaders.retain(|led, _| *led <= term);
+        self.leaders.retain(|known, _| *known <= term);
         self.messages.clear();
         self.events.clear();
         for peer in &mut self.peers {
@@ -133,21 +133,21 @@ impl Raft {
     /// Starts a member whose store has the entries up to `applied`. The log may redeliver some of
     /// them. If the log is compacted past `applied`, it delivers a snapshot first.
     pub fn start(&mut self, now: Duration, member: MemberId, applied: LogIndex) {
-        let again = self.random.next_u64() % (MOST_AGAIN + 1);
-        let deaf_until = now + self.delays.apply;
+        let redelivered = self.random.next_u64() % (MAX_REDELIVERED + 1);
+        let deliver_after = now + self.delays.apply;
         let peer = self.peer_mut(member);
         peer.up = true;
         peer.paused = false;
-        peer.part = Part::default();
-        peer.deaf_until = deaf_until;
+        peer.role = PeerRole::default();
+        peer.deliver_after = deliver_after;
         peer.ready.clear();
         peer.committed = peer.base;
-        peer.handed = LogIndex(applied.0.saturating_sub(again)).max(peer.base);
+        peer.delivered = LogIndex(applied.0.saturating_sub(redelivered)).max(peer.base);
         let base = peer.base;
         if applied < base {
             self.install(member, base);
         }
-        self.tell_role(member);
+        self.notify_role(member);
         for leader in self.peers.iter_mut().filter_map(Peer::leader) {
             // The member has lost its commit index, which heartbeats would resend.
             if let Some(follower) = leader.followers.get_mut(&member) {
@@ -164,7 +164,7 @@ impl Raft {
         let peer = self.peer_mut(member);
         peer.up = false;
         peer.paused = false;
-        peer.part = Part::default();
+        peer.role = PeerRole::default();
         self.events.retain(|(to, _)| *to != member);
         self.advance(now);
     }
@@ -179,15 +179,15 @@ impl Raft {
     /// Makes a member campaign in a new term.
     pub fn elect(&mut self, now: Duration, candidate: MemberId) {
         let peer = self.peer_mut(candidate);
-        if !peer.runs() || matches!(peer.part, Part::Leader(_)) {
-            let why = if peer.runs() { "it leads already" } else { "it does not run" };
+        if !peer.is_running() || matches!(peer.role, PeerRole::Leader(_)) {
+            let why = if peer.is_running() { "it leads already" } else { "it does not run" };
             return self.notes.push(Note::NotElected { candidate, why });
         }
         peer.term = Term(peer.term.0 + 1);
         peer.voted = Some(candidate);
         let votes = BTreeSet::from([candidate]);
-        peer.part = Part::Candidate { votes, tries: 0, again: now };
-        self.tell_role(candidate);
+        peer.role = PeerRole::Candidate { votes, attempts: 0, retry_at: now };
+        self.notify_role(candidate);
         self.count_votes(now, candidate);
         self.advance(now);
     }
@@ -224,12 +224,12 @@ impl Raft {
     pub fn propose(&mut self, now: Duration, member: MemberId, proposal: Proposal) {
         let ready = now + self.delays.commit;
         let peer = self.peer_mut(member);
-        if !matches!(peer.part, Part::Leader(_)) || proposal.term != peer.term {
+        if !matches!(peer.role, PeerRole::Leader(_)) || proposal.term != peer.term {
             return self.notes.push(Note::Fenced { member, proposal });
         }
         if let Some((loss, left)) = &mut peer.loss
             && *left > 0
-            && meets(*loss, &proposal.command)
+            && is_dropped(*loss, &proposal.command)
         {
             *left -= 1;
             return self.notes.push(Note::Lost { member, proposal });
@@ -244,7 +244,7 @@ impl Raft {
         if let Some(leader) = self.peer_mut(member).leader() {
             leader.round += 1;
             let round = leader.round;
-            leader.asked.push_back(Question { confirmation, round, ready });
+            leader.reads.push_back(PendingRead { confirmation, round, ready });
             self.broadcast(now, member);
         } else {
             self.events.push_back((member, LogEvent::Confirmed { confirmation, committed: None }));
@@ -260,7 +260,7 @@ impl Raft {
     /// Handles a member's request to step down.
     pub fn resign(&mut self, now: Duration, member: MemberId) {
         if self.step_down(member) {
-            self.tell_role(member);
+            self.notify_role(member);
         }
         self.advance(now);
     }
@@ -283,7 +283,7 @@ impl Raft {
     /// The leader of the newest term that has one.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
-        let leads = |member: &MemberId| matches!(self.peer(*member).part, Part::Leader(_));
+        let leads = |member: &MemberId| matches!(self.peer(*member).role, PeerRole::Leader(_));
         self.members().filter(leads).max_by_key(|member| self.peer(*member).term)
     }
 
@@ -325,20 +325,20 @@ impl Raft {
     }
 
     #[cfg(test)]
-    fn has(&self, planted: tests::Planted) -> bool {
-        self.planted == Some(planted)
+    fn has(&self, bug: tests::InjectedBug) -> bool {
+        self.bug == Some(bug)
     }
 }
 
 /// The maximum number of entries redelivered to a member at start-up.
-const MOST_AGAIN: u64 = 3;
+const MAX_REDELIVERED: u64 = 3;
 
 fn position(member: MemberId) -> usize {
     usize::try_from(member.0 - 1).expect("members are few")
 }
 
 /// Whether an injected loss applies to a command.
-fn meets(loss: Loss, command: &Command) -> bool {
+fn is_dropped(loss: Loss, command: &Command) -> bool {
     match loss {
         Loss::Revokes => matches!(command, Command::Revoke { .. }),
         Loss::Checkpoints => matches!(command, Command::Checkpoint { .. }),

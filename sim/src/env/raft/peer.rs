@@ -19,14 +19,14 @@ pub(super) struct Peer {
     // Volatile state.
     pub(super) up: bool,
     pub(super) paused: bool,
-    pub(super) part: Part,
+    pub(super) role: PeerRole,
     pub(super) committed: LogIndex,
     /// The last entry delivered to the member.
-    pub(super) handed: LogIndex,
+    pub(super) delivered: LogIndex,
     /// Commit indexes awaiting delivery, each with its delivery time.
     pub(super) ready: VecDeque<(LogIndex, Duration)>,
     /// No entries are delivered before this time.
-    pub(super) deaf_until: Duration,
+    pub(super) deliver_after: Duration,
     // Injected faults.
     pub(super) loss: Option<(Loss, u64)>,
     pub(super) repeats: u64,
@@ -35,13 +35,13 @@ pub(super) struct Peer {
 
 /// A peer's Raft role.
 #[derive(Debug)]
-pub(super) enum Part {
+pub(super) enum PeerRole {
     Follower { leader: Option<MemberId> },
-    Candidate { votes: BTreeSet<MemberId>, tries: u32, again: Duration },
+    Candidate { votes: BTreeSet<MemberId>, attempts: u32, retry_at: Duration },
     Leader(Leader),
 }
 
-impl Default for Part {
+impl Default for PeerRole {
     fn default() -> Self {
         Self::Follower { leader: None }
     }
@@ -55,7 +55,7 @@ pub(super) struct Leader {
     /// When each of its own proposals may commit.
     pub(super) proposed: VecDeque<(LogIndex, Duration)>,
     pub(super) round: u64,
-    pub(super) asked: VecDeque<Question>,
+    pub(super) reads: VecDeque<PendingRead>,
 }
 
 /// A leader's view of a follower's progress.
@@ -67,13 +67,13 @@ pub(super) struct Follower {
     pub(super) committed: LogIndex,
     pub(super) round: u64,
     /// When to retransmit, and the current backoff.
-    pub(super) again: Duration,
-    pub(super) wait: Duration,
+    pub(super) retry_at: Duration,
+    pub(super) backoff: Duration,
 }
 
 /// A pending `ReadIndex` request.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct PendingRead {
     pub(super) confirmation: Confirmation,
     pub(super) round: u64,
     pub(super) ready: Duration,
@@ -114,21 +114,21 @@ impl Peer {
     }
 
     /// Whether the peer is up and not paused.
-    pub(super) fn runs(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.up && !self.paused
     }
 
     pub(super) fn leader(&mut self) -> Option<&mut Leader> {
-        match &mut self.part {
-            Part::Leader(leader) => Some(leader),
-            Part::Follower { .. } | Part::Candidate { .. } => None,
+        match &mut self.role {
+            PeerRole::Leader(leader) => Some(leader),
+            PeerRole::Follower { .. } | PeerRole::Candidate { .. } => None,
         }
     }
 }
 
 impl Follower {
     /// Whether the follower has yet to acknowledge an entry, the commit index or the round.
-    pub(super) fn owes(&self, last: LogIndex, committed: LogIndex, round: u64) -> bool {
+    pub(super) fn is_behind(&self, last: LogIndex, committed: LogIndex, round: u64) -> bool {
         self.matched < last || self.committed < committed || self.round < round
     }
 }

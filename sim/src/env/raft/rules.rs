@@ -15,34 +15,36 @@ impl Raft {
             let names_leader = matches!(message, Message::Append(_) | Message::Install(..));
             if names_leader && let Some(leader) = self.peer_mut(to).leader() {
                 // The message names the new leader; pending `ReadIndex` requests get no response.
-                leader.asked.clear();
+                leader.reads.clear();
                 self.step_down(to);
             } else if self.step_down(to) {
-                self.tell_role(to);
+                self.notify_role(to);
             }
             let peer = self.peer_mut(to);
             (peer.term, peer.voted) = (term, None);
-            peer.part = Part::default();
+            peer.role = PeerRole::default();
         }
-        let old = term < self.peer(to).term;
+        let is_stale = term < self.peer(to).term;
         match message {
-            Message::Vote(last_term, last) => self.vote(from, to, old, (last_term, last)),
-            Message::Voted(granted) if granted && !old => {
-                if let Part::Candidate { votes, .. } = &mut self.peer_mut(to).part {
+            Message::Vote(last_term, last) => {
+                self.handle_vote(from, to, is_stale, (last_term, last));
+            }
+            Message::Voted(granted) if granted && !is_stale => {
+                if let PeerRole::Candidate { votes, .. } = &mut self.peer_mut(to).role {
                     votes.insert(from);
                     self.count_votes(now, to);
                 }
             }
             Message::Voted(_) => {}
-            Message::Append(append) => self.appends(now, from, to, old, append),
-            Message::Install(..) if old => self.reject_stale(to, from),
+            Message::Append(append) => self.handle_append(now, from, to, is_stale, append),
+            Message::Install(..) if is_stale => self.reject_stale(to, from),
             Message::Install(index, at, round) => {
                 self.follow(to, from);
-                self.take_state(to, index, at);
-                self.answer(to, from, index, true, round);
+                self.restore_snapshot(to, index, at);
+                self.send_append_response(to, from, index, true, round);
             }
-            Message::Appended { matched, agrees, committed, round } if !old => {
-                self.appended(now, from, to, (matched, agrees, committed, round));
+            Message::Appended { matched, agrees, committed, round } if !is_stale => {
+                self.handle_append_response(now, from, to, (matched, agrees, committed, round));
             }
             Message::Appended { .. } => {}
         }
@@ -52,71 +54,79 @@ impl Raft {
     /// Runs the timers that are due.
     pub fn advance(&mut self, now: Duration) {
         for member in self.members() {
-            if !self.peer(member).runs() {
+            if !self.peer(member).is_running() {
                 continue;
             }
-            self.campaign_again(now, member);
-            if matches!(self.peer(member).part, Part::Leader(_)) {
+            self.request_votes(now, member);
+            if matches!(self.peer(member).role, PeerRole::Leader(_)) {
                 self.commit(now, member);
-                self.confirm_what_is_heard(now, member);
-                self.say_again(now, member);
+                self.confirm_reads(now, member);
+                self.retransmit(now, member);
             }
-            self.hand_out(now, member);
+            self.deliver_committed(now, member);
         }
     }
 
     /// When to call [`advance`](Self::advance).
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Duration> {
-        let running = self.members().filter(|member| self.peer(*member).runs());
-        running.filter_map(|member| self.next_of(member)).min()
+        let running = self.members().filter(|member| self.peer(*member).is_running());
+        running.filter_map(|member| self.next_timeout(member)).min()
     }
 
-    fn next_of(&self, member: MemberId) -> Option<Duration> {
+    fn next_timeout(&self, member: MemberId) -> Option<Duration> {
         let peer = self.peer(member);
-        let handed = peer.ready.front().map(|(_, at)| (*at).max(peer.deaf_until));
-        let own = match &peer.part {
-            Part::Follower { .. } => None,
-            Part::Candidate { again, .. } => Some(*again),
-            Part::Leader(leader) => {
-                let may_commit = |(index, _): &&(LogIndex, _)| *index <= self.reach(member);
+        let delivered = peer.ready.front().map(|(_, at)| (*at).max(peer.deliver_after));
+        let own = match &peer.role {
+            PeerRole::Follower { .. } => None,
+            PeerRole::Candidate { retry_at, .. } => Some(*retry_at),
+            PeerRole::Leader(leader) => {
+                let may_commit = |(index, _): &&(LogIndex, _)| *index <= self.quorum_index(member);
                 let commit = leader.proposed.front().filter(may_commit);
-                let asked = leader.asked.front().filter(|asked| {
-                    asked.round <= self.heard(member)
+                let read = leader.reads.front().filter(|read| {
+                    read.round <= self.quorum_round(member)
                         && peer.term_at(peer.committed) == Some(peer.term)
                 });
-                let owes =
-                    |follower: &&Follower| follower.owes(peer.last(), peer.committed, leader.round);
-                let again = leader.followers.values().filter(owes).map(|f| f.again).min();
+                let is_behind = |follower: &&Follower| {
+                    follower.is_behind(peer.last(), peer.committed, leader.round)
+                };
+                let retry_at =
+                    leader.followers.values().filter(is_behind).map(|f| f.retry_at).min();
                 let commit = commit.map(|(_, ready)| *ready);
-                [commit, asked.map(|asked| asked.ready), again].into_iter().flatten().min()
+                [commit, read.map(|read| read.ready), retry_at].into_iter().flatten().min()
             }
         };
-        handed.into_iter().chain(own).min()
+        delivered.into_iter().chain(own).min()
     }
 
-    fn vote(&mut self, from: MemberId, to: MemberId, old: bool, last: (Term, LogIndex)) {
+    fn handle_vote(
+        &mut self,
+        from: MemberId,
+        to: MemberId,
+        is_stale: bool,
+        last: (Term, LogIndex),
+    ) {
         let peer = self.peer_mut(to);
-        let mut granted = !old
+        let mut granted = !is_stale
             && peer.voted.is_none_or(|voted| voted == from)
             && last >= (peer.last_term(), peer.last());
         #[cfg(test)]
         {
             let up_to_date = last >= (self.peer(to).last_term(), self.peer(to).last());
-            granted |= !old && self.has(tests::Planted::VotesTwice) && up_to_date;
-            granted |= !old && self.has(tests::Planted::AcceptsShortLogs) && !up_to_date;
+            granted |= !is_stale && self.has(tests::InjectedBug::VotesTwice) && up_to_date;
+            granted |= !is_stale && self.has(tests::InjectedBug::AcceptsShortLogs) && !up_to_date;
         }
         let peer = self.peer_mut(to);
         if granted {
             peer.voted = Some(from);
         }
-        granted &= !old;
+        granted &= !is_stale;
         self.send(to, from, Message::Voted(granted));
     }
 
     /// Makes a candidate with a majority of votes the leader.
     pub(super) fn count_votes(&mut self, now: Duration, member: MemberId) {
-        let Part::Candidate { votes, .. } = &self.peer(member).part else { return };
+        let PeerRole::Candidate { votes, .. } = &self.peer(member).role else { return };
         if 2 * votes.len() <= self.peers.len() {
             return;
         }
@@ -137,27 +147,29 @@ impl Raft {
             next: barrier.next(),
             committed: LogIndex(0),
             round: 0,
-            again: now,
-            wait: FIRST_WAIT,
+            retry_at: now,
+            backoff: INITIAL_BACKOFF,
         };
         let others = self.members().filter(|other| *other != member);
         let followers = others.map(|other| (other, follower)).collect();
-        self.peer_mut(member).part =
-            Part::Leader(Leader { barrier, followers, ..Leader::default() });
+        self.peer_mut(member).role =
+            PeerRole::Leader(Leader { barrier, followers, ..Leader::default() });
         self.events.push_back((member, LogEvent::Role(Role::Leader { term, barrier })));
         self.append(now, member, now + self.delays.commit, None);
     }
 
     /// Sends or resends `RequestVote`, and abandons the campaign after the last attempt.
-    fn campaign_again(&mut self, now: Duration, member: MemberId) {
-        let Part::Candidate { tries, again, .. } = &mut self.peer_mut(member).part else { return };
-        if *again > now {
+    fn request_votes(&mut self, now: Duration, member: MemberId) {
+        let PeerRole::Candidate { attempts, retry_at, .. } = &mut self.peer_mut(member).role else {
+            return;
+        };
+        if *retry_at > now {
             return;
         }
-        *tries += 1;
-        *again = now + FIRST_WAIT * (1 << *tries);
-        if *tries > MOST_TRIES {
-            self.peer_mut(member).part = Part::default();
+        *attempts += 1;
+        *retry_at = now + INITIAL_BACKOFF * (1 << *attempts);
+        if *attempts > MAX_VOTE_ATTEMPTS {
+            self.peer_mut(member).role = PeerRole::default();
             let why = "no majority has answered";
             return self.notes.push(Note::NotElected { candidate: member, why });
         }
@@ -187,25 +199,25 @@ impl Raft {
     /// Sends each follower its pending updates.
     pub(super) fn broadcast(&mut self, now: Duration, member: MemberId) {
         for other in self.members().filter(|other| *other != member) {
-            self.update(now, member, other);
+            self.replicate_to(now, member, other);
         }
     }
 
     /// Sends a follower its pending entries, the commit index and the `ReadIndex` round.
-    fn update(&mut self, now: Duration, member: MemberId, other: MemberId) {
+    fn replicate_to(&mut self, now: Duration, member: MemberId, other: MemberId) {
         let peer = &mut self.peers[position(member)];
         let (base, last, committed) = (peer.base, peer.last(), peer.committed);
-        let Part::Leader(leader) = &mut peer.part else { return };
+        let PeerRole::Leader(leader) = &mut peer.role else { return };
         let round = leader.round;
         let Some(follower) = leader.followers.get_mut(&other) else { return };
-        if !follower.owes(last, committed, round) {
+        if !follower.is_behind(last, committed, round) {
             return;
         }
-        if follower.again <= now {
-            follower.again = now + follower.wait;
+        if follower.retry_at <= now {
+            follower.retry_at = now + follower.backoff;
         }
         let next = follower.next;
-        let sent = LogIndex(last.0.min(next.0 - 1 + MOST_ENTRIES));
+        let sent = LogIndex(last.0.min(next.0 - 1 + MAX_ENTRIES));
         follower.next = if next <= base { base.next() } else { sent.next() };
         let message = if next <= base {
             Message::Install(base, self.peer(member).base_term, round)
@@ -220,17 +232,17 @@ impl Raft {
     }
 
     /// Resends unacknowledged messages, with exponential backoff.
-    fn say_again(&mut self, now: Duration, member: MemberId) {
+    fn retransmit(&mut self, now: Duration, member: MemberId) {
         for other in self.members().filter(|other| *other != member) {
             let peer = &mut self.peers[position(member)];
             let (last, committed) = (peer.last(), peer.committed);
-            let Part::Leader(leader) = &mut peer.part else { return };
+            let PeerRole::Leader(leader) = &mut peer.role else { return };
             let round = leader.round;
             let Some(follower) = leader.followers.get_mut(&other) else { continue };
-            if follower.again <= now && follower.owes(last, committed, round) {
+            if follower.retry_at <= now && follower.is_behind(last, committed, round) {
                 follower.next = follower.matched.next();
-                follower.wait = (follower.wait * 2).min(LAST_WAIT);
-                self.update(now, member, other);
+                follower.backoff = (follower.backoff * 2).min(MAX_BACKOFF);
+                self.replicate_to(now, member, other);
             }
         }
     }
@@ -239,14 +251,21 @@ impl Raft {
     pub fn reconnected(&mut self, now: Duration) {
         for leader in self.peers.iter_mut().filter_map(Peer::leader) {
             for follower in leader.followers.values_mut() {
-                follower.wait = FIRST_WAIT;
-                follower.again = follower.again.min(now + FIRST_WAIT);
+                follower.backoff = INITIAL_BACKOFF;
+                follower.retry_at = follower.retry_at.min(now + INITIAL_BACKOFF);
             }
         }
     }
 
-    fn appends(&mut self, now: Duration, from: MemberId, to: MemberId, old: bool, append: Append) {
-        if old {
+    fn handle_append(
+        &mut self,
+        now: Duration,
+        from: MemberId,
+        to: MemberId,
+        is_stale: bool,
+        append: Append,
+    ) {
+        if is_stale {
             return self.reject_stale(to, from);
         }
         self.follow(to, from);
@@ -265,7 +284,7 @@ impl Raft {
                 }
             }
             let hint = hint.max(peer.committed);
-            return self.answer(to, from, hint, false, append.round);
+            return self.send_append_response(to, from, hint, false, append.round);
         }
         let peer = self.peer_mut(to);
         let (mut dropped, mut revokes) = (0, 0);
@@ -289,17 +308,17 @@ impl Raft {
         if dropped > 0 {
             self.notes.push(Note::Overwritten { member: to, count: dropped, revokes });
         }
-        self.answer(to, from, matched, true, append.round);
+        self.send_append_response(to, from, matched, true, append.round);
     }
 
     /// Sends the current term to the sender of a stale message. The round is zero: the sender may
     /// lead the current term too, and would mistake its old round for an acknowledgement of new
     /// ones.
     fn reject_stale(&mut self, member: MemberId, sender: MemberId) {
-        self.answer(member, sender, LogIndex(0), false, 0);
+        self.send_append_response(member, sender, LogIndex(0), false, 0);
     }
 
-    fn appended(
+    fn handle_append_response(
         &mut self,
         now: Duration,
         from: MemberId,
@@ -311,7 +330,7 @@ impl Raft {
         let Some(follower) = leader.followers.get_mut(&from) else { return };
         follower.round = follower.round.max(round);
         follower.committed = follower.committed.max(committed);
-        (follower.wait, follower.again) = (FIRST_WAIT, now + FIRST_WAIT);
+        (follower.backoff, follower.retry_at) = (INITIAL_BACKOFF, now + INITIAL_BACKOFF);
         if agrees {
             follower.matched = follower.matched.max(matched).min(last);
             follower.next = follower.next.max(follower.matched.next());
@@ -319,29 +338,29 @@ impl Raft {
             follower.next = matched.next().max(follower.matched.next());
         }
         if follower.next <= last {
-            self.update(now, to, from);
+            self.replicate_to(now, to, from);
         }
     }
 
     /// The highest index replicated on a quorum.
-    fn reach(&self, member: MemberId) -> LogIndex {
-        let Part::Leader(leader) = &self.peer(member).part else { return LogIndex(0) };
+    fn quorum_index(&self, member: MemberId) -> LogIndex {
+        let PeerRole::Leader(leader) = &self.peer(member).role else { return LogIndex(0) };
         let followers = leader.followers.values().map(|f| f.matched);
-        self.of_a_majority(followers.chain([self.peer(member).last()]))
+        self.quorum_value(followers.chain([self.peer(member).last()]))
     }
 
     /// The highest `ReadIndex` round acknowledged by a quorum.
-    fn heard(&self, member: MemberId) -> u64 {
-        let Part::Leader(leader) = &self.peer(member).part else { return 0 };
+    fn quorum_round(&self, member: MemberId) -> u64 {
+        let PeerRole::Leader(leader) = &self.peer(member).role else { return 0 };
         #[cfg(test)]
-        if self.has(tests::Planted::ConfirmsAlone) {
+        if self.has(tests::InjectedBug::ConfirmsAlone) {
             return leader.round;
         }
-        self.of_a_majority(leader.followers.values().map(|f| f.round).chain([leader.round]))
+        self.quorum_value(leader.followers.values().map(|f| f.round).chain([leader.round]))
     }
 
     /// The highest value that a quorum has reached. Called at every event, so it does not allocate.
-    fn of_a_majority<T: Copy + Default + Ord>(&self, each: impl Iterator<Item = T>) -> T {
+    fn quorum_value<T: Copy + Default + Ord>(&self, each: impl Iterator<Item = T>) -> T {
         let mut sorted = [T::default(); MOST_MEMBERS as usize];
         for (count, one) in each.enumerate() {
             let behind = sorted[..count].partition_point(|other| *other <= one);
@@ -356,7 +375,7 @@ impl Raft {
     fn commit(&mut self, now: Duration, member: MemberId) {
         let peer = self.peer_mut(member);
         let nothing = peer.leader().is_some_and(|leader| leader.proposed.is_empty());
-        let mut to = if nothing { LogIndex(0) } else { self.reach(member) };
+        let mut to = if nothing { LogIndex(0) } else { self.quorum_index(member) };
         let peer = self.peer_mut(member);
         let term = peer.term;
         let mut own = None;
@@ -373,8 +392,8 @@ impl Raft {
             }
         }
         #[cfg(test)]
-        if self.has(tests::Planted::CommitsByCounting) {
-            to = to.max(self.reach(member));
+        if self.has(tests::InjectedBug::CommitsByCounting) {
+            to = to.max(self.quorum_index(member));
         }
         let peer = self.peer_mut(member);
         if to <= peer.committed {
@@ -395,11 +414,11 @@ impl Raft {
         self.broadcast(now, member);
     }
 
-    fn confirm_what_is_heard(&mut self, now: Duration, member: MemberId) {
-        if self.peer_mut(member).leader().is_none_or(|leader| leader.asked.is_empty()) {
+    fn confirm_reads(&mut self, now: Duration, member: MemberId) {
+        if self.peer_mut(member).leader().is_none_or(|leader| leader.reads.is_empty()) {
             return;
         }
-        let heard = self.heard(member);
+        let quorum_round = self.quorum_round(member);
         let peer = self.peer_mut(member);
         let committed = peer.committed;
         if peer.term_at(committed) != Some(peer.term) {
@@ -409,16 +428,16 @@ impl Raft {
         let Some(leader) = peer.leader() else { return };
         let barrier = leader.barrier;
         let mut confirmed = Vec::new();
-        while let Some(asked) = leader.asked.front()
-            && asked.round <= heard
-            && asked.ready <= now
-            && let Some(asked) = leader.asked.pop_front()
+        while let Some(read) = leader.reads.front()
+            && read.round <= quorum_round
+            && read.ready <= now
+            && let Some(read) = leader.reads.pop_front()
         {
-            confirmed.push(asked.confirmation);
+            confirmed.push(read.confirmation);
         }
         for confirmation in confirmed {
             let committed = Some(committed);
-            if self.repeats(member) {
+            if self.take_duplication(member) {
                 self.events.push_back((member, LogEvent::Role(Role::Leader { term, barrier })));
                 self.events.push_back((member, LogEvent::Confirmed { confirmation, committed }));
             }
@@ -427,38 +446,40 @@ impl Raft {
     }
 
     /// Delivers committed entries to a member, and compacts its log periodically.
-    fn hand_out(&mut self, now: Duration, member: MemberId) {
+    fn deliver_committed(&mut self, now: Duration, member: MemberId) {
         let every = self.compact_every;
         let peer = self.peer_mut(member);
         let mut entries = Vec::new();
         while let Some((to, at)) = peer.ready.front()
-            && (*at).max(peer.deaf_until) <= now
+            && (*at).max(peer.deliver_after) <= now
         {
             let to = *to;
             peer.ready.pop_front();
-            for index in peer.handed.0 + 1..=to.0 {
+            for index in peer.delivered.0 + 1..=to.0 {
                 entries.extend(peer.entry(LogIndex(index)).cloned());
             }
-            peer.handed = peer.handed.max(to);
+            peer.delivered = peer.delivered.max(to);
         }
-        let (handed, base) = (peer.handed, peer.base);
-        if every.is_some_and(|every| handed.0 >= base.0 + every)
-            && let Some(term) = peer.term_at(handed)
+        let (delivered, base) = (peer.delivered, peer.base);
+        if every.is_some_and(|every| delivered.0 >= base.0 + every)
+            && let Some(term) = peer.term_at(delivered)
         {
-            peer.compact(handed, term);
+            peer.compact(delivered, term);
         }
         if entries.is_empty() {
             return;
         }
-        if matches!(peer.part, Part::Follower { .. }) && std::mem::take(&mut peer.wants_snapshot) {
-            self.install(member, handed);
+        if matches!(peer.role, PeerRole::Follower { .. })
+            && std::mem::take(&mut peer.wants_snapshot)
+        {
+            self.install(member, delivered);
         } else {
             self.events.push_back((member, LogEvent::Committed(entries)));
         }
     }
 
     /// Restores a snapshot in place of entries that the leader has compacted.
-    fn take_state(&mut self, member: MemberId, index: LogIndex, term: Term) {
+    fn restore_snapshot(&mut self, member: MemberId, index: LogIndex, term: Term) {
         let peer = self.peer_mut(member);
         if index <= peer.committed {
             return;
@@ -480,7 +501,7 @@ impl Raft {
         for entry in self.committed.iter().take_while(|entry| entry.index <= index) {
             state.apply(entry);
         }
-        self.peer_mut(member).handed = index;
+        self.peer_mut(member).delivered = index;
         self.notes.push(Note::Installed { member, index });
         let state =
             StateAt { applied: index, snapshot: state.snapshot(), host: state.host.encode() };
@@ -490,9 +511,9 @@ impl Raft {
     /// Makes a member follow `leader`.
     fn follow(&mut self, member: MemberId, leader: MemberId) {
         let peer = self.peer_mut(member);
-        if !matches!(peer.part, Part::Follower { leader: Some(known) } if known == leader) {
-            peer.part = Part::Follower { leader: Some(leader) };
-            self.tell_role(member);
+        if !matches!(peer.role, PeerRole::Follower { leader: Some(known) } if known == leader) {
+            peer.role = PeerRole::Follower { leader: Some(leader) };
+            self.notify_role(member);
         }
     }
 
@@ -501,24 +522,24 @@ impl Raft {
         let peer = self.peer_mut(member);
         let term = peer.term;
         let Some(leader) = peer.leader() else { return false };
-        for asked in std::mem::take(&mut leader.asked) {
-            let confirmation = asked.confirmation;
+        for read in std::mem::take(&mut leader.reads) {
+            let confirmation = read.confirmation;
             self.events.push_back((member, LogEvent::Confirmed { confirmation, committed: None }));
         }
-        self.peer_mut(member).part = Part::default();
+        self.peer_mut(member).role = PeerRole::default();
         self.notes.push(Note::Deposed { leader: member, term });
         true
     }
 
-    pub(super) fn tell_role(&mut self, member: MemberId) {
-        let leader = match &self.peer(member).part {
-            Part::Follower { leader } => *leader,
-            Part::Candidate { .. } | Part::Leader(_) => None,
+    pub(super) fn notify_role(&mut self, member: MemberId) {
+        let leader = match &self.peer(member).role {
+            PeerRole::Follower { leader } => *leader,
+            PeerRole::Candidate { .. } | PeerRole::Leader(_) => None,
         };
         self.events.push_back((member, LogEvent::Role(Role::Follower { leader })));
     }
 
-    fn answer(
+    fn send_append_response(
         &mut self,
         from: MemberId,
         to: MemberId,
@@ -532,7 +553,7 @@ impl Raft {
 
     fn send(&mut self, from: MemberId, to: MemberId, message: Message) {
         let term = self.peer_mut(from).term;
-        let twice = matches!(message, Message::Append(_)) && self.repeats(from);
+        let twice = matches!(message, Message::Append(_)) && self.take_duplication(from);
         let envelope = Envelope { from, to, term, message };
         if twice {
             self.messages.push_back(envelope.clone());
@@ -541,7 +562,7 @@ impl Raft {
     }
 
     /// Consumes one injected duplication, if any is left.
-    fn repeats(&mut self, member: MemberId) -> bool {
+    fn take_duplication(&mut self, member: MemberId) -> bool {
         let peer = self.peer_mut(member);
         let repeats = peer.repeats > 0;
         if repeats {
@@ -558,9 +579,9 @@ fn is_revoke(entry: &Entry) -> bool {
 }
 
 /// The initial retransmission timeout. It doubles up to `MAX_BACKOFF`.
-const FIRST_WAIT: Duration = Duration::from_millis(250);
-const LAST_WAIT: Duration = Duration::from_secs(4);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// The maximum number of entries per message. The rest follow its acknowledgement.
-const MOST_ENTRIES: u64 = if cfg!(test) { 1 } else { 64 };
+const MAX_ENTRIES: u64 = if cfg!(test) { 1 } else { 64 };
 /// How often a candidate sends `RequestVote`.
-const MOST_TRIES: u32 = 4;
+const MAX_VOTE_ATTEMPTS: u32 = 4;

@@ -14,23 +14,23 @@ use super::*;
 
 /// A cluster with a fault-free network and a virtual clock.
 #[derive(Clone)]
-struct Group(Arc<Mutex<Together>>);
+struct Cluster(Arc<Mutex<ClusterState>>);
 
-struct Together {
+struct ClusterState {
     raft: Raft,
     now: Duration,
     events: VecDeque<(MemberId, LogEvent)>,
 }
 
-impl Group {
-    fn lock(&self) -> MutexGuard<'_, Together> {
+impl Cluster {
+    fn lock(&self) -> MutexGuard<'_, ClusterState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Together {
+impl ClusterState {
     fn pass(&mut self) {
-        self.now += MOMENT;
+        self.now += TICK;
         self.raft.advance(self.now);
         while let Some(envelope) = self.raft.poll_message() {
             self.raft.received(self.now, envelope);
@@ -41,7 +41,7 @@ impl Together {
     }
 }
 
-impl Runtime for Group {
+impl Runtime for Cluster {
     fn now(&self) -> Instant {
         Instant::ZERO.saturating_add(self.lock().now)
     }
@@ -65,37 +65,37 @@ impl Runtime for Group {
 }
 
 /// The log of one member.
-struct End(Group, MemberId);
+struct MemberLog(Cluster, MemberId);
 
-impl End {
-    fn ask(&self, what: impl FnOnce(&mut Raft, Duration, MemberId)) {
-        let Together { raft, now, .. } = &mut *self.0.lock();
+impl MemberLog {
+    fn with_raft(&self, what: impl FnOnce(&mut Raft, Duration, MemberId)) {
+        let ClusterState { raft, now, .. } = &mut *self.0.lock();
         what(raft, *now, self.1);
     }
 }
 
-impl Log for End {
+impl Log for MemberLog {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
-        self.ask(|raft, now, member| raft.start(now, member, applied));
+        self.with_raft(|raft, now, member| raft.start(now, member, applied));
         Ok(())
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        self.ask(|raft, now, member| raft.propose(now, member, proposal));
+        self.with_raft(|raft, now, member| raft.propose(now, member, proposal));
     }
 
     fn confirm(&mut self, confirmation: Confirmation) {
-        self.ask(|raft, now, member| raft.confirm(now, member, confirmation));
+        self.with_raft(|raft, now, member| raft.confirm(now, member, confirmation));
     }
 
     fn applied(&mut self, _: LogIndex) {}
 
     fn campaign(&mut self) {
-        self.ask(Raft::campaign);
+        self.with_raft(Raft::campaign);
     }
 
     fn resign(&mut self) {
-        self.ask(Raft::resign);
+        self.with_raft(Raft::resign);
     }
 
     async fn next(&mut self) -> Result<LogEvent, LogError> {
@@ -112,24 +112,26 @@ impl Log for End {
 }
 
 #[test]
-fn the_modelled_log_keeps_the_contract() {
+fn modelled_log_passes_suite() {
     for (members, seed) in [(1, 1), (2, 2), (3, 3), (3, 4), (5, 5)] {
         let random = ChaCha8Rng::seed_from_u64(seed);
-        let delays = Delays { commit: 2 * MOMENT, apply: MOMENT, confirm: MOMENT };
+        let delays = Delays { commit: 2 * TICK, apply: TICK, confirm: TICK };
         let raft = Raft::new(members, delays, Some(40), random);
-        let ends: Vec<MemberId> = raft.members().collect();
-        let together = Together { raft, now: Duration::ZERO, events: VecDeque::new() };
-        let group = Group(Arc::new(Mutex::new(together)));
-        let logs = ends.into_iter().map(|member| (member, End(group.clone(), member))).collect();
-        let mut suite = pin!(log_suite(&group, logs, 5 * MOMENT, seed));
-        let judge = loop {
-            if let Poll::Ready(judge) = suite.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        let ids: Vec<MemberId> = raft.members().collect();
+        let together = ClusterState { raft, now: Duration::ZERO, events: VecDeque::new() };
+        let cluster = Cluster(Arc::new(Mutex::new(together)));
+        let logs =
+            ids.into_iter().map(|member| (member, MemberLog(cluster.clone(), member))).collect();
+        let mut suite = pin!(log_suite(&cluster, logs, 5 * TICK, seed));
+        let checker = loop {
+            if let Poll::Ready(checker) =
+                suite.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             {
-                break judge.unwrap_or_else(|breach| panic!("{members} members: {breach}"));
+                break checker.unwrap_or_else(|breach| panic!("{members} members: {breach}"));
             }
         };
-        assert!(judge.committed() > 50, "{} proposals of {members} members", judge.committed());
+        assert!(checker.committed() > 50, "{} proposals of {members} members", checker.committed());
     }
 }
 
-const MOMENT: Duration = Duration::from_millis(1);
+const TICK: Duration = Duration::from_millis(1);

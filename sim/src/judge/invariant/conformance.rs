@@ -80,7 +80,7 @@ mod tests {
 
     /// The member is promoted before it has applied its log.
     #[test]
-    fn canary_a_member_that_leads_too_early_deviates() {
+    fn canary_early_promotion_deviates() {
         let (config, state, now) = (Config::default(), StateAt::default(), Instant::ZERO);
         let mut specification = Specification::new(&config, &state);
         let mut member = Member::new(&config, &state).expect("an empty state is consistent");
@@ -90,38 +90,38 @@ mod tests {
         member.handle_input(now, leads(0)).expect("nothing is installed");
         let deviation = specification.handled(&member).expect_err("it leads");
         let mut history = History::<Conformance>::default();
-        let other = history.see(Fact::Deviated(&deviation));
+        let other = history.check(Fact::Deviated(&deviation));
         assert_eq!(other.map_err(|broken| broken.property), Err(Property::SPEC));
     }
 
     #[test]
-    fn canary_a_panic_is_found() {
+    fn canary_panic() {
         let mut history = History::<Conformance>::default();
         let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
-        assert_eq!(history.see(stands), Ok(Checked::Holds));
-        let panicked = history.see(Fact::Panicked { what: "panicked at lessor.rs:1: no" });
+        assert_eq!(history.check(stands), Ok(Checked::Holds));
+        let panicked = history.check(Fact::Panicked { what: "panicked at lessor.rs:1: no" });
         assert_eq!(panicked.map_err(|broken| broken.property), Err(Property::S15));
     }
 
     #[test]
-    fn canary_a_twin_that_says_something_else_is_found() {
+    fn canary_twin_output_differs() {
         let mut history = History::<Conformance>::default();
-        assert_eq!(history.see(Fact::Twin { differs: None, lease: None }), Ok(Checked::Holds));
-        let differs = Some("its twin says nothing, where it says: renew lease 7".to_owned());
-        let other = history.see(Fact::Twin { differs, lease: LeaseId::new(7) });
+        assert_eq!(history.check(Fact::Twin { differs: None, lease: None }), Ok(Checked::Holds));
+        let differs = Some("expected no output, like its twin".to_owned());
+        let other = history.check(Fact::Twin { differs, lease: LeaseId::new(7) });
         assert_eq!(other.map_err(|broken| broken.property), Err(Property::S12));
     }
 
     #[test]
-    fn canary_a_recording_that_cannot_be_replayed_is_found() {
+    fn canary_recording_replay_differs() {
         let mut history = History::<Conformance>::default();
-        assert_eq!(history.see(Fact::Recorded { differs: None }), Ok(Checked::Holds));
-        let lacks = history.see(Fact::Recorded { differs: Some("it has 8 of 9".to_owned()) });
+        assert_eq!(history.check(Fact::Recorded { differs: None }), Ok(Checked::Holds));
+        let lacks = history.check(Fact::Recorded { differs: Some("it has 8 of 9".to_owned()) });
         assert_eq!(lacks.map_err(|broken| broken.property), Err(Property::S21));
     }
 
     #[test]
-    fn canary_a_lease_that_is_not_counted_is_found() {
+    fn canary_metric_out_of_bounds() {
         let mut history = History::<Conformance>::default();
         let mut see = |shown| {
             let (mut least, mut most) = (Metrics::default(), Metrics::default());
@@ -129,7 +129,7 @@ mod tests {
             let mut metrics = least;
             metrics[Metric::Revoked] = shown;
             let fact = Fact::Shows { shown: &metrics, least: &least, most: &most };
-            history.see(fact).map_err(|broken| (broken.property, broken.what))
+            history.check(fact).map_err(|broken| (broken.property, broken.what))
         };
         let wrong = |what: &str| {
             let what = format!("expected lessor_lease_revoked_total to be {what}");
@@ -141,9 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_timer_spins() {
+    fn canary_timer_spins() {
         let mut history = History::<Conformance>::default();
         history.holds(Fact::Timer { idle: false });
-        assert_eq!(history.see(Fact::Timer { idle: true }).unwrap_err().property, Property::S12);
+        assert_eq!(history.check(Fact::Timer { idle: true }).unwrap_err().property, Property::S12);
     }
 }

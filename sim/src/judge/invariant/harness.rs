@@ -18,7 +18,7 @@ pub(crate) enum Checked {
     /// A property was checked and holds.
     Holds,
     /// Nothing was checked.
-    NotConcerned,
+    Skipped,
 }
 
 pub(crate) struct History<I> {
@@ -67,7 +67,7 @@ impl<I: Invariant> History<I> {
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "a literal reads better without a borrow")]
-    pub(crate) fn see(&mut self, fact: Fact<'_>) -> Result<Checked, Broken> {
+    pub(crate) fn check(&mut self, fact: Fact<'_>) -> Result<Checked, Broken> {
         let state = self.states.entry(self.member).or_default();
         let (now, member, config) = (self.now, self.member, &self.config);
         let clock = Instant::ZERO.saturating_add(now);
@@ -90,39 +90,39 @@ impl<I: Invariant> History<I> {
             config,
         };
         if !self.invariant.wants(&fact) {
-            return Ok(Checked::NotConcerned);
+            return Ok(Checked::Skipped);
         }
         let mut checks = Judgements::default();
         let verdict = self.invariant.observe(&scene, &fact, &mut checks);
         match verdict {
-            Err(broken) if !is_blind(broken.property.id()) => Err(broken),
+            Err(broken) if !is_disabled(broken.property.id()) => Err(broken),
             Err(_) | Ok(()) if checks.iter().any(|(_, count)| count > 0) => Ok(Checked::Holds),
-            Err(_) | Ok(()) => Ok(Checked::NotConcerned),
+            Err(_) | Ok(()) => Ok(Checked::Skipped),
         }
     }
 
     pub(crate) fn holds(&mut self, fact: Fact<'_>) {
-        self.see(fact).expect("nothing is wrong yet");
+        self.check(fact).expect("no violation yet");
     }
 
     /// The property violated, if the member handles an input at this time.
     pub(crate) fn verdict_at(&mut self, millis: u64) -> Option<Property> {
         self.at(millis);
         let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
-        self.see(stands).err().map(|broken| broken.property)
+        self.check(stands).err().map(|broken| broken.property)
     }
 
     /// Commits an entry and applies it on the member.
     pub(crate) fn try_log(&mut self, index: u64, command: Command) -> Result<Checked, Broken> {
         let entry = entry(index, command);
         let applied = self.state().apply(&entry);
-        let agreed = self.see(Fact::Agreed { entry: &entry, applied: &applied })?;
-        let checks = self.see(Fact::Applied { entry: &entry, applied: &applied })?;
+        let agreed = self.check(Fact::Agreed { entry: &entry, applied: &applied })?;
+        let checks = self.check(Fact::Applied { entry: &entry, applied: &applied })?;
         Ok(if agreed == Checked::Holds { agreed } else { checks })
     }
 
     pub(crate) fn log(&mut self, index: u64, command: Command) {
-        self.try_log(index, command).expect("nothing is wrong yet");
+        self.try_log(index, command).expect("no violation yet");
     }
 }
 
@@ -208,15 +208,15 @@ pub(crate) fn transaction(after: u64, applied: u64) -> Transaction {
 
 /// Whether this property's violations are ignored, to prove that its canaries notice.
 #[expect(clippy::disallowed_methods, reason = "only tests read it; it affects no run")]
-pub(crate) fn is_blind(id: &str) -> bool {
-    std::env::var(BLIND).is_ok_and(|blind| blind == id)
+pub(crate) fn is_disabled(id: &str) -> bool {
+    std::env::var(DISABLED_PROPERTY).is_ok_and(|disabled| disabled == id)
 }
 
 /// Whether a check failed. Canaries of a [`Checker`] must use this, so that
 /// `every_property_has_a_canary` can disable the property.
 pub(crate) fn fails<C: Checker>(check: &Check) -> bool {
-    check.is_failure() && !is_blind(C::PROPERTY.id)
+    check.is_failure() && !is_disabled(C::PROPERTY.id)
 }
 
 /// The environment variable that names the property to ignore.
-pub(crate) const BLIND: &str = "LESSOR_SIM_TEST_BLIND";
+pub(crate) const DISABLED_PROPERTY: &str = "LESSOR_SIM_TEST_DISABLED_PROPERTY";

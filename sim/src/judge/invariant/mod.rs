@@ -28,6 +28,7 @@ macro_rules! wants {
     };
 }
 
+mod backpressure;
 mod client;
 mod cluster;
 mod conformance;
@@ -37,7 +38,6 @@ mod liveness;
 mod recipes;
 mod replication;
 mod storage;
-mod waiting;
 
 pub(crate) use self::cluster::{entry_bytes, message_bytes};
 pub(crate) use self::liveness::obligation;
@@ -149,7 +149,7 @@ pub(super) fn for_run(script: &Script) -> Vec<Box<dyn Invariant>> {
 ///
 /// One delivery can grant, revoke and regrant an ID. A response with a different TTL is then about
 /// the earlier lease; one with the same TTL guarantees no more than the new grant.
-fn promised(state: &State, request: &Request, response: &Response) -> Option<(LeaseId, Ttl)> {
+fn guaranteed_by(state: &State, request: &Request, response: &Response) -> Option<(LeaseId, Ttl)> {
     let (id, ttl) = match (request, response) {
         // The lease may have existed already, and then keeps its deadline.
         (Request::GrantOnce { .. }, _) => return None,
@@ -177,10 +177,12 @@ mod tests {
     use crate::judge::PropertyDef;
 
     /// Whether all canaries pass in a process in which violations of a property are ignored.
-    fn canaries_are_green(blind: &str) -> bool {
+    fn canaries_pass(disabled: &str) -> bool {
         let program = std::env::current_exe().expect("a test runs from a file");
         let mut command = Command::new(program);
-        command.args(["invariant::", "--skip", "every_property"]).env(harness::BLIND, blind);
+        command
+            .args(["invariant::", "--skip", "every_property"])
+            .env(harness::DISABLED_PROPERTY, disabled);
         let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
         status.expect("the tests can be run").success()
     }
@@ -188,11 +190,11 @@ mod tests {
     /// Each property has a canary that fails when the property is disabled.
     #[test]
     fn every_property_has_a_canary() {
-        assert!(canaries_are_green(""), "all are green with all checks");
+        assert!(canaries_pass(""), "the canaries pass with all properties enabled");
         let is_checked = |property: &PropertyDef| crate::compat::successor(property.id).is_none();
         for PropertyDef { id, title, .. } in registry().properties().filter(is_checked) {
-            assert!(!canaries_are_green(id), "{id}, {title}, has no canary");
-            println!("{id:<4} {title}: green with its check, red without");
+            assert!(!canaries_pass(id), "{id}, {title}, has no canary");
+            println!("{id:<4} {title}: its canary fails when it is disabled");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::{Config, Instant, Lease, LeaseId, LeaseOrder, Lessor, Snapshot};
 
 /// The first mismatch between the listings and the state, if any.
-pub(super) fn misread(state: &Snapshot) -> Option<&'static str> {
+pub(super) fn listing_mismatch(state: &Snapshot) -> Option<&'static str> {
     let mut lessor = Lessor::new(&Config::default());
     if lessor.recover(Instant::ZERO, state).is_err() {
         return Some("it contradicts itself");
@@ -60,12 +60,12 @@ mod tests {
     use crate::judge::invariant::harness::lease;
 
     #[test]
-    fn canary_a_state_that_no_lessor_can_take_up_is_found() {
+    fn canary_inconsistent_snapshot() {
         let record = |id| LeaseRecord { id: lease(id), ttl: Ttl::from_secs(9), remaining: None };
         let leases = (1..=9).map(record).collect();
         let state = Snapshot { leases, items: vec![("k".into(), lease(3))] };
-        assert_eq!(misread(&state), None);
+        assert_eq!(listing_mismatch(&state), None);
         let lost = Snapshot { items: vec![("k".into(), lease(10))], ..state };
-        assert_eq!(misread(&lost), Some("it contradicts itself"));
+        assert_eq!(listing_mismatch(&lost), Some("it contradicts itself"));
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Deviated {
 }
 
 /// The specification for a member that starts from `state`; `None` if it has too many leases.
-pub(super) fn beside(config: &Config, state: &StateAt) -> Option<Box<Specification>> {
+pub(super) fn specification_for(config: &Config, state: &StateAt) -> Option<Box<Specification>> {
     let few = state.snapshot.leases.len() <= SPECIFIED_LEASES;
     few.then(|| Box::new(Specification::new(config, state)))
 }
@@ -31,11 +31,11 @@ impl Oracle {
         now: Duration,
         member: MemberId,
         clock: Instant,
-        ask: impl FnOnce(&mut Specification) -> Result<(), Deviation>,
+        check: impl FnOnce(&mut Specification) -> Result<(), Deviation>,
     ) {
-        let Some(specification) = &mut self.watched(member).specification else { return };
-        if let Err(deviation) = ask(specification) {
-            self.watched(member).specification = None;
+        let Some(specification) = &mut self.model(member).specification else { return };
+        if let Err(deviation) = check(specification) {
+            self.model(member).specification = None;
             self.deviated.get_or_insert(Deviated { at: now, member, clock, deviation });
         }
     }
@@ -59,7 +59,7 @@ impl Oracle {
         if self.violations.is_empty()
             && let Some(Deviated { at, member, clock, deviation }) = self.deviated.clone()
         {
-            self.judge(at, member, clock, &Fact::Deviated(&deviation));
+            self.check_fact(at, member, clock, &Fact::Deviated(&deviation));
         }
     }
 }

@@ -10,19 +10,19 @@ use crate::model::{Applied, Metric, Metrics};
 
 /// The expected metrics of a member since its engine was opened.
 #[derive(Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct ExpectedMetrics {
     counters: Metrics,
     /// When the latest commit began.
-    commits_since: Instant,
+    commit_began: Instant,
     /// Whether a subscriber is full.
-    holds: bool,
+    has_backpressure: bool,
     /// Leases whose items the store failed to delete.
     pub(super) undeleted: usize,
     /// Whether a command is partly applied, and so partly counted.
-    pub(super) in_part: bool,
+    pub(super) is_partial: bool,
 }
 
-impl Counted {
+impl ExpectedMetrics {
     pub(super) fn applied(&mut self, entry: &Entry, applied: &Applied) {
         let command = entry.proposal.as_ref().map(|proposal| &proposal.command);
         if let Some(Command::Grant { ttl, .. }) = command
@@ -39,10 +39,10 @@ impl Counted {
     pub(super) fn input(&mut self, clock: Instant, input: &MemberInput) {
         match input {
             MemberInput::Persisted(_) => {
-                let took = clock.saturating_since(self.commits_since);
+                let took = clock.saturating_since(self.commit_began);
                 self.counters[Metric::Commit] += took.as_secs_f64();
             }
-            MemberInput::HoldExpired(holds) => self.holds = *holds,
+            MemberInput::HoldExpired(has_backpressure) => self.has_backpressure = *has_backpressure,
             MemberInput::Request { .. }
             | MemberInput::Forget(_)
             | MemberInput::Committed(_)
@@ -62,9 +62,9 @@ impl Counted {
             }
             Output::Expired(batch) => {
                 self.counters[Metric::Expired] += batch.leases.len() as f64;
-                self.counters[Metric::Missed] += f64::from(u8::from(self.holds));
+                self.counters[Metric::Missed] += f64::from(u8::from(self.has_backpressure));
             }
-            Output::Commit(_) => self.commits_since = clock,
+            Output::Commit(_) => self.commit_began = clock,
             Output::Answer { .. }
             | Output::Propose(_)
             | Output::Confirm(_)
@@ -78,7 +78,7 @@ impl Counted {
 impl Oracle {
     /// Records the number of leases whose items the store failed to delete.
     pub fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
-        self.watched(member).counted.undeleted = leases;
+        self.model(member).metrics.undeleted = leases;
     }
 
     /// Checks the metrics of an engine that is idle or has ended.
@@ -90,13 +90,13 @@ impl Oracle {
         shown: &Metrics,
         ended: bool,
     ) {
-        let watched = self.watched(member);
-        let counted = &watched.counted;
-        if counted.in_part {
+        let model = self.model(member);
+        let metrics = &model.metrics;
+        if metrics.is_partial {
             return;
         }
-        let (mut least, mut most) = (counted.counters, counted.counters);
-        if counted.counters[Metric::Missed] > 0.0 {
+        let (mut least, mut most) = (metrics.counters, metrics.counters);
+        if metrics.counters[Metric::Missed] > 0.0 {
             // Each batch counts for each subscriber that misses it.
             most[Metric::Missed] = f64::INFINITY;
         }
@@ -106,19 +106,19 @@ impl Oracle {
                 most[metric] = to;
             };
             let mut is = |metric, value: usize| between(metric, value, value as f64);
-            is(Metric::Leases, watched.state.leases.len());
-            is(Metric::Undeleted, counted.undeleted);
-            is(Metric::Primary, usize::from(watched.primary));
-            if let Some(specification) = &watched.specification {
+            is(Metric::Leases, model.state.leases.len());
+            is(Metric::Undeleted, metrics.undeleted);
+            is(Metric::Primary, usize::from(model.primary));
+            if let Some(specification) = &model.specification {
                 is(Metric::Waiting, specification.renews_waiting());
             } else {
                 between(Metric::Waiting, 0, f64::INFINITY);
             }
             // The driver may hold requests that the member has not seen.
-            between(Metric::Pending, watched.asked.len(), f64::INFINITY);
-            between(Metric::Held, 0, if counted.holds { f64::INFINITY } else { 0.0 });
+            between(Metric::Pending, model.pending.len(), f64::INFINITY);
+            between(Metric::Held, 0, if metrics.has_backpressure { f64::INFINITY } else { 0.0 });
         }
         let (least, most) = (&least, &most);
-        self.judge(now, member, clock, &Fact::Shows { shown, least, most });
+        self.check_fact(now, member, clock, &Fact::Shows { shown, least, most });
     }
 }

@@ -20,7 +20,7 @@ impl Oracle {
     /// How often each property was checked.
     #[must_use]
     pub fn judged(&self) -> &Judgements {
-        &self.judged
+        &self.checks
     }
 
     /// When each lease first appeared in an expired batch.
@@ -32,36 +32,36 @@ impl Oracle {
     /// The log's state at the member's stored index.
     #[must_use]
     pub fn stored(&self, member: MemberId) -> Option<&State> {
-        self.members.get(&member).map(|watched| &watched.durable)
+        self.members.get(&member).map(|model| &model.durable)
     }
 
     /// The last index that the member's store has acknowledged.
     #[must_use]
     pub fn persisted(&self, member: MemberId) -> Option<LogIndex> {
-        self.members.get(&member).map(|watched| watched.persisted)
+        self.members.get(&member).map(|model| model.persisted)
     }
 
     /// The highest index that a member can recover from its disk, through its store or its log.
     pub(crate) fn recoverable(&self, member: MemberId) -> LogIndex {
-        self.members.get(&member).map(|watched| watched.recoverable).unwrap_or_default()
+        self.members.get(&member).map(|model| model.recoverable).unwrap_or_default()
     }
 
     /// The state that a member has applied in memory.
     #[must_use]
     pub fn applied(&self, member: MemberId) -> Option<&State> {
-        self.members.get(&member).map(|watched| &watched.state)
+        self.members.get(&member).map(|model| &model.state)
     }
 
     /// The log's state at the member's stored index.
     #[must_use]
     pub fn durable(&self, member: MemberId) -> Option<&State> {
-        self.members.get(&member).map(|watched| &watched.durable)
+        self.members.get(&member).map(|model| &model.durable)
     }
 
     /// The number of the member's pending requests.
     #[must_use]
     pub fn unanswered(&self, member: MemberId) -> usize {
-        self.members.get(&member).map_or(0, |watched| watched.asked.len())
+        self.members.get(&member).map_or(0, |model| model.pending.len())
     }
 
     /// The committed state.
@@ -97,10 +97,10 @@ impl Oracle {
         primary: MemberId,
     ) -> impl Iterator<Item = (LeaseId, Instant)> {
         let extend = self.config.of(primary).extend;
-        self.members.get(&primary).into_iter().flat_map(move |watched| {
-            let promoted = watched.promoted_at.saturating_add(extend);
-            watched.state.leases.iter().map(move |(id, lease)| {
-                let refreshed = watched.refreshed_at.get(id).copied().unwrap_or_default();
+        self.members.get(&primary).into_iter().flat_map(move |model| {
+            let promoted = model.promoted_at.saturating_add(extend);
+            model.state.leases.iter().map(move |(id, lease)| {
+                let refreshed = model.refreshed_at.get(id).copied().unwrap_or_default();
                 (*id, promoted.max(refreshed).saturating_add(lease.ttl.as_duration()))
             })
         })
@@ -109,21 +109,21 @@ impl Oracle {
     /// Whether a member was promoted and not demoted since.
     #[must_use]
     pub fn is_primary(&self, member: MemberId) -> bool {
-        self.members.get(&member).is_some_and(|watched| watched.primary)
+        self.members.get(&member).is_some_and(|model| model.primary)
     }
 
     /// The request of a pending or recently completed ticket.
     #[must_use]
     pub fn request_of(&self, member: MemberId, ticket: Ticket) -> Option<&Request> {
-        let watched = self.members.get(&member)?;
-        let asked = watched.asked.get(&ticket).map(|(_, _, request)| request);
-        asked.or_else(|| watched.answered_with(ticket))
+        let model = self.members.get(&member)?;
+        let pending = model.pending.get(&ticket).map(|(_, _, request)| request);
+        pending.or_else(|| model.completed_request(ticket))
     }
 
     /// Adds the ticket's request to the violations from `first` on.
     pub(super) fn describe_request(&mut self, first: usize, member: MemberId, ticket: Ticket) {
         let Some(violations) = self.violations.get_mut(first..) else { return };
-        let known = self.members.get(&member).and_then(|watched| watched.answered_with(ticket));
+        let known = self.members.get(&member).and_then(|model| model.completed_request(ticket));
         for violation in violations {
             if let Some(request) = known {
                 let _ = write!(violation.what, "; the request was: {request}");
@@ -142,10 +142,10 @@ impl Oracle {
         snapshot: &Snapshot,
     ) {
         let Some(violations) = self.violations.get_mut(first..) else { return };
-        let Some(watched) = self.members.get(&member) else { return };
+        let Some(model) = self.members.get(&member) else { return };
         for violation in violations.iter_mut().filter(|one| one.property == Property::S5) {
             let what = &mut violation.what;
-            let _ = match watched.state.difference(snapshot) {
+            let _ = match model.state.difference(snapshot) {
                 Some(difference) => {
                     violation.lease = violation.lease.or(difference.lease());
                     write!(what, "; member {member} is wrong: {difference}")

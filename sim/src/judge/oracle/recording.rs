@@ -17,7 +17,7 @@ pub(super) struct MemberRecording {
     /// Whether the disk is slow enough to force gaps under load.
     is_slow: bool,
     /// Whether the recorder withheld pending data.
-    is_silent: bool,
+    has_withheld: bool,
     /// The clock at each input so far. It can step back, so times are matched, never ordered.
     readings: Vec<Instant>,
 }
@@ -53,7 +53,7 @@ impl MemberRecording {
             files,
             expected: Summary::default(),
             is_slow,
-            is_silent: false,
+            has_withheld: false,
             readings: Vec::new(),
         }
     }
@@ -67,14 +67,18 @@ impl MemberRecording {
     /// Runs after an input, before its outputs are taken.
     pub(super) fn after(&mut self, clock: Instant, member: &Member) {
         self.recorder.after(clock, member);
-        if self.expected.inputs.is_multiple_of(TURN) {
+        if self.expected.inputs.is_multiple_of(BLOCK_INPUTS) {
             self.recorder.waits(Waker::noop());
         }
-        if self.expected.inputs.is_multiple_of(if self.is_slow { SLOW_TURN } else { TURN }) {
-            self.files.lock().waited = 0;
+        if self.expected.inputs.is_multiple_of(if self.is_slow {
+            SLOW_BLOCK_INPUTS
+        } else {
+            BLOCK_INPUTS
+        }) {
+            self.files.lock().backlog = 0;
             self.recorder.write();
             let directory = self.files.lock();
-            self.is_silent |= directory.waited == 0 && !directory.had_to_wait;
+            self.has_withheld |= directory.backlog == 0 && !directory.has_overflowed;
         }
     }
 
@@ -85,7 +89,7 @@ impl MemberRecording {
 
     /// Whether the recording is long enough to be replayed and replaced.
     pub(super) fn is_long(&self) -> bool {
-        self.expected.inputs >= LONG
+        self.expected.inputs >= MAX_INPUTS
     }
 
     /// Replays each file, and returns the first problem.
@@ -93,24 +97,24 @@ impl MemberRecording {
         drop(self.recorder);
         let directory = self.files.lock();
         let (files, length) = (&directory.files, directory.length());
-        if self.is_silent {
+        if self.has_withheld {
             return Some("expected the recorder to write, but it withheld data".to_owned());
         }
-        if directory.is_cleared {
+        if directory.has_early_removal {
             return Some("expected files within the limit to stay, but one is gone".to_owned());
         }
         if files.len() > 2 && length > LIMIT {
             return Some(format!("expected at most {LIMIT} recorded bytes, got {length}"));
         }
-        let (mut found, mut is_whole) = (Summary::default(), false);
+        let (mut found, mut is_complete) = (Summary::default(), false);
         for (position, file) in files.values().enumerate() {
             match replay_file(file, &mut found) {
                 Ok((_, capacity)) if file.len() > capacity => {
                     return Some("expected rotation, but a recording file is too long".to_owned());
                 }
                 Ok((Begin::NextFile, _)) => {}
-                Ok((Begin::Opened, _)) if position == 0 => is_whole = true,
-                Ok((Begin::Gap, _)) if directory.had_to_wait => is_whole = false,
+                Ok((Begin::Opened, _)) if position == 0 => is_complete = true,
+                Ok((Begin::Gap, _)) if directory.has_overflowed => is_complete = false,
                 Ok((begin, _)) => {
                     return Some(format!("expected a continuous recording, got {begin:?}"));
                 }
@@ -124,7 +128,8 @@ impl MemberRecording {
         }
         // The backlog is empty after each slow turn. The next input ends a gap with a snapshot, and the one after it is
         // recorded. Large snapshots can displace all files with inputs.
-        let emptied = self.expected.inputs.saturating_sub(2) / SLOW_TURN * SLOW_TURN;
+        let emptied =
+            self.expected.inputs.saturating_sub(2) / SLOW_BLOCK_INPUTS * SLOW_BLOCK_INPUTS;
         let ends = [found.last, files.values().next_back().and_then(|file| start_time(file))];
         let has_resumed =
             self.readings[emptied as usize..].iter().any(|at| ends.contains(&Some(*at)));
@@ -132,10 +137,10 @@ impl MemberRecording {
             return Some("expected the recorder to resume, but it did not".to_owned());
         }
         let mut last = files.values().next_back().into_iter();
-        if last.any(|file| is_read_whole(&corrupted(file, self.expected.times))) {
+        if last.any(|file| is_readable(&corrupted(file, self.expected.times))) {
             return Some("expected a flipped bit to be detected, but the file was read".to_owned());
         }
-        (files.is_empty() || is_whole && !directory.had_to_wait && found != self.expected)
+        (files.is_empty() || is_complete && !directory.has_overflowed && found != self.expected)
             .then(|| format!("expected {:?} in the recording, got {found:?}", self.expected))
     }
 }
@@ -179,7 +184,7 @@ fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'sta
         }
     }
     match reader.unread() {
-        0 => Ok((start.begin, capacity + 2 * longest + HEADS)),
+        0 => Ok((start.begin, capacity + 2 * longest + HEADER_BYTES)),
         _ => Err("a file is corrupt"),
     }
 }
@@ -198,7 +203,7 @@ fn corrupted(file: &[u8], draw: u64) -> Vec<u8> {
 }
 
 /// Whether a reader accepts the entire file.
-fn is_read_whole(file: &[u8]) -> bool {
+fn is_readable(file: &[u8]) -> bool {
     Reader::new(file).is_ok_and(|mut reader| {
         reader.by_ref().for_each(drop);
         reader.unread() == 0
@@ -206,17 +211,17 @@ fn is_read_whole(file: &[u8]) -> bool {
 }
 
 /// Inputs per recording.
-const LONG: u32 = 500;
+const MAX_INPUTS: u32 = 500;
 /// The size limit in bytes; small enough to force rotation and deletion.
 const LIMIT: u64 = 16 << 10;
 /// The backlog above which the recorder may drop records.
-const MAY_WAIT: u64 = LIMIT / 4;
+const MAX_BACKLOG: u64 = LIMIT / 4;
 /// Bytes per file for block headers.
-const HEADS: usize = 8 * (LONG / TURN) as usize;
+const HEADER_BYTES: usize = 8 * (MAX_INPUTS / BLOCK_INPUTS) as usize;
 /// Inputs per block, as on a busy engine.
-const TURN: u32 = 16;
+const BLOCK_INPUTS: u32 = 16;
 /// Inputs per block on a slow disk.
-const SLOW_TURN: u32 = 240;
+const SLOW_BLOCK_INPUTS: u32 = 240;
 
 /// Files in memory.
 #[derive(Clone, Debug, Default)]
@@ -226,11 +231,11 @@ struct Files(Arc<Mutex<Directory>>);
 struct Directory {
     files: BTreeMap<u64, Vec<u8>>,
     /// Whether a file was removed while under the limit.
-    is_cleared: bool,
+    has_early_removal: bool,
     /// Bytes in the current write.
-    waited: u64,
+    backlog: u64,
     /// Whether the backlog ever allowed a gap.
-    had_to_wait: bool,
+    has_overflowed: bool,
 }
 
 impl Directory {
@@ -260,8 +265,8 @@ impl RecordingFiles for Files {
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut directory = self.lock();
-        directory.waited += bytes.len() as u64;
-        directory.had_to_wait |= directory.waited > MAY_WAIT;
+        directory.backlog += bytes.len() as u64;
+        directory.has_overflowed |= directory.backlog > MAX_BACKLOG;
         let mut last = directory.files.last_entry().ok_or(io::ErrorKind::NotFound)?;
         last.get_mut().extend_from_slice(bytes);
         Ok(())
@@ -269,7 +274,7 @@ impl RecordingFiles for Files {
 
     fn remove(&mut self, number: u64) -> io::Result<()> {
         let mut directory = self.lock();
-        directory.is_cleared |= directory.length() <= LIMIT;
+        directory.has_early_removal |= directory.length() <= LIMIT;
         directory.files.remove(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
@@ -280,22 +285,22 @@ mod tests {
 
     use super::*;
 
-    fn led() -> (MemberRecording, Member) {
+    fn leader() -> (MemberRecording, Member) {
         let config = Config::default();
         let mut member = Member::new(&config, &StateAt::default()).expect("it is empty");
         let mut recording = MemberRecording::begin(Instant::ZERO, &config, &member);
         let leads = MemberInput::Role(Role::Leader { term: Term(1), barrier: LogIndex(0) });
         recording.input(Instant::ZERO, &leads);
-        member.handle_input(Instant::ZERO, leads).expect("it is no state");
+        member.handle_input(Instant::ZERO, leads).expect("it is not a snapshot");
         (recording, member)
     }
 
     #[test]
-    fn what_was_recorded_is_said_again() {
-        let (mut recording, mut member) = led();
+    fn recording_replays_exactly() {
+        let (mut recording, mut member) = leader();
         let promote = MemberInput::Timeout;
         recording.input(Instant::from_secs(1), &promote);
-        member.handle_input(Instant::from_secs(1), promote).expect("it is no state");
+        member.handle_input(Instant::from_secs(1), promote).expect("it is not a snapshot");
         while let Some(output) = member.poll_output() {
             recording.output(&output);
         }
@@ -303,65 +308,65 @@ mod tests {
     }
 
     #[test]
-    fn canary_an_output_that_is_not_recorded_is_found() {
-        let (mut recording, _) = led();
+    fn canary_unrecorded_output() {
+        let (mut recording, _) = leader();
         recording.expected.outputs += 1;
         let what = recording.replay().expect("one is missing");
         assert!(what.contains("outputs: 0"), "{what}");
     }
 
     #[test]
-    fn canary_a_moment_that_is_recorded_wrongly_is_found() {
-        let (mut recording, _) = led();
+    fn canary_wrong_input_time() {
+        let (mut recording, _) = leader();
         recording.expected.times += 1;
         assert!(recording.replay().is_some_and(|what| what.contains("times: 1")));
     }
 
     #[test]
-    fn canary_undetected_corruption_is_found() {
-        let (recording, _) = led();
+    fn canary_undetected_corruption() {
+        let (recording, _) = leader();
         let files = recording.files.clone();
         drop(recording);
         let directory = files.lock();
-        let (_, file) = directory.files.last_key_value().expect("it has begun one");
-        assert!(is_read_whole(file));
-        assert!((0..8 * file.len() as u64).all(|bit| !is_read_whole(&corrupted(file, bit))));
+        let (_, file) = directory.files.last_key_value().expect("a file exists");
+        assert!(is_readable(file));
+        assert!((0..8 * file.len() as u64).all(|bit| !is_readable(&corrupted(file, bit))));
     }
 
     #[test]
-    fn canary_a_recorder_that_stays_silent_is_found() {
-        let (mut recording, _) = led();
-        recording.expected.inputs += SLOW_TURN + 1;
-        recording.readings.extend([Instant::from_secs(5); SLOW_TURN as usize + 1]);
+    fn canary_recorder_never_resumes() {
+        let (mut recording, _) = leader();
+        recording.expected.inputs += SLOW_BLOCK_INPUTS + 1;
+        recording.readings.extend([Instant::from_secs(5); SLOW_BLOCK_INPUTS as usize + 1]);
         let what = recording.replay();
         assert_eq!(what.as_deref(), Some("expected the recorder to resume, but it did not"));
     }
 
     #[test]
-    fn canary_a_file_without_an_end_is_found() {
-        let (mut recording, _) = led();
+    fn canary_file_never_rotates() {
+        let (mut recording, _) = leader();
         let request = Request::Lookup { id: LeaseId::new(i64::MAX).expect("it is not 0") };
-        for ticket in (1..LONG.into()).map(Ticket) {
+        for ticket in (1..MAX_INPUTS.into()).map(Ticket) {
             let input = MemberInput::Request { ticket, request: request.clone() };
             recording.input(Instant::from_secs(ticket.0), &input);
         }
         assert!(recording.is_long());
         let what = recording.replay();
-        let what = what.expect("nothing was asked between two inputs, so no file has ended");
+        let what = what.expect("the recorder never had a chance to rotate");
         assert!(what.starts_with("expected rotation, but a recording file is too long"), "{what}");
     }
 
     #[test]
-    fn canary_a_file_that_is_removed_for_nothing_is_found() {
-        let (recording, _) = led();
+    fn canary_file_removed_under_limit() {
+        let (recording, _) = leader();
         let mut files = recording.files.clone();
-        files.create(1).and_then(|()| files.remove(1)).expect("nobody else has it");
+        files.create(1).and_then(|()| files.remove(1)).expect("the number is unused");
         assert!(recording.replay().is_some_and(|what| what.contains("within the limit")));
     }
 
     #[test]
-    fn canary_a_recording_that_lacks_something_is_found() {
-        let (mut recording, _) = led();
+    fn canary_replayed_outputs_differ() {
+        let (mut recording, _) = leader();
         recording.output(&Output::Confirm(Confirmation(7)));
         let what = recording.replay();
         assert_eq!(

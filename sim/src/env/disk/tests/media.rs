@@ -51,7 +51,7 @@ fn filled(leases: u64) -> FaultyDisk {
 }
 
 #[test]
-fn a_full_disk_rejects_writes_and_keeps_durable_data() {
+fn full_disk_keeps_durable_data() {
     let disk = filled(3);
     let mut store = open(&disk).expect("it is fine");
     disk.set_full(true);
@@ -66,7 +66,7 @@ fn a_full_disk_rejects_writes_and_keeps_durable_data() {
 }
 
 #[test]
-fn a_failed_fsync_is_reported_and_leaves_one_of_two_states() {
+fn failed_fsync_is_atomic() {
     for unsynced in ALL {
         for seed in 0..20 {
             let disk = filled(3);
@@ -96,7 +96,7 @@ fn after_a_failed_fsync() -> (FaultyDisk, Mount) {
 }
 
 #[test]
-fn canary_retrying_a_failed_fsync_loses_data() {
+fn canary_retried_fsync_loses_data() {
     let (disk, process) = after_a_failed_fsync();
     process.sync_data().expect("the next one lies without knowing");
     disk.cut_power(Unsynced::Drop, 0);
@@ -105,7 +105,7 @@ fn canary_retrying_a_failed_fsync_loses_data() {
 
 /// An aborted engine leaves its process alive, and the next engine may start in it.
 #[test]
-fn a_mount_after_a_failed_fsync_sees_only_durable_data() {
+fn remount_after_failed_fsync() {
     let (disk, _process) = after_a_failed_fsync();
     let mut seen = [1; 8];
     disk.mount().read(0, &mut seen).expect("it is there");
@@ -113,7 +113,7 @@ fn a_mount_after_a_failed_fsync_sees_only_durable_data() {
 }
 
 #[test]
-fn a_flipped_bit_is_detected_or_hits_unused_data() {
+fn bit_flip_detected_or_harmless() {
     let (mut refused, mut unharmed) = (0, 0);
     for seed in 0..150 {
         let disk = filled(12);
@@ -133,7 +133,7 @@ fn a_flipped_bit_is_detected_or_hits_unused_data() {
 }
 
 #[test]
-fn a_replaced_disk_is_empty() {
+fn replaced_disk_is_empty() {
     let disk = filled(3);
     disk.replace();
     let stored = open(&disk).and_then(|mut store| store.load()).expect("it is empty");

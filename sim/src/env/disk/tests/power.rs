@@ -29,7 +29,7 @@ fn content(disk: &FaultyDisk) -> Vec<u8> {
 }
 
 #[test]
-fn unsynced_writes_are_lost_under_drop_and_survive_under_keep() {
+fn unsynced_writes_follow_mode() {
     for (unsynced, byte, lossy) in [(Unsynced::Drop, 1, true), (Unsynced::Keep, 2, false)] {
         let (disk, mount) = disk_of_ones(1_000);
         mount.write(0, &[2; 1_000]).unwrap();
@@ -57,7 +57,7 @@ fn fsynced_data_survives_every_cut() {
 }
 
 #[test]
-fn a_torn_write_keeps_whole_sectors_and_neither_none_nor_all() {
+fn writes_tear_at_sectors() {
     let mut torn = 0;
     for seed in 0..200 {
         let (disk, mount) = disk_of_ones(8_192);
@@ -81,7 +81,7 @@ fn a_torn_write_keeps_whole_sectors_and_neither_none_nor_all() {
 }
 
 #[test]
-fn a_write_within_one_sector_and_a_length_are_never_torn() {
+fn atomic_operations_never_tear() {
     for seed in 0..100 {
         let (disk, mount) = disk_of_ones(1_024);
         mount.write(512, &[2; 512]).unwrap();
@@ -94,7 +94,7 @@ fn a_write_within_one_sector_and_a_length_are_never_torn() {
 }
 
 #[test]
-fn a_write_past_a_lost_growth_is_clipped() {
+fn write_past_lost_extension() {
     let mut clipped = 0;
     for seed in 0..100 {
         let (disk, mount) = disk_of_ones(1_024);
@@ -108,7 +108,7 @@ fn a_write_past_a_lost_growth_is_clipped() {
 }
 
 #[test]
-fn growth_reads_as_zeros_also_where_a_shrink_has_cut_data_off() {
+fn regrown_file_reads_zeros() {
     let (disk, mount) = disk_of_ones(10);
     mount.set_len(5).unwrap();
     mount.set_len(8).unwrap();
@@ -119,7 +119,7 @@ fn growth_reads_as_zeros_also_where_a_shrink_has_cut_data_off() {
 }
 
 #[test]
-fn an_access_past_the_end_is_rejected_and_changes_nothing() {
+fn access_past_end_fails() {
     let (disk, mount) = disk_of_ones(10);
     for (offset, len) in [(0, 11), (10, 1), (u64::MAX, 1), (u64::MAX, 0)] {
         let error = mount.read(offset, &mut vec![0; len]).unwrap_err();
@@ -131,7 +131,7 @@ fn an_access_past_the_end_is_rejected_and_changes_nothing() {
 }
 
 #[test]
-fn a_mount_made_before_a_power_cut_stays_invalid() {
+fn power_cut_invalidates_mounts() {
     let (disk, mount) = disk_of_ones(10);
     disk.cut_power(Unsynced::Keep, 0);
     let mount_without_power = disk.mount();
@@ -153,7 +153,7 @@ fn a_mount_made_before_a_power_cut_stays_invalid() {
 }
 
 #[test]
-fn a_killed_process_loses_its_mount_and_its_writes_stay_unsynced() {
+fn kill_keeps_page_cache() {
     let (disk, mount) = disk_of_ones(10);
     mount.write(0, &[2]).unwrap();
     disk.kill_process();
@@ -166,7 +166,7 @@ fn a_killed_process_loses_its_mount_and_its_writes_stay_unsynced() {
 }
 
 #[test]
-fn a_fuse_blows_before_the_operation_it_counts_to() {
+fn fuse_blows_before_operation() {
     let (disk, mount) = disk_of_ones(10);
     disk.set_fuse(Fuse { at: FuseAt::Operation(4), unsynced: Unsynced::Keep, seed: 0 });
     mount.write(0, &[2]).unwrap();
@@ -184,7 +184,7 @@ fn a_fuse_blows_before_the_operation_it_counts_to() {
 }
 
 #[test]
-fn a_fuse_at_a_sync_lets_it_take_effect_only_if_it_blows_after_it() {
+fn fuse_before_or_after_fsync() {
     for (at, byte) in [(FuseAt::Sync(2), 1), (FuseAt::AfterSync(2), 2)] {
         let (disk, mount) = disk_of_ones(10);
         disk.set_fuse(Fuse { at, unsynced: Unsynced::Drop, seed: 0 });
@@ -197,7 +197,7 @@ fn a_fuse_at_a_sync_lets_it_take_effect_only_if_it_blows_after_it() {
 }
 
 #[test]
-fn a_disarmed_fuse_does_not_blow() {
+fn disarmed_fuse_never_blows() {
     let (disk, mount) = disk_of_ones(10);
     let fuse = Fuse { at: FuseAt::Operation(1), unsynced: Unsynced::Drop, seed: 0 };
     disk.set_fuse(fuse);
@@ -210,7 +210,7 @@ fn a_disarmed_fuse_does_not_blow() {
 }
 
 #[test]
-fn the_counters_count_what_took_effect() {
+fn counters_skip_failed_operations() {
     let (disk, mount) = disk_of_ones(10);
     mount.read(0, &mut [0]).unwrap();
     assert!(mount.write(10, &[0]).is_err());
@@ -220,7 +220,7 @@ fn the_counters_count_what_took_effect() {
 }
 
 #[test]
-fn durable_data_depends_on_the_seed_and_not_on_the_order_of_the_writes() {
+fn tearing_ignores_write_order() {
     let cut = |seed, pages: [u64; 4]| {
         let (disk, mount) = disk_of_ones(16_384);
         for page in pages {

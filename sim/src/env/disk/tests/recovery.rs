@@ -14,7 +14,7 @@ use crate::scenario::Unsynced;
 const ALL: [Unsynced; 3] = [Unsynced::Keep, Unsynced::Drop, Unsynced::Tear];
 
 #[test]
-fn a_disk_that_is_in_use_cannot_be_opened_again_until_its_process_dies() {
+fn lock_held_until_kill() {
     let disk = FaultyDisk::new();
     let first = open(&disk).unwrap();
     assert!(matches!(open(&disk), Err(DatabaseError::DatabaseAlreadyOpen)));
@@ -27,7 +27,7 @@ fn a_disk_that_is_in_use_cannot_be_opened_again_until_its_process_dies() {
 }
 
 #[test]
-fn redb_keeps_every_acknowledged_commit_whole_through_power_cuts() {
+fn redb_survives_power_cuts() {
     let mut sum = Stats::default();
     for seed in 0..300 {
         let stats = crash_redb(seed, false).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
@@ -41,7 +41,7 @@ fn redb_keeps_every_acknowledged_commit_whole_through_power_cuts() {
 }
 
 #[test]
-fn a_disk_whose_sync_lies_is_caught() {
+fn ignored_fsync_is_detected() {
     let caught = |seed| {
         let run = catch_unwind(AssertUnwindSafe(|| crash_redb(seed, true)));
         !matches!(run, Ok(Ok(_)))

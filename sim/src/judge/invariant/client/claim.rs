@@ -29,7 +29,7 @@ struct Claim {
     id: LeaseId,
     items: Vec<Item>,
     /// A lease that held one of its items.
-    obstacle: Option<LeaseId>,
+    conflict: Option<LeaseId>,
 }
 
 impl Invariant for Claims {
@@ -46,8 +46,8 @@ impl Invariant for Claims {
                 let proposal = entry.proposal.as_ref();
                 if let Some(Command::Claim { id, items }) = proposal.map(|of| &of.command) {
                     let mut holders = items.iter().filter_map(|item| self.holders.get(item));
-                    let obstacle = holders.find(|holder| *holder != id).copied();
-                    let claim = Claim { id: *id, items: items.clone(), obstacle };
+                    let conflict = holders.find(|holder| *holder != id).copied();
+                    let claim = Claim { id: *id, items: items.clone(), conflict };
                     self.claims.insert(entry.index, claim);
                 }
                 for item in &applied.items {
@@ -70,7 +70,7 @@ impl Invariant for Claims {
                         checks.hold(&[Property::S17, Property::S17a])
                     }
                     Err(RequestError::Refused(Error::ItemHeld(by))) => {
-                        self.check_refusal(*id, items, *by)?;
+                        self.check_rejection(*id, items, *by)?;
                         checks.hold(&[Property::S17])
                     }
                     Ok(_) | Err(_) => Ok(()),
@@ -84,7 +84,7 @@ impl Invariant for Claims {
 impl Claims {
     fn check_success(&self, id: LeaseId, items: &[Item], index: LogIndex) -> Result<(), Broken> {
         let claim = self.claims.get(&index).filter(|claim| claim.id == id && claim.items == items);
-        let what = match claim.map(|claim| claim.obstacle) {
+        let what = match claim.map(|claim| claim.conflict) {
             Some(None) => return Ok(()),
             Some(Some(holder)) => {
                 format!(
@@ -99,7 +99,7 @@ impl Claims {
         Err(Broken::new(Property::S17, what).about(id))
     }
 
-    fn check_refusal(&self, id: LeaseId, items: &[Item], by: LeaseId) -> Result<(), Broken> {
+    fn check_rejection(&self, id: LeaseId, items: &[Item], by: LeaseId) -> Result<(), Broken> {
         let held = |item| self.held.get(item).is_some_and(|held| held.contains(&by));
         if by != id && items.iter().any(held) {
             return Ok(());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     /// Checks the response to a claim, which arrives after a millisecond.
-    fn ask(
+    fn check_response(
         history: &mut History<Claims>,
         id: i64,
         at: u64,
@@ -168,7 +168,7 @@ mod tests {
         let request = Request::Claim { id: lease(id), items: vec!["k".into()] };
         let began = Duration::from_millis(at);
         let answered = Fact::Answered { request: &request, began, sent: began, answer };
-        history.see(answered).map_err(|broken| broken.property)
+        history.check(answered).map_err(|broken| broken.property)
     }
 
     fn at(index: u64) -> Result<Response, RequestError> {
@@ -190,39 +190,39 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_claim_of_what_another_holds_is_found() {
+    fn canary_claim_of_held_item() {
         let mut history = claims();
-        assert_eq!(ask(&mut history, 7, 0, &at(3)), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 8, 0, &held_by(7)), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 8, 0, &at(4)), Err(Property::S17));
+        assert_eq!(check_response(&mut history, 7, 0, &at(3)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 8, 0, &held_by(7)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 8, 0, &at(4)), Err(Property::S17));
     }
 
     #[test]
-    fn canary_a_claim_that_the_log_does_not_have_is_found() {
-        assert_eq!(ask(&mut claims(), 8, 0, &at(3)), Err(Property::S17));
-        assert_eq!(ask(&mut claims(), 7, 0, &at(2)), Err(Property::S17));
+    fn canary_claim_missing_from_log() {
+        assert_eq!(check_response(&mut claims(), 8, 0, &at(3)), Err(Property::S17));
+        assert_eq!(check_response(&mut claims(), 7, 0, &at(2)), Err(Property::S17));
     }
 
     #[test]
-    fn canary_a_refusal_that_names_the_wrong_holder_is_found() {
-        assert_eq!(ask(&mut claims(), 8, 0, &held_by(8)), Err(Property::S17));
-        assert_eq!(ask(&mut claims(), 8, 0, &held_by(9)), Err(Property::S17));
+    fn canary_rejection_names_wrong_holder() {
+        assert_eq!(check_response(&mut claims(), 8, 0, &held_by(8)), Err(Property::S17));
+        assert_eq!(check_response(&mut claims(), 8, 0, &held_by(9)), Err(Property::S17));
     }
 
     #[test]
-    fn canary_a_token_that_does_not_rise_is_found() {
+    fn canary_token_does_not_rise() {
         let mut history = claims();
         history.log(5, revoked(7));
         history.log(6, claimed(8));
         history.log(7, claimed(8));
-        assert_eq!(ask(&mut history, 8, 2_000, &at(6)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 8, 2_000, &at(6)), Ok(Checked::Holds));
         // Sent before the larger token was returned.
-        assert_eq!(ask(&mut history, 7, 1_000, &at(3)), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 8, 3_000, &at(6)), Err(Property::S17a));
-        assert_eq!(ask(&mut history, 8, 4_000, &at(7)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 7, 1_000, &at(3)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 8, 3_000, &at(6)), Err(Property::S17a));
+        assert_eq!(check_response(&mut history, 8, 4_000, &at(7)), Ok(Checked::Holds));
         let mut history = claims();
         history.log(5, claimed(7));
-        assert_eq!(ask(&mut history, 7, 1_000, &at(5)), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 7, 2_000, &at(3)), Err(Property::S17a));
+        assert_eq!(check_response(&mut history, 7, 1_000, &at(5)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 7, 2_000, &at(3)), Err(Property::S17a));
     }
 }

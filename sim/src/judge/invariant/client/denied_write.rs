@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_write_commits_although_it_was_denied() {
+    fn canary_denied_write_commits() {
         for commits_first in [false, true] {
             assert!(fails(1, RequestError::NotPrimary { leader: None }, commits_first));
             assert!(fails(1, RequestError::Stopped, commits_first));

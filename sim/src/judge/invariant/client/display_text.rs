@@ -90,17 +90,17 @@ mod tests {
     }
 
     #[test]
-    fn canary_words_of_another_lease_are_found() {
+    fn canary_text_names_wrong_lease() {
         let request = &renew(7);
         let came = || Fact::Came { ticket: Ticket(1), request };
-        let right = History::<DisplayText>::default().see(came());
+        let right = History::<DisplayText>::default().check(came());
         assert_eq!(right.map_err(|broken| broken.property), Ok(Checked::Holds));
-        let wrong = History::<Wrong>::default().see(came());
+        let wrong = History::<Wrong>::default().check(came());
         assert_eq!(wrong.map_err(|broken| broken.property), Err(Property::S24));
     }
 
     #[test]
-    fn a_ttl_reads_back_as_what_it_was() {
+    fn displayed_ttl_round_trips() {
         let (leases, ttl) = (BTreeSet::from([lease(7)]), Ttl::from_millis(2_500));
         assert!(displays("grant lease 7, ttl 2.5s", &leases, Some(ttl)));
         for text in ["grant lease 7, ttl 2500s", "grant lease 7", ""] {

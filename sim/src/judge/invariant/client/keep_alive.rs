@@ -20,7 +20,7 @@ use crate::model::clock::Clock;
 
 #[derive(Debug, Default)]
 pub(crate) struct KeepAlive {
-    guards: BTreeMap<LeaseId, WatchedGuard>,
+    guards: BTreeMap<LeaseId, GuardModel>,
     /// The lease of each pending renew.
     renews: BTreeMap<(MemberId, Ticket), LeaseId>,
     /// When the faults ended.
@@ -31,29 +31,29 @@ pub(crate) struct KeepAlive {
 }
 
 #[derive(Debug)]
-struct WatchedGuard {
+struct GuardModel {
     of: MemberId,
     clock: Clock,
     in_bound: bool,
-    lives: bool,
+    is_established: bool,
     /// Its last clock reading, unless it has sent a renew since.
     last_read: Option<Instant>,
     /// When it sent the last renew that arrived.
-    asked: Option<Instant>,
+    last_sent: Option<Instant>,
     /// When the next renew is due.
     next: Option<Instant>,
     /// Pending renews: send time, and the TTL once they succeed.
-    open: BTreeMap<Ticket, (Instant, Option<Ttl>)>,
+    pending: BTreeMap<Ticket, (Instant, Option<Ttl>)>,
     /// Send time of the last renew that may have been forwarded.
     forwarded: Option<Instant>,
     /// The last success: send time, TTL and response time.
-    kept: Option<(Instant, Ttl, Duration)>,
+    last_success: Option<(Instant, Ttl, Duration)>,
     /// When the member decided on `LeaseNotFound`.
     refused: Option<Duration>,
     /// Whether that response was sent immediately, so that no renew may follow.
     is_over: bool,
     /// When its engine ended.
-    gone: Option<Duration>,
+    engine_ended: Option<Duration>,
 }
 
 impl Invariant for KeepAlive {
@@ -84,7 +84,7 @@ impl Invariant for KeepAlive {
                 }
                 if let Some(guard) = self.guards.get_mut(id)
                     && guard.of == scene.member
-                    && let Some(asked) = guard.last_read.take()
+                    && let Some(sent) = guard.last_read.take()
                 {
                     if guard.is_over {
                         let what = format!(
@@ -92,8 +92,8 @@ impl Invariant for KeepAlive {
                         );
                         return Err(Broken::new(Property::S18, what).about(*id));
                     }
-                    guard.check_pace(*id, asked)?;
-                    guard.open.insert(*ticket, (asked, None));
+                    guard.check_interval(*id, sent)?;
+                    guard.pending.insert(*ticket, (sent, None));
                     self.renews.insert((scene.member, *ticket), *id);
                 }
             }
@@ -107,23 +107,23 @@ impl Invariant for KeepAlive {
             Fact::Told { ticket, .. } => {
                 if let Some(id) = self.renews.remove(&(scene.member, *ticket))
                     && let Some(guard) = self.guards.get_mut(&id)
-                    && let Some((asked, ttl)) = guard.open.remove(ticket)
+                    && let Some((sent, ttl)) = guard.pending.remove(ticket)
                 {
-                    guard.forwarded = Some(asked);
+                    guard.forwarded = Some(sent);
                     guard.is_over |= guard.refused == Some(scene.now);
                     if let Some(ttl) = ttl {
-                        guard.handle_success(scene, asked, ttl);
+                        guard.handle_success(scene, sent, ttl);
                     }
                 }
             }
             Fact::BroughtBack { request: Request::Renew { id }, answer } => {
                 if let Some(guard) = self.guards.get_mut(id)
                     && guard.of == scene.member
-                    && let Some(asked) = guard.forwarded
+                    && let Some(sent) = guard.forwarded
                 {
                     guard.handle_rejection(scene.now, answer);
                     if let Ok(Response::Renewed { ttl }) = answer {
-                        guard.handle_success(scene, asked, *ttl);
+                        guard.handle_success(scene, sent, *ttl);
                     }
                 }
             }
@@ -138,18 +138,18 @@ impl Invariant for KeepAlive {
             Fact::Gone => {
                 self.renews.retain(|(member, _), _| *member != scene.member);
                 for guard in self.guards.values_mut().filter(|guard| guard.of == scene.member) {
-                    guard.gone.get_or_insert(scene.now);
+                    guard.engine_ended.get_or_insert(scene.now);
                 }
             }
             // A starved engine notices an abort only when it is scheduled.
             Fact::Scheduled => {
                 for guard in self.guards.values_mut().filter(|guard| guard.of == scene.member) {
-                    guard.gone = guard.gone.map(|_| scene.now);
+                    guard.engine_ended = guard.engine_ended.map(|_| scene.now);
                 }
             }
             Fact::Opened { .. } | Fact::Ended { .. } => {
-                for (id, guard) in self.guards.iter().filter(|(_, guard)| guard.lives) {
-                    guard.check_silence(scene, *id)?;
+                for (id, guard) in self.guards.iter().filter(|(_, guard)| guard.is_established) {
+                    guard.check_overdue_loss(scene, *id)?;
                 }
             }
             _ => {}
@@ -168,7 +168,7 @@ impl KeepAlive {
     ) -> Result<(), Broken> {
         match news {
             GuardNews::Wanted { of, clock, in_bound } => {
-                self.guards.insert(id, WatchedGuard::new(of, clock, in_bound));
+                self.guards.insert(id, GuardModel::new(of, clock, in_bound));
             }
             GuardNews::Looks => {
                 if let Some(guard) = self.guards.get_mut(&id) {
@@ -177,7 +177,7 @@ impl KeepAlive {
                 if !scene.state.leases.contains_key(&id) {
                     return self.check_end(scene, id, checks);
                 }
-                if let Some((property, left)) = self.promise(scene, id)
+                if let Some((property, left)) = self.guarantee(scene, id)
                     && !left.is_zero()
                 {
                     return checks.hold(&[property]);
@@ -185,7 +185,7 @@ impl KeepAlive {
             }
             GuardNews::Lives { .. } => {
                 if let Some(guard) = self.guards.get_mut(&id) {
-                    guard.lives = true;
+                    guard.is_established = true;
                 }
             }
             GuardNews::Dropped => {
@@ -193,7 +193,7 @@ impl KeepAlive {
             }
             GuardNews::Lost { why } => {
                 let Some(guard) = self.guards.remove(&id) else { return Ok(()) };
-                guard.check_silence(scene, id)?;
+                guard.check_overdue_loss(scene, id)?;
                 guard.check_reason(scene, id, why)?;
                 return checks.hold(&[Property::S18]);
             }
@@ -208,7 +208,7 @@ impl KeepAlive {
         id: LeaseId,
         checks: &mut Judgements,
     ) -> Result<(), Broken> {
-        let Some((property, left)) = self.promise(scene, id) else { return Ok(()) };
+        let Some((property, left)) = self.guarantee(scene, id) else { return Ok(()) };
         if !left.is_zero() && !self.revokes.has(id) {
             let what =
                 format!("expected guarded lease {id} to last another {left:?}, but it is gone");
@@ -218,41 +218,41 @@ impl KeepAlive {
     }
 
     /// The property that covers the guard, if any, and the time that it still guarantees.
-    fn promise(&self, scene: &Scene<'_>, id: LeaseId) -> Option<(Property, Duration)> {
-        let guard = self.guards.get(&id).filter(|guard| guard.in_bound && guard.lives)?;
-        let (asked, ttl, _) = guard.kept?;
-        let is_healed = self.healed.is_some_and(|healed| guard.clock.read(healed) <= asked);
+    fn guarantee(&self, scene: &Scene<'_>, id: LeaseId) -> Option<(Property, Duration)> {
+        let guard = self.guards.get(&id).filter(|guard| guard.in_bound && guard.is_established)?;
+        let (sent, ttl, _) = guard.last_success?;
+        let is_healed = self.healed.is_some_and(|healed| guard.clock.read(healed) <= sent);
         let property = match (scene.clocks_hold, is_healed) {
             (true, _) => Property::S18a,
             (false, true) => Property::L2,
             (false, false) => return None,
         };
-        let until = asked.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
+        let until = sent.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
         Some((property, until.saturating_since(guard.clock.read(scene.now))))
     }
 }
 
-impl WatchedGuard {
+impl GuardModel {
     fn new(of: MemberId, clock: Clock, in_bound: bool) -> Self {
         Self {
             of,
             clock,
             in_bound,
-            lives: false,
+            is_established: false,
             last_read: None,
-            asked: None,
+            last_sent: None,
             next: None,
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             forwarded: None,
-            kept: None,
+            last_success: None,
             refused: None,
             is_over: false,
-            gone: None,
+            engine_ended: None,
         }
     }
 
     fn decided(&mut self, now: Duration, ticket: Ticket, answer: &Result<Response, RequestError>) {
-        let Some((_, granted)) = self.open.get_mut(&ticket) else { return };
+        let Some((_, granted)) = self.pending.get_mut(&ticket) else { return };
         *granted = match answer {
             Ok(Response::Renewed { ttl }) => Some(*ttl),
             Ok(_) | Err(_) => None,
@@ -266,10 +266,10 @@ impl WatchedGuard {
         }
     }
 
-    /// The renew sent at `asked` succeeded.
-    fn handle_success(&mut self, scene: &Scene<'_>, asked: Instant, ttl: Ttl) {
-        self.kept = Some((asked, ttl, scene.now));
-        let next = asked.saturating_add(ttl.as_duration() / 3);
+    /// The renew sent at `sent` succeeded.
+    fn handle_success(&mut self, scene: &Scene<'_>, sent: Instant, ttl: Ttl) {
+        self.last_success = Some((sent, ttl, scene.now));
+        let next = sent.saturating_add(ttl.as_duration() / 3);
         self.next = Some(next.max(self.clock.read(scene.now)));
     }
 
@@ -288,11 +288,11 @@ impl WatchedGuard {
     }
 
     /// Checks the interval since the previous renew.
-    fn check_pace(&mut self, id: LeaseId, asked: Instant) -> Result<(), Broken> {
-        let Some(before) = self.asked.replace(asked) else { return Ok(()) };
-        let Some((kept, ttl, _)) = self.kept else { return Ok(()) };
-        let least = ttl.as_duration() / if kept == before { 3 } else { 10 };
-        let waited = asked.saturating_since(before);
+    fn check_interval(&mut self, id: LeaseId, sent: Instant) -> Result<(), Broken> {
+        let Some(before) = self.last_sent.replace(sent) else { return Ok(()) };
+        let Some((last_success, ttl, _)) = self.last_success else { return Ok(()) };
+        let least = ttl.as_duration() / if last_success == before { 3 } else { 10 };
+        let waited = sent.saturating_since(before);
         if waited < least {
             let what = format!("expected {least:?} between renews of lease {id}, got {waited:?}");
             return Err(Broken::new(Property::S18, what).about(id).of(self.of));
@@ -302,15 +302,15 @@ impl WatchedGuard {
 
     /// When the guard must report a loss.
     fn end(&self) -> Option<Instant> {
-        self.kept.map(|(asked, ttl, _)| asked.saturating_add(ttl.as_duration()))
+        self.last_success.map(|(sent, ttl, _)| sent.saturating_add(ttl.as_duration()))
     }
 
     /// Checks that no loss report is overdue.
-    fn check_silence(&self, scene: &Scene<'_>, id: LeaseId) -> Result<(), Broken> {
-        if let Some(gone) = self.gone
-            && scene.now > gone + TOLERANCE
+    fn check_overdue_loss(&self, scene: &Scene<'_>, id: LeaseId) -> Result<(), Broken> {
+        if let Some(engine_ended) = self.engine_ended
+            && scene.now > engine_ended + TOLERANCE
         {
-            let late = scene.now.saturating_sub(gone);
+            let late = scene.now.saturating_sub(engine_ended);
             let what = format!(
                 "expected lease {id}'s guard to report its engine's end, got nothing for \
                  {late:?}"
@@ -319,10 +319,11 @@ impl WatchedGuard {
         }
         let clock = self.clock.read(scene.now);
         // A late response may arrive after its TTL has passed.
-        let heard =
-            self.kept.is_some_and(|(_, _, acknowledged)| scene.now > acknowledged + TOLERANCE);
+        let is_received = self
+            .last_success
+            .is_some_and(|(_, _, acknowledged)| scene.now > acknowledged + TOLERANCE);
         if let Some(end) = self.end()
-            && heard
+            && is_received
             && clock > end.saturating_add(TOLERANCE)
         {
             let late = clock.saturating_since(end);
@@ -339,9 +340,11 @@ impl WatchedGuard {
             CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. }) => {
                 let clock = self.clock.read(scene.now);
                 // The guard may not have seen the latest response yet.
-                let heard =
-                    self.kept.filter(|(_, _, acknowledged)| scene.now > *acknowledged + TOLERANCE);
-                heard.is_some_and(|(asked, ttl, _)| clock < asked.saturating_add(ttl.as_duration()))
+                let is_received = self
+                    .last_success
+                    .filter(|(_, _, acknowledged)| scene.now > *acknowledged + TOLERANCE);
+                is_received
+                    .is_some_and(|(sent, ttl, _)| clock < sent.saturating_add(ttl.as_duration()))
             }
             CallError::Request(RequestError::Refused(_)) => self.refused.is_none(),
             CallError::Request(RequestError::Stopped) | CallError::Failed(_) => false,
@@ -370,14 +373,17 @@ mod tests {
     const UNKNOWN: CallError = CallError::Request(RequestError::Unknown);
     const NOT_FOUND: CallError = CallError::Request(RequestError::Refused(Error::LeaseNotFound));
 
-    fn news(history: &mut History<KeepAlive>, news: GuardNews<'_>) -> Result<Checked, Property> {
+    fn guard_event(
+        history: &mut History<KeepAlive>,
+        news: GuardNews<'_>,
+    ) -> Result<Checked, Property> {
         let fact = Fact::Guard { lease: lease(7), news };
-        history.see(fact).map_err(|broken| broken.property)
+        history.check(fact).map_err(|broken| broken.property)
     }
 
-    fn renews(history: &mut History<KeepAlive>, ticket: Ticket, asked: u64, acknowledged: u64) {
-        history.at(asked);
-        news(history, GuardNews::Looks).expect("it counts on its lease");
+    fn renews(history: &mut History<KeepAlive>, ticket: Ticket, sent: u64, acknowledged: u64) {
+        history.at(sent);
+        guard_event(history, GuardNews::Looks).expect("the lease is live");
         history.holds(Fact::Came { ticket, request: &renew(7) });
         history.at(acknowledged);
         let answer = Ok(renewed(10_000));
@@ -396,9 +402,9 @@ mod tests {
         history.log(1, granted(7, 10_000));
         let clock = Clock::new(Duration::from_secs(3_600), 0);
         let wanted = GuardNews::Wanted { of: MemberId(1), clock, in_bound: true };
-        assert_eq!(news(&mut history, wanted), Ok(Checked::NotConcerned));
+        assert_eq!(guard_event(&mut history, wanted), Ok(Checked::Skipped));
         renews(&mut history, Ticket(1), 5_000, 6_000);
-        assert_eq!(news(&mut history, GuardNews::Lives { call: 1 }), Ok(Checked::NotConcerned));
+        assert_eq!(guard_event(&mut history, GuardNews::Lives { call: 1 }), Ok(Checked::Skipped));
         history
     }
 
@@ -408,28 +414,28 @@ mod tests {
         why: &CallError,
     ) -> Result<Checked, Property> {
         history.at(at);
-        news(history, GuardNews::Lost { why })
+        guard_event(history, GuardNews::Lost { why })
     }
 
     #[test]
-    fn canary_a_guard_that_counts_from_the_answer_is_found() {
+    fn canary_guard_counts_from_response() {
         assert_eq!(lost(&mut guarded(), 15_000, &UNKNOWN), Ok(Checked::Holds));
         assert_eq!(lost(&mut guarded(), 16_000, &UNKNOWN), Err(Property::S18));
     }
 
     #[test]
-    fn canary_a_guard_that_says_nothing_is_found() {
+    fn canary_guard_never_reports_loss() {
         let end = crate::judge::invariant::End::default();
         for (at, verdict) in [(14_999, None), (15_002, Some(Property::S18))] {
             let mut history = guarded();
             history.at(at);
-            let seen = history.see(Fact::Ended { end: &end });
+            let seen = history.check(Fact::Ended { end: &end });
             assert_eq!(seen.err().map(|broken| broken.property), verdict);
         }
     }
 
     #[test]
-    fn canary_a_guard_that_learns_of_the_end_of_its_engine_by_its_next_renew_is_found() {
+    fn canary_guard_misses_engine_exit() {
         let stopped = CallError::Request(RequestError::Stopped);
         for (at, verdict) in [(7_000, Ok(Checked::Holds)), (8_334, Err(Property::S18))] {
             let mut history = guarded();
@@ -440,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_is_aborted_ends_when_it_has_a_processor() {
+    fn starved_engine_aborts_late() {
         let stopped = CallError::Request(RequestError::Stopped);
         for (at, verdict) in [(7_013, Ok(Checked::Holds)), (7_015, Err(Property::S18))] {
             let mut history = guarded();
@@ -453,17 +459,17 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_guard_that_gives_up_too_soon_is_found() {
+    fn canary_guard_times_out_early() {
         assert_eq!(lost(&mut guarded(), 14_999, &UNKNOWN), Err(Property::S18));
         assert_eq!(lost(&mut guarded(), 14_999, &CallError::Unattended), Err(Property::S18));
     }
 
     #[test]
-    fn canary_an_invented_rejection_is_found() {
+    fn canary_invented_rejection() {
         assert_eq!(lost(&mut guarded(), 9_000, &NOT_FOUND), Err(Property::S18));
         let mut history = guarded();
         history.at(8_334);
-        assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
         history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
         let answer = Err(RequestError::Refused(Error::LeaseNotFound));
         history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
@@ -471,13 +477,13 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_guard_that_asks_on_after_the_end_of_its_lease_is_found() {
+    fn canary_guard_renews_after_rejection() {
         let mut history = guarded();
         for (at, ticket, verdict) in [(8_334, 2, None), (9_334, 3, Some(Property::S18))] {
             history.at(at);
             history.holds(Fact::Guard { lease: lease(7), news: GuardNews::Looks });
             let came = Fact::Came { ticket: Ticket(ticket), request: &renew(7) };
-            assert_eq!(history.see(came).err().map(|broken| broken.property), verdict);
+            assert_eq!(history.check(came).err().map(|broken| broken.property), verdict);
             let (ticket, answer) = (Ticket(2), Err(RequestError::Refused(Error::LeaseNotFound)));
             history.holds(Fact::Decided { ticket, answer: &answer });
             let durable = LogIndex(0);
@@ -486,44 +492,44 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_guard_that_asks_too_often_or_too_late_is_found() {
+    fn canary_wrong_renew_interval() {
         // A third of 10 s after 5 s, and a tenth of it after a renew that failed.
         for (at, verdict) in [(8_333, Err(Property::S18)), (8_334, Ok(()))] {
             let mut history = guarded();
             history.at(at);
-            assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
             let came = Fact::Came { ticket: Ticket(2), request: &renew(7) };
-            assert_eq!(history.see(came).map(drop).map_err(|broken| broken.property), verdict);
+            assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
         for (at, verdict) in [(9_333, Err(Property::S18)), (9_334, Ok(()))] {
             let mut history = guarded();
             history.at(8_334);
-            assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
             history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
             history.at(at);
-            assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
             let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
-            assert_eq!(history.see(came).map(drop).map_err(|broken| broken.property), verdict);
+            assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
         let mut history = guarded();
         history.at(8_336);
-        assert_eq!(news(&mut history, GuardNews::Looks), Err(Property::S18));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Err(Property::S18));
     }
 
     /// For example, an earlier guard's renew that the network has delayed.
     #[test]
-    fn a_renew_of_another_client_is_not_taken_for_one_of_the_guard() {
+    fn foreign_renew_is_ignored() {
         let mut history = guarded();
         history.at(6_000);
-        assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
         history.holds(Fact::Sent { call: 5, request: &renew(7) });
         history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
         let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
-        assert_eq!(history.see(came).map_err(|broken| broken.property), Err(Property::S18));
+        assert_eq!(history.check(came).map_err(|broken| broken.property), Err(Property::S18));
     }
 
     #[test]
-    fn canary_a_lease_that_ends_under_its_guard_is_found() {
+    fn canary_guarded_lease_ends_early() {
         for (at, verdict) in [(14_999, Err(Property::S18a)), (15_000, Ok(Checked::Holds))] {
             let mut history = guarded();
             history.at(at);
@@ -532,14 +538,14 @@ mod tests {
     }
 
     #[test]
-    fn canary_after_the_faults_a_lease_stays_under_its_guard_whatever_clocks_did_before() {
-        for (healed, verdict) in [(5_001, Ok(Checked::NotConcerned)), (5_000, Err(Property::L2))] {
+    fn canary_guarded_lease_lost_after_healing() {
+        for (healed, verdict) in [(5_001, Ok(Checked::Skipped)), (5_000, Err(Property::L2))] {
             let mut history = History::<KeepAlive>::default();
             history.log(1, granted(7, 10_000));
             history.clocks_hold = false;
             let clock = Clock::new(Duration::from_secs(3_600), 0);
             let wanted = GuardNews::Wanted { of: MemberId(1), clock, in_bound: true };
-            news(&mut history, wanted).expect("it may");
+            guard_event(&mut history, wanted).expect("no violation yet");
             let heals = |history: &mut History<KeepAlive>| {
                 history.at(healed);
                 history.healed = Some(Duration::from_millis(healed));
@@ -552,34 +558,34 @@ mod tests {
             if healed > 5_000 {
                 heals(&mut history);
             }
-            news(&mut history, GuardNews::Lives { call: 1 }).expect("it may");
+            guard_event(&mut history, GuardNews::Lives { call: 1 }).expect("no violation yet");
             history.at(14_999);
             assert_eq!(history.try_log(2, revoked(7)).map_err(|broken| broken.property), verdict);
         }
     }
 
     #[test]
-    fn canary_a_guard_that_continues_without_its_lease_is_found() {
+    fn canary_guard_outlives_lease() {
         let mut history = guarded();
         history.at(8_333);
-        assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
         history.state().leases.clear();
-        assert_eq!(news(&mut history, GuardNews::Looks), Err(Property::S18a));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Err(Property::S18a));
     }
 
     #[test]
-    fn a_lease_ends_if_a_lessee_asks_for_it_or_its_guard_is_dropped() {
+    fn revoke_or_drop_ends_guarantee() {
         let mut history = guarded();
         history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
         assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
         let mut history = guarded();
-        assert_eq!(news(&mut history, GuardNews::Dropped), Ok(Checked::NotConcerned));
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::NotConcerned));
+        assert_eq!(guard_event(&mut history, GuardNews::Dropped), Ok(Checked::Skipped));
+        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Skipped));
     }
 
     /// The revoke was queued until after the grant and a renew.
     #[test]
-    fn a_lease_ends_if_that_was_asked_for_before_it_was_granted() {
+    fn queued_revoke_ends_guarantee() {
         let mut history = History::<KeepAlive>::default();
         history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
         let mut history = guarded_after(history);
@@ -587,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_renew_that_succeeded_counts() {
+    fn last_successful_renew_counts() {
         let mut history = guarded();
         renews(&mut history, Ticket(2), 8_334, 8_400);
         assert_eq!(lost(&mut history, 18_334, &UNKNOWN), Ok(Checked::Holds));
@@ -597,11 +603,11 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_guard_that_counts_from_a_response_of_another_member_is_found() {
+    fn canary_guard_counts_from_forwarded_response() {
         for (at, verdict) in [(18_334, Ok(Checked::Holds)), (18_400, Err(Property::S18))] {
             let mut history = guarded();
             history.at(8_334);
-            assert_eq!(news(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
             history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
             let answer = Err(RequestError::NotPrimary { leader: Some(MemberId(2)) });
             history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
@@ -614,18 +620,18 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_that_counts_is_its_own() {
+    fn guard_uses_own_clock() {
         let mut history = History::<KeepAlive>::default();
         history.log(1, granted(7, 10_000));
         // Ten seconds on this clock take twenty in true time.
         let clock = Clock::new(Duration::ZERO, -500_000);
         let wanted = GuardNews::Wanted { of: MemberId(1), clock, in_bound: false };
-        assert_eq!(news(&mut history, wanted), Ok(Checked::NotConcerned));
+        assert_eq!(guard_event(&mut history, wanted), Ok(Checked::Skipped));
         renews(&mut history, Ticket(1), 0, 0);
-        assert_eq!(news(&mut history, GuardNews::Lives { call: 1 }), Ok(Checked::NotConcerned));
+        assert_eq!(guard_event(&mut history, GuardNews::Lives { call: 1 }), Ok(Checked::Skipped));
         assert_eq!(clock.read(Duration::from_secs(20)), millis(10_000));
         history.at(15_000);
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::NotConcerned));
+        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Skipped));
         assert_eq!(lost(&mut history, 20_000, &UNKNOWN), Ok(Checked::Holds));
     }
 }

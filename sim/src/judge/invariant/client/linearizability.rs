@@ -26,13 +26,13 @@ pub(crate) struct Linearizability {
     /// The number of leases over time.
     counts: Vec<(LogIndex, usize)>,
     /// Effective writes, by lease.
-    done: BTreeMap<LeaseId, Vec<(LogIndex, Command)>>,
+    writes: BTreeMap<LeaseId, Vec<(LogIndex, Command)>>,
     /// Executed host commands, with their replies.
-    of_host: BTreeMap<LogIndex, (HostCommand, Vec<u8>)>,
+    host_commands: BTreeMap<LogIndex, (HostCommand, Vec<u8>)>,
     /// Only the application knows what its own store replies.
     has_opaque_replies: bool,
     /// Response times, each with the highest linearization point so far.
-    answered: Vec<(Duration, LogIndex)>,
+    responses: Vec<(Duration, LogIndex)>,
 }
 
 impl Invariant for Linearizability {
@@ -54,8 +54,8 @@ impl Invariant for Linearizability {
                 self.agreed(scene, proposal.map(|proposal| &proposal.command), applied);
             }
             Fact::Answered { request, began, answer, .. } => {
-                let ended_before = self.answered.partition_point(|(at, _)| at < began);
-                let earliest = ended_before.checked_sub(1).map(|last| self.answered[last].1);
+                let ended_before = self.responses.partition_point(|(at, _)| at < began);
+                let earliest = ended_before.checked_sub(1).map(|last| self.responses[last].1);
                 let between = (earliest.unwrap_or_default(), scene.state.applied);
                 let Some(found) = self.index_of(request, answer, between) else { return Ok(()) };
                 let Some(index) = found else {
@@ -70,8 +70,8 @@ impl Invariant for Linearizability {
                     let lease = lease.or_else(|| text::lease_of_answer(answer));
                     return Err(Broken::new(Property::S14, what).about(lease));
                 };
-                let before = self.answered.last().map_or(LogIndex(0), |(_, index)| *index);
-                self.answered.push((scene.now, index.max(before)));
+                let before = self.responses.last().map_or(LogIndex(0), |(_, index)| *index);
+                self.responses.push((scene.now, index.max(before)));
                 return checks.hold(&[Property::S14]);
             }
             _ => {}
@@ -100,7 +100,7 @@ impl Linearizability {
         }
         let Some(command) = command else { return };
         if let (Command::Host(command), Some(reply)) = (command, &applied.reply) {
-            self.of_host.insert(at, ((**command).clone(), reply.clone()));
+            self.host_commands.insert(at, ((**command).clone(), reply.clone()));
         }
         let done = match command {
             Command::Grant { id, .. } if applied.leases.contains(id) => *id,
@@ -118,7 +118,7 @@ impl Linearizability {
             }
             _ => return,
         };
-        self.done.entry(done).or_default().push((at, command.clone()));
+        self.writes.entry(done).or_default().push((at, command.clone()));
     }
 
     /// The first index at which the response is correct; the outer `None` if it is not checked.
@@ -158,7 +158,7 @@ impl Linearizability {
             }
             (Request::Host(command), Ok(Response::Host { index, reply })) => {
                 let (first, last) = only(*index, between);
-                let right = self.of_host.get(index).is_some_and(|(of, emitted)| {
+                let right = self.host_commands.get(index).is_some_and(|(of, emitted)| {
                     of == command && (self.has_opaque_replies || emitted == reply)
                 });
                 (right && first <= last).then_some(*index)
@@ -229,7 +229,7 @@ impl Linearizability {
         id: LeaseId,
         (first, last): (LogIndex, LogIndex),
     ) -> Option<LogIndex> {
-        let done = self.done.get(&id)?;
+        let done = self.writes.get(&id)?;
         let done = &done[done.partition_point(|(at, _)| *at < first)..];
         let mut done = done.iter().take_while(|(at, _)| *at <= last);
         done.find(|(_, done)| done == command).map(|(at, _)| *at)
@@ -317,7 +317,7 @@ mod tests {
     };
 
     /// Checks the response to a request, which arrives after a millisecond.
-    fn ask(
+    fn check_response(
         history: &mut History<Linearizability>,
         at: u64,
         request: &Request,
@@ -326,14 +326,14 @@ mod tests {
         history.at(at + 1);
         let began = Duration::from_millis(at);
         let answered = Fact::Answered { request, began, sent: began, answer };
-        history.see(answered).map_err(|broken| broken.property)
+        history.check(answered).map_err(|broken| broken.property)
     }
 
     const NOT_FOUND: Result<Response, RequestError> =
         Err(RequestError::Refused(Error::LeaseNotFound));
 
     #[test]
-    fn canary_a_read_of_the_past_is_found() {
+    fn canary_stale_read() {
         let lookup = Request::Lookup { id: lease(7) };
         let absent = Ok(Response::Lookup(None));
         let record = LeaseRecord { id: lease(7), ttl: Ttl::from_secs(10), remaining: None };
@@ -342,15 +342,15 @@ mod tests {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         // The grant is not acknowledged yet.
-        assert_eq!(ask(&mut history, 1_000, &lookup, &absent), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 2_000, &lookup, &present), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 3_000, &lookup, &absent), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 1_000, &lookup, &absent), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 2_000, &lookup, &present), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 3_000, &lookup, &absent), Err(Property::S14));
         // Sent before the response that showed it.
-        assert_eq!(ask(&mut history, 2_000, &lookup, &absent), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 2_000, &lookup, &absent), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_reply_to_another_command_is_found() {
+    fn canary_wrong_host_reply() {
         let mut history = History::<Linearizability>::default();
         let command = |payload: &str| HostCommand {
             lease: None,
@@ -362,45 +362,52 @@ mod tests {
         let answered =
             |index, reply: &str| Ok(Response::Host { index: LogIndex(index), reply: reply.into() });
         let request = Request::Host(command("b"));
-        assert_eq!(ask(&mut history, 0, &request, &answered(2, "ab")), Ok(Checked::Holds));
+        assert_eq!(
+            check_response(&mut history, 0, &request, &answered(2, "ab")),
+            Ok(Checked::Holds)
+        );
         for wrong in [answered(2, "a"), answered(2, ""), answered(1, "a"), answered(3, "ab")] {
-            assert_eq!(ask(&mut history, 0, &request, &wrong), Err(Property::S14), "{wrong:?}");
+            assert_eq!(
+                check_response(&mut history, 0, &request, &wrong),
+                Err(Property::S14),
+                "{wrong:?}"
+            );
         }
     }
 
     #[test]
-    fn canary_a_change_that_the_log_does_not_have_is_found() {
+    fn canary_write_missing_from_log() {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         let grant = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(10) };
-        let (ttl, place) = (Ttl::from_secs(10), LogIndex(1));
-        let ok = Ok(Response::Granted { id: lease(7), ttl, index: place });
-        assert_eq!(ask(&mut history, 0, &grant, &ok), Ok(Checked::Holds));
+        let (ttl, index) = (Ttl::from_secs(10), LogIndex(1));
+        let ok = Ok(Response::Granted { id: lease(7), ttl, index });
+        assert_eq!(check_response(&mut history, 0, &grant, &ok), Ok(Checked::Holds));
         let revoke = Request::Revoke { id: lease(7) };
         let done = Ok(Response::Applied { index: LogIndex(2) });
-        assert_eq!(ask(&mut history, 0, &revoke, &done), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &revoke, &done), Err(Property::S14));
         history.log(2, revoked(7));
-        assert_eq!(ask(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
         // The grant was before the revoke.
-        assert_eq!(ask(&mut history, 2_000, &grant, &ok), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &grant, &ok), Err(Property::S14));
     }
 
     #[test]
-    fn canary_a_renew_after_a_responseed_revoke_is_found() {
+    fn canary_renew_after_acknowledged_revoke() {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, revoked(7));
         let revoke = Request::Revoke { id: lease(7) };
         let done = Ok(Response::Applied { index: LogIndex(2) });
-        assert_eq!(ask(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
         let renewed = Ok(renewed(10_000));
-        assert_eq!(ask(&mut history, 500, &renew(7), &renewed), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 2_000, &renew(7), &renewed), Err(Property::S14));
-        assert_eq!(ask(&mut history, 2_000, &renew(7), &NOT_FOUND), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 500, &renew(7), &renewed), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 2_000, &renew(7), &renewed), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &renew(7), &NOT_FOUND), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_an_index_that_a_response_names_wrongly_is_found() {
+    fn canary_wrong_index_in_response() {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, granted(8, 10_000));
@@ -409,16 +416,16 @@ mod tests {
         let claim = |id| Request::Claim { id: lease(id), items: vec!["k".into()] };
         let at = |index| Ok(Response::Applied { index: LogIndex(index) });
         let held = |by| Err(RequestError::Refused(Error::ItemHeld(lease(by))));
-        assert_eq!(ask(&mut history, 0, &claim(7), &at(2)), Err(Property::S14));
-        assert_eq!(ask(&mut history, 0, &claim(7), &at(3)), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 0, &claim(8), &at(4)), Err(Property::S14));
-        assert_eq!(ask(&mut history, 0, &claim(8), &held(7)), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 0, &claim(8), &held(9)), Err(Property::S14));
-        assert_eq!(ask(&mut history, 0, &claim(7), &held(7)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(7), &at(2)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(7), &at(3)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 0, &claim(8), &at(4)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(8), &held(7)), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 0, &claim(8), &held(9)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(7), &held(7)), Err(Property::S14));
     }
 
     #[test]
-    fn canary_a_list_and_a_holder_of_the_past_are_found() {
+    fn canary_stale_listing_and_holder() {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, Command::Attach { id: lease(7), items: vec!["k".into()] });
@@ -427,11 +434,11 @@ mod tests {
         let record = LeaseRecord { id: lease(7), ttl: Ttl::from_secs(10), remaining: None };
         let one = vec![lessor::Lease { record, expiry: None, items: 1 }];
         let held = Ok(Response::LeaseOf(Some(lease(7))));
-        assert_eq!(ask(&mut history, 1_000, &of, &held), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 1_000, &of, &held), Ok(Checked::Holds));
         let free = Ok(Response::LeaseOf(None));
-        assert_eq!(ask(&mut history, 2_000, &of, &free), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &of, &free), Err(Property::S14));
         let (listed, none) = (Ok(Response::Leases(one)), Ok(Response::Leases(Vec::new())));
-        assert_eq!(ask(&mut history, 2_000, &list, &listed), Ok(Checked::Holds));
-        assert_eq!(ask(&mut history, 2_000, &list, &none), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &list, &listed), Ok(Checked::Holds));
+        assert_eq!(check_response(&mut history, 2_000, &list, &none), Err(Property::S14));
     }
 }

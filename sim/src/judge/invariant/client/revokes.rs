@@ -9,33 +9,33 @@ use crate::judge::invariant::Fact;
 #[derive(Debug, Default)]
 pub(super) struct Revokes {
     /// Revokes requested since each lease's grant.
-    asked: BTreeSet<LeaseId>,
+    requested: BTreeSet<LeaseId>,
     /// Revokes in flight. A queued one may end a later lease with the same ID.
-    open: BTreeMap<LeaseId, u32>,
+    in_flight: BTreeMap<LeaseId, u32>,
 }
 
 impl Revokes {
     pub(super) fn note(&mut self, fact: &Fact<'_>) {
         match fact {
             Fact::Asked { request: Request::Revoke { id } } => {
-                self.asked.insert(*id);
-                *self.open.entry(*id).or_default() += 1;
+                self.requested.insert(*id);
+                *self.in_flight.entry(*id).or_default() += 1;
             }
             Fact::Answered { request: Request::Revoke { id }, .. } => {
-                if let Some(open) = self.open.get_mut(id) {
-                    *open -= 1;
+                if let Some(in_flight) = self.in_flight.get_mut(id) {
+                    *in_flight -= 1;
                 }
             }
             Fact::Agreed { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
-                    if self.open.get(id) > Some(&0) {
-                        self.asked.insert(*id);
+                    if self.in_flight.get(id) > Some(&0) {
+                        self.requested.insert(*id);
                     }
                 } else if let Some(proposal) = &entry.proposal
                     && let Command::Grant { id, .. } = &proposal.command
                     && applied.leases.contains(id)
                 {
-                    self.asked.remove(id);
+                    self.requested.remove(id);
                 }
             }
             _ => {}
@@ -44,6 +44,6 @@ impl Revokes {
 
     /// Whether a client requested this lease's revoke.
     pub(super) fn has(&self, id: LeaseId) -> bool {
-        self.asked.contains(&id)
+        self.requested.contains(&id)
     }
 }

@@ -14,7 +14,9 @@ use std::time::Duration;
 use lessor::{Command, LeaseId, Ttl};
 
 use super::revokes::Revokes;
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene, promised};
+use crate::judge::invariant::{
+    Broken, Fact, Invariant, Judgements, Property, Scene, guaranteed_by,
+};
 
 /// The guaranteed end of each lease.
 #[derive(Debug, Default)]
@@ -37,16 +39,16 @@ impl Invariant for TtlGuarantee {
         self.revokes.note(fact);
         match fact {
             Fact::Answered { request, sent, answer: Ok(response), .. } => {
-                let Some((id, ttl)) = promised(scene.state, request, response) else {
+                let Some((id, ttl)) = guaranteed_by(scene.state, request, response) else {
                     return Ok(());
                 };
                 let until =
                     sent.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
-                let promise = self.until.entry(id).or_default();
-                *promise = until.max(*promise);
+                let guarantee = self.until.entry(id).or_default();
+                *guarantee = until.max(*guarantee);
                 if scene.healed.is_some_and(|healed| healed <= *sent) {
-                    let promise = self.healed_until.entry(id).or_default();
-                    *promise = until.max(*promise);
+                    let guarantee = self.healed_until.entry(id).or_default();
+                    *guarantee = until.max(*guarantee);
                 }
                 return match scene.state.leases.get(&id) {
                     None => self.check(scene, id, checks),
@@ -83,11 +85,11 @@ impl Invariant for TtlGuarantee {
 impl TtlGuarantee {
     /// Checks that the lease was allowed to end.
     fn check(&self, scene: &Scene<'_>, id: LeaseId, checks: &mut Judgements) -> Result<(), Broken> {
-        let promises = [
+        let guarantees = [
             (Property::S2, self.until.get(&id).filter(|_| scene.clocks_hold)),
             (Property::L2, self.healed_until.get(&id)),
         ];
-        for (property, until) in promises {
+        for (property, until) in guarantees {
             let Some(until) = until else { continue };
             if *until > scene.lessees && !self.revokes.has(id) {
                 let short = until.saturating_sub(scene.lessees);
@@ -151,7 +153,7 @@ mod tests {
         Fact::Answered { request, began: sent, sent, answer }
     }
 
-    fn promised_until_15_s() -> History<TtlGuarantee> {
+    fn guaranteed_until_15_s() -> History<TtlGuarantee> {
         let mut history = History::<TtlGuarantee>::default();
         history.log(1, granted(7, 10_000));
         history.at(5_100);
@@ -162,21 +164,21 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_lease_that_ends_before_its_promise_is_found() {
-        let mut history = promised_until_15_s();
+    fn canary_lease_ends_before_guarantee() {
+        let mut history = guaranteed_until_15_s();
         history.at(14_999);
         assert_eq!(history.try_log(2, revoked(7)).map_err(|b| b.property), Err(Property::S2));
     }
 
     #[test]
-    fn a_lease_may_end_when_its_promise_has() {
-        let mut history = promised_until_15_s();
+    fn lease_ends_after_guarantee() {
+        let mut history = guaranteed_until_15_s();
         history.at(15_000);
         assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_clocks_that_may_differ_shorten_the_promise_and_no_more() {
+    fn canary_drift_shortens_guarantee() {
         for (bound_ppm, kept) in [(0, false), (100_000, true)] {
             let mut history = History::<TtlGuarantee>::default();
             history.bound_ppm = bound_ppm;
@@ -194,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_broke_its_bound_takes_the_promise_with_it() {
-        let mut history = promised_until_15_s();
+    fn excess_drift_voids_guarantee() {
+        let mut history = guaranteed_until_15_s();
         history.clocks_hold = false;
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::NotConcerned));
+        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Skipped));
     }
 
     #[test]
-    fn canary_what_is_promised_after_the_faults_is_kept_whatever_clocks_did_before() {
+    fn canary_lease_lost_after_healing() {
         for (healed, property) in [(5_001, None), (5_000, Some(Property::L2))] {
             let mut history = History::<TtlGuarantee>::default();
             history.clocks_hold = false;
@@ -217,9 +219,9 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_checkpoint_that_leaves_less_than_was_promised_is_found() {
+    fn canary_checkpoint_shorter_than_guarantee() {
         // Guaranteed until 15 s.
-        let mut history = promised_until_15_s();
+        let mut history = guaranteed_until_15_s();
         history.at(7_000);
         assert_eq!(history.try_log(2, checkpointed(7, 8_000)), Ok(Checked::Holds));
         let short = history.try_log(3, checkpointed(7, 7_998));
@@ -227,27 +229,30 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_renew_that_leaves_a_checkpoint_behind_is_found() {
+    fn canary_renew_keeps_stale_checkpoint() {
         let mut history = History::<TtlGuarantee>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, checkpointed(7, 5_000));
         let (request, answer) = (renew(7), Ok(renewed(10_000)));
         let sent = Duration::ZERO;
         let acknowledged = answered(&request, sent, &answer);
-        assert_eq!(history.see(acknowledged).map_err(|broken| broken.property), Err(Property::S1c));
+        assert_eq!(
+            history.check(acknowledged).map_err(|broken| broken.property),
+            Err(Property::S1c)
+        );
     }
 
     #[test]
-    fn a_lessee_may_end_it_at_any_time() {
-        let mut history = promised_until_15_s();
+    fn client_revoke_ends_guarantee() {
+        let mut history = guaranteed_until_15_s();
         let request = Request::Revoke { id: lease(7) };
         history.holds(Fact::Asked { request: &request });
         assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_lease_that_was_granted_anew_is_kept_like_any_other() {
-        let mut history = promised_until_15_s();
+    fn canary_regranted_lease_ends_early() {
+        let mut history = guaranteed_until_15_s();
         let request = Request::Revoke { id: lease(7) };
         history.holds(Fact::Asked { request: &request });
         history.log(2, revoked(7));
@@ -261,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_stale_primary_that_renews_what_is_gone_is_found() {
+    fn canary_stale_primary_renews_revoked_lease() {
         let mut history = History::<TtlGuarantee>::default();
         history.log(1, granted(7, 10_000));
         history.at(12_000);
@@ -269,6 +274,6 @@ mod tests {
         let (request, answer) = (renew(7), Ok(renewed(10_000)));
         let sent = Duration::from_secs(11);
         let acknowledged = answered(&request, sent, &answer);
-        assert_eq!(history.see(acknowledged).map_err(|b| b.property), Err(Property::S2));
+        assert_eq!(history.check(acknowledged).map_err(|b| b.property), Err(Property::S2));
     }
 }

@@ -70,11 +70,11 @@ mod tests {
         let request = &Request::Grant { id: None, ttl };
         let (began, sent) = (Duration::ZERO, Duration::ZERO);
         let answered = Fact::Answered { request, began, sent, answer };
-        history.see(answered).map_err(|broken| broken.property)
+        history.check(answered).map_err(|broken| broken.property)
     }
 
     #[test]
-    fn canary_an_id_that_comes_again_is_found() {
+    fn canary_reused_id() {
         let mut history = History::<UniqueId>::default();
         history.log(1, granted(7, 10_000));
         assert_eq!(picked(&mut history, 7, 1), Ok(Checked::Holds));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_an_id_that_comes_again_after_a_restore_is_found() {
+    fn canary_reused_id_after_restore() {
         let mut history = History::<UniqueId>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, granted(8, 10_000));

@@ -112,8 +112,8 @@ impl Checker for Administration {
                     None => Check::skip(),
                     Some(expected) if expected == result => Check::pass(),
                     Some(expected) => Check::fail(
-                        format_args!("{} for {call:?}", in_words(expected)),
-                        in_words(result),
+                        format_args!("{} for {call:?}", describe(expected)),
+                        describe(result),
                     ),
                 }
             }
@@ -122,7 +122,7 @@ impl Checker for Administration {
     }
 }
 
-fn in_words(result: Result<(), Option<GroupError>>) -> String {
+fn describe(result: Result<(), Option<GroupError>>) -> String {
     match result {
         Ok(()) => "success".to_owned(),
         Err(None) => "a failure".to_owned(),

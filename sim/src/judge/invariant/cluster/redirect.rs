@@ -15,7 +15,7 @@ pub(crate) struct Redirect {
     applies: bool,
     bound: Duration,
     /// The last leader that each member learnt of, and when.
-    told: BTreeMap<MemberId, (Option<MemberId>, Duration)>,
+    known_leaders: BTreeMap<MemberId, (Option<MemberId>, Duration)>,
 }
 
 impl Redirect {
@@ -36,11 +36,11 @@ impl Checker for Redirect {
         match (event.member, &event.kind) {
             (Some(member), Kind::Input(MemberInput::Role(role))) => {
                 let leader = if let Role::Follower { leader } = role { *leader } else { None };
-                self.told.insert(member, (leader, event.now));
+                self.known_leaders.insert(member, (leader, event.now));
             }
             // A pause or a crash may come between the role change and the release.
             (Some(member), Kind::Fault { .. } | Kind::Down { .. }) => {
-                self.told.remove(&member);
+                self.known_leaders.remove(&member);
             }
             _ => {}
         }
@@ -51,7 +51,11 @@ impl Checker for Redirect {
         let ClusterEvent::ForwardReturned { member, leader, sent } = event else {
             return Check::skip();
         };
-        match self.told.get(member).filter(|(other, at)| *other != Some(*leader) && at > sent) {
+        match self
+            .known_leaders
+            .get(member)
+            .filter(|(other, at)| *other != Some(*leader) && at > sent)
+        {
             None => Check::skip(),
             Some((_, at)) if now - *at <= self.bound => Check::pass(),
             Some((_, at)) => Check::fail(

@@ -30,7 +30,7 @@ impl<C: Checker> Run<C> {
     fn new(new: fn(&Script) -> C) -> Self {
         let text = "schema = 2\nmembers = 3\nforwards = true\nduration = '60s'\nlog.name = 'raft'";
         let mut run = Self(new(&Script::from_toml("x", text).unwrap()));
-        assert!(run.0.applies() && !run.health(0, &calm()) && !run.health(6, &calm()));
+        assert!(run.0.applies() && !run.health(0, &healthy()) && !run.health(6, &healthy()));
         run
     }
 
@@ -65,7 +65,7 @@ fn status() -> Status {
     serde_json::from_value(status).unwrap()
 }
 
-fn calm() -> Health {
+fn healthy() -> Health {
     Health {
         quorum: [1, 2, 3].map(MemberId).into(),
         connected_since: Some(Duration::ZERO),
@@ -80,24 +80,25 @@ fn calm() -> Health {
 }
 
 #[test]
-fn canary_a_failed_leader_is_not_replaced() {
+fn canary_failed_leader_not_replaced() {
     let mut run = Run::new(Availability::new);
     let quorum_since = Duration::from_secs(7);
-    let hung = Health { quorum: vec![TWO, MemberId(3)], quorum_since, ..calm() };
+    let hung = Health { quorum: vec![TWO, MemberId(3)], quorum_since, ..healthy() };
     assert!(!run.health(7, &hung) && !run.health(10, &hung));
     assert!(run.health(11, &hung));
 }
 
 #[test]
-fn canary_a_later_gap_is_too_long() {
-    let (mut run, leaderless) = (Run::new(Availability::new), Health { primary: None, ..calm() });
-    assert!(!run.health(20, &leaderless) && !run.health(23, &calm()));
+fn canary_later_gap_too_long() {
+    let (mut run, leaderless) =
+        (Run::new(Availability::new), Health { primary: None, ..healthy() });
+    assert!(!run.health(20, &leaderless) && !run.health(23, &healthy()));
     assert!(!run.health(30, &leaderless) && !run.health(33, &leaderless));
     assert!(run.health(34, &leaderless));
 }
 
 #[test]
-fn canary_a_healthy_majority_fails_a_renew() {
+fn canary_healthy_majority_fails_renew() {
     for (secs, primary, is_owed) in [(3, ONE, false), (5, ONE, true), (5, TWO, false)] {
         let (request, sent, answer) =
             (&renew(7), Duration::from_secs(secs), &Err(RequestError::Unknown));
@@ -111,12 +112,12 @@ fn canary_a_healthy_majority_fails_a_renew() {
         };
         let mut run = Run::new(Service::new);
         assert!(!run.event(20, answered));
-        assert_eq!(run.health(21, &Health { primary: Some(primary), ..calm() }), is_owed);
+        assert_eq!(run.health(21, &Health { primary: Some(primary), ..healthy() }), is_owed);
     }
 }
 
 #[test]
-fn canary_a_stopped_leader_leaves_an_election() {
+fn canary_stop_without_handover() {
     for member in [ONE, TWO] {
         let mut run = Run::new(handover::Handover::new);
         run.event(7, Kind::Struck { fault: &Fault::Stop { member }, members: &[] });
@@ -125,10 +126,10 @@ fn canary_a_stopped_leader_leaves_an_election() {
 }
 
 #[test]
-fn canary_slow_followers_depose_the_leader() {
+fn canary_slow_followers_depose_leader() {
     for is_stable in [true, false] {
         let mut run = Run::new(stability::Stability::new);
-        run.health(7, &Health { is_settled: false, is_stable, ..calm() });
+        run.health(7, &Health { is_settled: false, is_stable, ..healthy() });
         assert_eq!(
             run.event(8, Kind::Log(&Note::Deposed { leader: ONE, term: Term(1) })),
             is_stable
@@ -137,7 +138,7 @@ fn canary_slow_followers_depose_the_leader() {
 }
 
 #[test]
-fn canary_a_member_gets_one_snapshot_after_another() {
+fn canary_needless_second_snapshot() {
     for (entries, is_needless) in [(2, true), (20, false)] {
         let mut run = Run::new(catch_up::CatchUp::new);
         for index in 1..=entries {
@@ -151,7 +152,7 @@ fn canary_a_member_gets_one_snapshot_after_another() {
 }
 
 #[test]
-fn a_snapshot_of_an_earlier_leader_does_not_count() {
+fn earlier_leader_snapshot_is_ignored() {
     let (mut run, barrier) = (Run::new(catch_up::CatchUp::new), LogIndex(1));
     let elected = Note::Elected { leader: ONE, term: Term(2), barrier, in_flight: 0, survived: 0 };
     run.event(7, Kind::Log(&elected));
@@ -161,7 +162,7 @@ fn a_snapshot_of_an_earlier_leader_does_not_count() {
 }
 
 #[test]
-fn canary_a_request_waits_for_the_old_leader() {
+fn canary_forward_waits_for_old_leader() {
     let mut run = Run::new(redirect::Redirect::new);
     run.event(7, Kind::Input(&MemberInput::Role(Role::Follower { leader: None })));
     let returned = ClusterEvent::ForwardReturned { member: ONE, leader: TWO, sent: Duration::ZERO };
@@ -169,9 +170,9 @@ fn canary_a_request_waits_for_the_old_leader() {
 }
 
 #[test]
-fn canary_a_resource_grows_without_bound() {
+fn canary_resource_exceeds_bound() {
     let (mut run, none) = (Run::new(resources::Resources::new), Stats::default());
-    run.health(7, &Health { max_log_bytes: 1 << 20, ..calm() });
+    run.health(7, &Health { max_log_bytes: 1 << 20, ..healthy() });
     let mut sample = |stats| run.sample(7, stats, &status());
     assert!(!sample(Stats {
         log_bytes: 2 << 20,
@@ -185,11 +186,11 @@ fn canary_a_resource_grows_without_bound() {
 }
 
 #[test]
-fn canary_a_membership_change_loses_the_quorum() {
+fn canary_membership_change_loses_quorum() {
     assert!(Run::new(membership::Membership::new).event(7, Kind::GroupChanged { joins: true }));
     for (voters, is_lost) in [(2, true), (3, false)] {
         let mut run = Run::new(membership::Membership::new);
-        run.health(7, &Health { cut_off: vec![TWO], voters, changing: 1, ..calm() });
+        run.health(7, &Health { cut_off: vec![TWO], voters, changing: 1, ..healthy() });
         let fault = &Fault::Leave { member: ONE, loses_disk: false, gets_copy: false };
         run.event(7, Kind::Fault { fault, words: "" });
         assert_eq!(run.event(8, Kind::GroupChanged { joins: false }), is_lost);
@@ -197,7 +198,7 @@ fn canary_a_membership_change_loses_the_quorum() {
 }
 
 #[test]
-fn canary_a_restore_repeats_fencing_tokens() {
+fn canary_restore_repeats_fencing_tokens() {
     let mut run = Run::new(backup::Backup::new);
     run.event(7, Kind::Committed(&entry(5, granted(7, 1_000))));
     for (applied, persisted, is_wrong) in [(6, 0, false), (4, 0, true), (6, 1, true)] {
@@ -214,8 +215,8 @@ fn canary_a_restore_repeats_fencing_tokens() {
 }
 
 #[test]
-fn canary_a_status_is_wrong() {
-    let lies: [fn(&mut Status); 9] = [
+fn canary_wrong_status() {
+    let corruptions: [fn(&mut Status); 9] = [
         |status| status.member = TWO,
         |status| status.applied = LogIndex(6),
         |status| status.leader = Some(TWO),
@@ -228,10 +229,10 @@ fn canary_a_status_is_wrong() {
     ];
     let mut run = Run::new(TruthfulStatus::new);
     run.event(6, Kind::Committed(&entry(5, granted(7, 1_000))));
-    assert!(!run.health(7, &calm()) && !run.sample(7, Stats::default(), &status()));
-    for lie in lies {
+    assert!(!run.health(7, &healthy()) && !run.sample(7, Stats::default(), &status()));
+    for corrupt in corruptions {
         let mut status = status();
-        lie(&mut status);
+        corrupt(&mut status);
         assert!(run.sample(7, Stats::default(), &status), "{status:?}");
     }
     let stats = Stats { voters: 4, ..Stats::default() };
@@ -239,17 +240,17 @@ fn canary_a_status_is_wrong() {
 }
 
 #[test]
-fn canary_a_leader_hears_a_member_that_is_down() {
+fn canary_down_member_reported_responsive() {
     let mut run = Run::new(TruthfulStatus::new);
     let (now, kind) = (Duration::from_secs(7), Kind::Down { all: false });
     let _ = run.0.on_event(&Event { now, member: Some(TWO), clock: Instant::ZERO, kind });
-    run.health(7, &Health { quorum: vec![ONE, MemberId(3)], is_settled: false, ..calm() });
+    run.health(7, &Health { quorum: vec![ONE, MemberId(3)], is_settled: false, ..healthy() });
     assert!(!run.sample(8, Stats::default(), &status()));
     assert!(run.sample(9, Stats::default(), &status()));
 }
 
 #[test]
-fn canary_an_error_has_the_wrong_remedy() {
+fn canary_wrong_remedy() {
     for (remedy, has_lost_its_log) in [(Remedy::Restart, false), (Remedy::Replace, true)] {
         let mut run = Run::new(TruthfulStatus::new);
         assert!(!run.cluster(7, &ClusterEvent::Failed { remedy, has_lost_its_log }));
@@ -260,7 +261,7 @@ fn canary_an_error_has_the_wrong_remedy() {
 }
 
 #[test]
-fn canary_a_mistaken_call_succeeds() {
+fn canary_invalid_admin_call_succeeds() {
     let refusals = [
         (AdminCall::RemoveItself, ONE, Some(GroupError::Leads)),
         (AdminCall::AddRemoved(TWO), ONE, Some(GroupError::Removed(TWO))),
@@ -272,24 +273,24 @@ fn canary_a_mistaken_call_succeeds() {
         let returned = |result| ClusterEvent::AdminReturned { call, at, sent, result };
         assert!(!run.cluster(7, &returned(Err(refusal))) && run.cluster(7, &returned(Ok(()))));
         // During a fault, only a handshake has a certain result.
-        run.health(7, &Health { unimpaired_since: None, ..calm() });
+        run.health(7, &Health { unimpaired_since: None, ..healthy() });
         assert_eq!(run.cluster(8, &returned(Ok(()))), refusal.is_none());
     }
 }
 
 #[test]
-fn canary_a_membership_change_does_not_complete() {
+fn canary_membership_change_stalls() {
     for (is_unimpaired, is_removal_due) in [(true, false), (false, true), (false, false)] {
         let mut run = Run::new(MembershipProgress::new);
         let unimpaired_since = is_unimpaired.then_some(Duration::ZERO);
-        let changing = Health { changing: 1, unimpaired_since, is_removal_due, ..calm() };
+        let changing = Health { changing: 1, unimpaired_since, is_removal_due, ..healthy() };
         assert!(!run.health(17, &changing));
         assert_eq!(run.health(19, &changing), is_unimpaired || is_removal_due);
     }
 }
 
 #[test]
-fn canary_a_member_votes_twice_in_a_term() {
+fn canary_two_votes_in_term() {
     let mut run = Run::new(votes::Votes::new);
     let mut vote = |term, candidate| {
         run.cluster(7, &ClusterEvent::Voted { member: ONE, term: Term(term), candidate })
@@ -299,7 +300,7 @@ fn canary_a_member_votes_twice_in_a_term() {
 }
 
 #[test]
-fn canary_a_restart_loses_a_vote() {
+fn canary_restart_loses_vote() {
     let mut run = Run::new(votes::Votes::new);
     run.cluster(7, &ClusterEvent::Voted { member: ONE, term: Term(1), candidate: TWO });
     assert!(run.sample(8, Stats::default(), &status()));
@@ -308,7 +309,7 @@ fn canary_a_restart_loses_a_vote() {
 }
 
 #[test]
-fn canary_a_member_runs_on_without_its_store() {
+fn canary_empty_store_not_evicted() {
     for ends in [true, false] {
         let mut run = Run::new(Eviction::new);
         let fault = &Fault::Leave { member: ONE, loses_disk: true, gets_copy: false };
@@ -323,7 +324,7 @@ fn canary_a_member_runs_on_without_its_store() {
 }
 
 #[test]
-fn canary_a_member_runs_on_with_a_copy_that_lists_the_current_voters() {
+fn canary_outdated_store_not_evicted() {
     let leave = |member, lost| Fault::Leave { member, loses_disk: lost, gets_copy: lost };
     for is_current in [true, false] {
         let mut run = Run::new(Eviction::new);
@@ -331,7 +332,7 @@ fn canary_a_member_runs_on_with_a_copy_that_lists_the_current_voters() {
         if !is_current {
             run.event(6, Kind::Ordered { step: 1, fault: &leave(MemberId(4), false) });
         }
-        assert!(!run.health(7, &calm()) && !run.health(13, &calm()));
+        assert!(!run.health(7, &healthy()) && !run.health(13, &healthy()));
         run.event(14, Kind::Ordered { step: 2, fault: &leave(ONE, true) });
         run.event(14, Kind::Exchanged(Exchange::Older));
         assert_eq!(run.health(20, &Health::default()), is_current);
@@ -339,7 +340,7 @@ fn canary_a_member_runs_on_with_a_copy_that_lists_the_current_voters() {
 }
 
 #[test]
-fn canary_a_store_leaves_its_group_without_its_last_entries() {
+fn canary_detached_store_loses_entries() {
     let left = |applied, difference| ClusterEvent::LeftGroup {
         applied: LogIndex(applied),
         persisted: LogIndex(5),
@@ -353,7 +354,7 @@ fn canary_a_store_leaves_its_group_without_its_last_entries() {
 }
 
 #[test]
-fn canary_a_small_request_is_rejected_for_its_size() {
+fn canary_small_request_rejected_as_oversized() {
     for key in ["", "key"] {
         let request = &Request::Attach { id: lease(7), items: vec![key.into()] };
         let (by, answer) = (Asker::Expectation, &Err(RequestError::Refused(Error::EmptyItem)));

@@ -89,7 +89,7 @@ impl Invariant for Admission {
             Fact::Timer { .. } => {
                 if let Some(Queued { request, since, .. }) = queue.first(scene)
                     && let waits = scene.now.saturating_sub(*since)
-                    && waits > CROSSING
+                    && waits > REORDER_WINDOW
                 {
                     let what = format!(
                         "expected {request} first after {waits:?}, but a timer overtook it"
@@ -163,7 +163,7 @@ fn permits(scene: &Scene<'_>) -> usize {
 }
 
 /// A request and a timer this close together may be reordered.
-const CROSSING: Duration = Duration::from_millis(1);
+const REORDER_WINDOW: Duration = Duration::from_millis(1);
 /// Covers a few turns of the driver.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
     use crate::judge::invariant::harness::{History, lease, renew};
 
-    fn look(id: i64) -> Request {
+    fn lookup(id: i64) -> Request {
         Request::Lookup { id: lease(id) }
     }
 
@@ -182,32 +182,32 @@ mod tests {
     fn crowded() -> History<Admission> {
         let mut history = History::<Admission>::default();
         history.config.queue = NonZeroU32::MIN;
-        history.holds(Fact::Came { ticket: Ticket(1), request: &look(7) });
+        history.holds(Fact::Came { ticket: Ticket(1), request: &lookup(7) });
         history.at(1_000);
-        history.holds(Fact::Sent { call: 1, request: &look(8) });
+        history.holds(Fact::Sent { call: 1, request: &lookup(8) });
         history
     }
 
     #[test]
-    fn canary_a_timer_that_overtakes_a_request_is_found() {
+    fn canary_timer_overtakes_request() {
         let mut history = History::<Admission>::default();
         history.at(1_000);
-        history.holds(Fact::Sent { call: 1, request: &look(8) });
+        history.holds(Fact::Sent { call: 1, request: &lookup(8) });
         history.holds(Fact::Timer { idle: false });
         history.at(1_002);
-        let overtaken = history.see(Fact::Timer { idle: false });
+        let overtaken = history.check(Fact::Timer { idle: false });
         assert_eq!(overtaken.map_err(|broken| broken.property), Err(Property::S9e));
     }
 
     #[test]
-    fn canary_a_queue_that_is_full_and_admits_a_request_is_found() {
+    fn canary_full_queue_admits_request() {
         assert_eq!(crowded().verdict_at(60_000), None);
-        let taken = crowded().see(Fact::Came { ticket: Ticket(2), request: &look(8) });
+        let taken = crowded().check(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
         assert_eq!(taken.map_err(|broken| broken.property), Err(Property::S9e));
     }
 
     #[test]
-    fn canary_a_renew_that_waits_for_a_permit_is_found() {
+    fn canary_renew_waits_for_permit() {
         let mut history = crowded();
         history.holds(Fact::Sent { call: 2, request: &renew(7) });
         assert_eq!(history.verdict_at(1_100), None);
@@ -217,19 +217,19 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_request_that_is_cancelled_and_keeps_its_permit_is_found() {
+    fn canary_cancelled_request_keeps_permit() {
         let mut history = crowded();
         history.holds(Fact::Forgot { ticket: Ticket(1) });
         assert_eq!(history.verdict_at(1_101), Some(Property::S9e));
     }
 
     #[test]
-    fn a_response_to_one_leaves_another_that_asks_for_the_same() {
+    fn identical_request_stays_queued() {
         let mut history = crowded();
-        history.holds(Fact::Sent { call: 2, request: &look(8) });
+        history.holds(Fact::Sent { call: 2, request: &lookup(8) });
         history.holds(Fact::Forgot { ticket: Ticket(1) });
-        history.holds(Fact::Came { ticket: Ticket(2), request: &look(8) });
-        history.holds(Fact::Left { call: 1, request: &look(8), unknown: false });
+        history.holds(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
+        history.holds(Fact::Left { call: 1, request: &lookup(8), unknown: false });
         // The permit is free only now.
         history.at(2_000);
         history.holds(Fact::Forgot { ticket: Ticket(2) });
@@ -238,21 +238,21 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_ask_for_the_same_either_may_have_come_in() {
+    fn identical_requests_are_ambiguous() {
         let mut history = crowded();
-        history.holds(Fact::Sent { call: 2, request: &look(8) });
+        history.holds(Fact::Sent { call: 2, request: &lookup(8) });
         history.holds(Fact::Forgot { ticket: Ticket(1) });
-        history.holds(Fact::Came { ticket: Ticket(2), request: &look(8) });
+        history.holds(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
         // If this request was not admitted, the other one was.
-        history.holds(Fact::GivenUp { call: 1, request: &look(8) });
+        history.holds(Fact::GivenUp { call: 1, request: &lookup(8) });
         history.holds(Fact::Forgot { ticket: Ticket(2) });
         assert_eq!(history.verdict_at(60_000), None);
     }
 
     #[test]
-    fn one_that_is_cancelled_outside_waits_no_longer() {
+    fn cancelled_request_leaves_queue() {
         let mut history = crowded();
-        history.holds(Fact::Left { call: 1, request: &look(8), unknown: false });
+        history.holds(Fact::Left { call: 1, request: &lookup(8), unknown: false });
         history.holds(Fact::Forgot { ticket: Ticket(1) });
         assert_eq!(history.verdict_at(60_000), None);
     }

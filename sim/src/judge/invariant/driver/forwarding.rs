@@ -42,18 +42,18 @@ mod tests {
     use crate::judge::invariant::harness::{Checked, History, renew, renewed};
 
     #[test]
-    fn canary_a_member_that_names_the_leader_and_does_not_ask_it_is_found() {
+    fn canary_request_not_forwarded() {
         let mut history = History::<Forwarding>::default();
         let (request, leader) = (&renew(7), Some(MemberId(2)));
         let (served, refused) = (&Ok(renewed(10_000)), &Err(RequestError::NotPrimary { leader }));
         let mut see = |taken, answer| {
             let fact = Fact::Forwards { request, taken, answer };
-            history.see(fact).map_err(|broken| broken.property)
+            history.check(fact).map_err(|broken| broken.property)
         };
         assert_eq!(see(true, served), Ok(Checked::Holds));
         assert_eq!(see(true, refused), Ok(Checked::Holds));
         assert_eq!(see(false, refused), Err(Property::S22));
-        let nobody = &Err(RequestError::NotPrimary { leader: None });
-        assert_eq!(see(false, nobody), Ok(Checked::NotConcerned));
+        let leaderless = &Err(RequestError::NotPrimary { leader: None });
+        assert_eq!(see(false, leaderless), Ok(Checked::Skipped));
     }
 }

@@ -64,7 +64,7 @@ mod tests {
     use crate::judge::invariant::harness::fails;
 
     #[test]
-    fn each_success_needs_a_response_of_the_member() {
+    fn success_needs_member_output() {
         let (now, request, answer) = (Duration::ZERO, &Request::Demote, &Ok(Response::Done));
         let (mut checker, output) =
             (RoleChange::default(), Output::Answer { ticket: Ticket(1), answer: answer.clone() });

@@ -43,19 +43,19 @@ mod tests {
     use crate::judge::invariant::harness::{Checked, History, renew};
 
     #[test]
-    fn canary_a_second_answer_is_found() {
+    fn canary_duplicate_response() {
         let mut history = History::<SingleResponse>::default();
         let (ticket, durable) = (Ticket(1), LogIndex(0));
         let acknowledged = |asked| Fact::Told { ticket, asked, speaks_of: durable, durable };
-        assert_eq!(history.see(acknowledged(true)), Ok(Checked::Holds));
-        assert_eq!(history.see(acknowledged(false)).map_err(|b| b.property), Err(Property::S9));
+        assert_eq!(history.check(acknowledged(true)), Ok(Checked::Holds));
+        assert_eq!(history.check(acknowledged(false)).map_err(|b| b.property), Err(Property::S9));
     }
 
     #[test]
-    fn canary_a_request_that_is_dropped_by_a_stop_is_found() {
+    fn canary_stop_drops_request() {
         let mut history = History::<SingleResponse>::default();
         history.holds(Fact::Stopped { unanswered: None });
-        let dropped = history.see(Fact::Stopped { unanswered: Some((Ticket(1), &renew(7))) });
+        let dropped = history.check(Fact::Stopped { unanswered: Some((Ticket(1), &renew(7))) });
         let dropped = dropped.expect_err("it was taken");
         assert_eq!((dropped.property, dropped.lease), (Property::S9, LeaseId::new(7)));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use lessor::driver::Missed;
 use lessor::{ExpiredBatch, MemberId};
 
-use crate::judge::invariant::waiting::Backpressure;
+use crate::judge::invariant::backpressure::Backpressure;
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ struct Streams {
     /// The batches of each member, since its process began.
     emitted: BTreeMap<MemberId, Vec<ExpiredBatch>>,
     /// Each subscriber's possible positions, since its starting point is not observed.
-    heard: BTreeMap<(MemberId, usize), BTreeSet<usize>>,
+    positions: BTreeMap<(MemberId, usize), BTreeSet<usize>>,
 }
 
 impl Streams {
@@ -37,10 +37,10 @@ impl Streams {
         batch: &Result<ExpiredBatch, Missed>,
     ) -> bool {
         let emitted = self.emitted.get(&member).map_or(&[][..], Vec::as_slice);
-        let heard = self.heard.entry((member, subscriber));
-        let heard = heard.or_insert_with(|| (0..emitted.len()).collect());
-        let next = |heard: &usize| {
-            let rest = &emitted[*heard..];
+        let positions = self.positions.entry((member, subscriber));
+        let positions = positions.or_insert_with(|| (0..emitted.len()).collect());
+        let next = |position: &usize| {
+            let rest = &emitted[*position..];
             let count = match batch {
                 Ok(batch) => usize::from(rest.first() == Some(batch)),
                 Err(missed) => {
@@ -49,10 +49,10 @@ impl Streams {
                     count * usize::from(leases.sum::<u64>() == missed.leases)
                 }
             };
-            (count > 0).then_some(heard + count)
+            (count > 0).then_some(position + count)
         };
-        *heard = heard.iter().filter_map(next).collect();
-        !heard.is_empty()
+        *positions = positions.iter().filter_map(next).collect();
+        !positions.is_empty()
     }
 }
 
@@ -69,19 +69,20 @@ impl Invariant for Subscription {
         match fact {
             Fact::Opened { .. } => {
                 self.streams.emitted.remove(&scene.member);
-                self.streams.heard.retain(|(member, _), _| *member != scene.member);
+                self.streams.positions.retain(|(member, _), _| *member != scene.member);
             }
             Fact::Expired { batch } => {
                 self.streams.emitted.entry(scene.member).or_default().push((*batch).clone());
             }
             Fact::Heard { subscriber, batch } => {
                 if !self.streams.receive((scene.member, *subscriber), batch) {
-                    let heard = match batch {
+                    let received = match batch {
                         Ok(batch) => format!("a batch of {} leases", batch.leases.len()),
                         Err(missed) => format!("a gap ({missed})"),
                     };
-                    let what =
-                        format!("expected the next batch in the stream, got {heard} out of order");
+                    let what = format!(
+                        "expected the next batch in the stream, got {received} out of order"
+                    );
                     return Err(Broken::new(Property::S19, what));
                 }
                 return checks.hold(&[Property::S19]);
@@ -149,21 +150,21 @@ mod tests {
         history.at(1_000 + timeout.expect("it is short") - 10 + after);
         history.holds(Fact::Expired { batch: &ExpiredBatch { leases: vec![lease(7)] } });
         history.holds(Fact::Held { hold: false });
-        history.see(Fact::Missed)
+        history.check(Fact::Missed)
     }
 
     #[test]
-    fn who_takes_nothing_for_too_long_misses_something() {
+    fn stalled_subscriber_misses_batches() {
         assert_eq!(missed(10), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_batch_that_is_missed_too_early_is_found() {
+    fn canary_batch_missed_before_timeout() {
         assert_eq!(missed(9).unwrap_err().property, Property::S19);
     }
 
     #[test]
-    fn canary_a_member_that_does_not_learn_of_capacity_is_found() {
+    fn canary_backpressure_never_ends() {
         let stands_after = |millis: u64, acknowledged: &[bool]| {
             let mut history = History::<Subscription>::default();
             history.at(1_000);
@@ -171,7 +172,7 @@ mod tests {
             history.holds(Fact::Taken);
             acknowledged.iter().for_each(|hold| history.holds(Fact::Held { hold: *hold }));
             history.at(1_000 + millis);
-            history.see(Fact::Stands { applied: LogIndex(1), digest: Digest::default() })
+            history.check(Fact::Stands { applied: LogIndex(1), digest: Digest::default() })
         };
         assert!(stands_after(1_000, &[]).is_ok());
         assert!(stands_after(9_000, &[false]).is_ok());
@@ -180,37 +181,37 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_subscriber_that_is_forgotten_is_found() {
+    fn canary_stream_ends_early() {
         let mut history = History::<Subscription>::default();
-        assert_eq!(history.see(Fact::StreamEnded).unwrap_err().property, Property::S19);
+        assert_eq!(history.check(Fact::StreamEnded).unwrap_err().property, Property::S19);
     }
 
     #[test]
-    fn canary_a_stream_that_leaves_something_out_or_counts_it_wrongly_is_found() {
+    fn canary_stream_skips_or_miscounts() {
         let batch = |ids: &[i64]| ExpiredBatch { leases: ids.iter().copied().map(lease).collect() };
-        let receive = |heard: &[Result<&[i64], (u64, u64)>]| {
+        let receive = |received: &[Result<&[i64], (u64, u64)>]| {
             let mut history = History::<Subscription>::default();
             for ids in [&[1][..], &[2, 3], &[1], &[4]] {
                 history.holds(Fact::Expired { batch: &batch(ids) });
             }
-            heard.iter().all(|heard| {
-                let heard = heard.map(batch);
-                let heard = heard.map_err(|(batches, leases)| Missed { batches, leases });
-                history.see(Fact::Heard { subscriber: 0, batch: &heard }).is_ok()
+            received.iter().all(|received| {
+                let received = received.map(batch);
+                let received = received.map_err(|(batches, leases)| Missed { batches, leases });
+                history.check(Fact::Heard { subscriber: 0, batch: &received }).is_ok()
             })
         };
         assert!(receive(&[Ok(&[1]), Ok(&[2, 3]), Ok(&[1]), Ok(&[4])]));
         assert!(receive(&[Ok(&[1]), Ok(&[4])]), "it may have begun with the third");
         assert!(receive(&[Ok(&[1]), Err((2, 3)), Ok(&[4])]));
         assert!(!receive(&[Ok(&[2, 3]), Ok(&[4])]), "one is left out");
-        assert!(!receive(&[Err((2, 3)), Ok(&[2, 3])]), "what is missing is told of too early");
+        assert!(!receive(&[Err((2, 3)), Ok(&[2, 3])]), "the gap is reported too early");
         assert!(!receive(&[Ok(&[1]), Err((2, 2))]), "leases are counted wrongly");
-        assert!(!receive(&[Ok(&[5])]), "nobody said that");
+        assert!(!receive(&[Ok(&[5])]), "that batch was never emitted");
     }
 
     #[test]
-    fn canary_a_subscriber_without_backpressure_is_found() {
+    fn canary_missed_without_backpressure() {
         let mut history = History::<Subscription>::default();
-        assert_eq!(history.see(Fact::Missed).unwrap_err().property, Property::S19);
+        assert_eq!(history.check(Fact::Missed).unwrap_err().property, Property::S19);
     }
 }

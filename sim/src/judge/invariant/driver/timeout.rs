@@ -13,7 +13,7 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 
 #[derive(Debug, Default)]
 pub(crate) struct Timeout {
-    open: BTreeMap<MemberId, BTreeMap<Ticket, Open>>,
+    pending: BTreeMap<MemberId, BTreeMap<Ticket, PendingRequest>>,
     /// When each process last resumed. Requests sent during a pause arrive only then.
     resumed: BTreeMap<MemberId, Instant>,
     renews: BTreeMap<MemberId, Renews>,
@@ -23,7 +23,7 @@ pub(crate) struct Timeout {
 
 /// A pending request.
 #[derive(Clone, Copy, Debug)]
-struct Open {
+struct PendingRequest {
     lease: Option<LeaseId>,
     /// Its deadline.
     end: Instant,
@@ -110,24 +110,24 @@ impl Invariant for Timeout {
             }
             _ => {}
         }
-        let open = self.open.entry(scene.member).or_default();
+        let pending = self.pending.entry(scene.member).or_default();
         match fact {
             Fact::Came { ticket, request } => {
                 let end = scene.latest.saturating_add(scene.config.request_timeout).max(resumed);
-                open.insert(*ticket, Open { lease: request.lease(), end });
+                pending.insert(*ticket, PendingRequest { lease: request.lease(), end });
             }
             Fact::Waits { ticket } | Fact::Forgot { ticket } => {
-                open.remove(ticket);
+                pending.remove(ticket);
             }
             Fact::Resumed | Fact::Scheduled => {
                 self.resumed.insert(scene.member, scene.clock);
-                for Open { end, .. } in open.values_mut() {
+                for PendingRequest { end, .. } in pending.values_mut() {
                     *end = scene.clock.max(*end);
                 }
             }
-            Fact::Opened { .. } | Fact::Replaced => open.clear(),
+            Fact::Opened { .. } | Fact::Replaced => pending.clear(),
             Fact::Told { ticket, .. } => {
-                let Some(request) = open.remove(ticket) else { return Ok(()) };
+                let Some(request) = pending.remove(ticket) else { return Ok(()) };
                 if scene.clocks_steady {
                     check(scene, *ticket, request)?;
                     return checks.hold(&[Property::S9d]);
@@ -135,7 +135,7 @@ impl Invariant for Timeout {
             }
             // The first has waited longest.
             Fact::Stands { .. } if scene.clocks_steady => {
-                if let Some((ticket, request)) = open.first_key_value() {
+                if let Some((ticket, request)) = pending.first_key_value() {
                     return check(scene, *ticket, *request);
                 }
             }
@@ -145,8 +145,8 @@ impl Invariant for Timeout {
     }
 }
 
-fn check(scene: &Scene<'_>, ticket: Ticket, request: Open) -> Result<(), Broken> {
-    let Open { lease, end } = request;
+fn check(scene: &Scene<'_>, ticket: Ticket, request: PendingRequest) -> Result<(), Broken> {
+    let PendingRequest { lease, end } = request;
     if scene.clock <= end.saturating_add(TOLERANCE) {
         return Ok(());
     }
@@ -177,7 +177,7 @@ mod tests {
     }
 
     /// A request received at 1 s, with a timeout of 7 s.
-    fn asked() -> History<Timeout> {
+    fn with_pending_request() -> History<Timeout> {
         let mut history = History::<Timeout>::default();
         history.at(1_000);
         history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
@@ -185,22 +185,22 @@ mod tests {
     }
 
     fn verdict(history: &mut History<Timeout>, fact: Fact<'_>) -> Option<Property> {
-        history.see(fact).err().map(|broken| broken.property)
+        history.check(fact).err().map(|broken| broken.property)
     }
 
     #[test]
-    fn canary_a_response_that_comes_late_is_found() {
+    fn canary_late_response() {
         for (at, late) in [(8_100, None), (8_101, Some(Property::S9d))] {
-            let mut history = asked();
+            let mut history = with_pending_request();
             history.at(at);
             assert_eq!(verdict(&mut history, acknowledged()), late, "{at}");
         }
     }
 
     #[test]
-    fn canary_a_request_that_a_member_continues_without_answering_is_found() {
+    fn canary_missing_response() {
         let stands = || Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
-        let mut history = asked();
+        let mut history = with_pending_request();
         history.at(8_100);
         assert_eq!(verdict(&mut history, stands()), None);
         history.at(8_101);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_renew_that_waits_on_after_the_revoke_is_found() {
+    fn canary_renew_waits_past_revoke() {
         let stands = || Fact::Stands { applied: LogIndex(2), digest: Digest::default() };
         let unknown = &Err(RequestError::Unknown);
         for (answer, found) in [
@@ -216,7 +216,7 @@ mod tests {
             (Some(Fact::Forgot { ticket: TICKET }), None),
             (None, Some(Property::S9d)),
         ] {
-            let mut history = asked();
+            let mut history = with_pending_request();
             history.log(1, granted(7, 1_000));
             history.holds(Fact::Waits { ticket: TICKET });
             assert_eq!(verdict(&mut history, stands()), None, "it is not revoked yet");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_demotion_that_times_out_is_found() {
+    fn canary_demotion_times_out() {
         let unknown = &Err(RequestError::Unknown);
         for (before, found) in [(None, Some(Property::S9d)), (Some(Fact::Scheduled), None)] {
             let mut history = History::<Timeout>::default();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demotion_that_was_asked_while_the_process_was_paused_may_be_too_late() {
+    fn demotion_sent_during_pause() {
         let mut history = History::<Timeout>::default();
         history.at(9_000);
         history.holds(Fact::Resumed);
@@ -252,9 +252,9 @@ mod tests {
     }
 
     #[test]
-    fn one_that_waits_for_a_revoke_or_that_is_cancelled_may_take_longer() {
+    fn waiting_or_cancelled_is_exempt() {
         for fact in [Fact::Waits { ticket: TICKET }, Fact::Forgot { ticket: TICKET }] {
-            let mut history = asked();
+            let mut history = with_pending_request();
             history.holds(fact);
             history.at(60_000);
             assert_eq!(verdict(&mut history, acknowledged()), None);
@@ -262,8 +262,8 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_was_paused_gets_extra_time() {
-        let mut history = asked();
+    fn pause_extends_timeout() {
+        let mut history = with_pending_request();
         history.at(30_000);
         history.holds(Fact::Resumed);
         history.at(30_100);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lessor::{Command, Instant, LeaseId, MemberId};
 
-use crate::judge::invariant::{Fact, Scene, left, promised};
+use crate::judge::invariant::{Fact, Scene, guaranteed_by, left};
 
 /// The earliest expiry of each lease, on each primary's clock.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Earliest {
                 }
             }
             Fact::Served { request, asked, response, .. } => {
-                if let Some((id, ttl)) = promised(scene.state, request, response)
+                if let Some((id, ttl)) = guaranteed_by(scene.state, request, response)
                     && let Some(leadership) = self.leaderships.get_mut(&scene.member)
                     && let Some(bound) = leadership.get_mut(&id)
                 {

@@ -58,22 +58,22 @@ mod tests {
     fn expired(history: &mut History<EarlyExpiry>, at: u64) -> Result<Checked, Broken> {
         history.at(at);
         let batch: ExpiredBatch = batch(&[7]);
-        history.see(Fact::Expired { batch: &batch })
+        history.check(Fact::Expired { batch: &batch })
     }
 
     #[test]
-    fn a_lease_that_expires_on_time_after_a_promotion_is_fine() {
+    fn timely_expiry_after_promotion() {
         assert_eq!(expired(&mut primary(), 12_000), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_promotion_that_forgets_the_extension_is_found() {
+    fn canary_promotion_omits_extension() {
         let broken = expired(&mut primary(), 11_999).expect_err("it is early");
         assert_eq!(broken.property, Property::S1);
     }
 
     #[test]
-    fn canary_a_renew_that_moves_no_deadline_is_found() {
+    fn canary_renew_keeps_old_deadline() {
         let mut history = primary();
         history.at(5_000);
         let (request, response) = (renew(7), renewed(10_000));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_clock_that_steps_back_makes_no_lease_early() {
+    fn canary_early_expiry_after_backward_step() {
         let mut history = primary();
         history.at(500);
         history.latest = millis(11_999);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_grant_in_a_term_that_expires_early_is_found() {
+    fn canary_new_grant_expires_early() {
         let mut history = History::<EarlyExpiry>::default();
         history.holds(promoted());
         history.log(1, granted(7, 10_000));
@@ -109,15 +109,15 @@ mod tests {
 
     /// After a pause, a grant, its revoke and the next grant arrive in one delivery.
     #[test]
-    fn what_is_told_of_an_earlier_lease_of_the_same_id_promises_nothing_of_this_one() {
+    fn earlier_lease_response_is_ignored() {
         let mut history = History::<EarlyExpiry>::default();
         history.holds(promoted());
         history.log(1, granted(7, 38_000));
         history.log(2, revoked(7));
         history.log(3, granted(7, 1_000));
         let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(38) };
-        let (ttl, place) = (Ttl::from_secs(38), lessor::LogIndex(1));
-        let response = Response::Granted { id: lease(7), ttl, index: place };
+        let (ttl, index) = (Ttl::from_secs(38), lessor::LogIndex(1));
+        let response = Response::Granted { id: lease(7), ttl, index };
         let asked = millis(0);
         history.holds(Fact::Served {
             request: &request,
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_second_promotion_that_shortens_is_found() {
+    fn canary_second_promotion_shortens_lease() {
         let mut history = primary();
         history.at(6_000);
         history.holds(Fact::Promoted { again: true, barrier: LogIndex(0) });

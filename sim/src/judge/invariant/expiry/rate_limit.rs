@@ -64,11 +64,11 @@ mod tests {
     fn expire(history: &mut History<RateLimit>, at: u64, count: i64) -> Result<Checked, Broken> {
         history.at(at);
         let batch = ExpiredBatch { leases: (1..=count).map(lease).collect() };
-        history.see(Fact::Expired { batch: &batch })
+        history.check(Fact::Expired { batch: &batch })
     }
 
     #[test]
-    fn canary_a_rate_that_is_kept_by_batch_and_not_by_second_is_found() {
+    fn canary_rate_limited_per_batch() {
         let mut history = History::<RateLimit>::default();
         assert_eq!(expire(&mut history, 1_000, 500), Ok(Checked::Holds));
         assert_eq!(expire(&mut history, 1_500, 500), Ok(Checked::Holds));
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_later_there_is_capacity_again() {
+    fn rate_limit_window_slides() {
         let mut history = History::<RateLimit>::default();
         assert_eq!(expire(&mut history, 1_000, 1_000), Ok(Checked::Holds));
         assert_eq!(expire(&mut history, 2_000, 1_000), Ok(Checked::Holds));

@@ -16,12 +16,12 @@ use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Sce
 #[derive(Debug, Default)]
 pub(crate) struct RenewRace {
     earliest: Earliest,
-    open: BTreeMap<(MemberId, LeaseId), Vec<(Ticket, Instant)>>,
+    pending: BTreeMap<(MemberId, LeaseId), Vec<(Ticket, Instant)>>,
     leases: BTreeMap<(MemberId, Ticket), LeaseId>,
     /// The time of each member's last timer.
     last_timer: BTreeMap<MemberId, Instant>,
     expiring: BTreeSet<(MemberId, LeaseId)>,
-    revoked_by_lessee: BTreeSet<LeaseId>,
+    revoked_by_client: BTreeSet<LeaseId>,
 }
 
 impl Invariant for RenewRace {
@@ -36,7 +36,7 @@ impl Invariant for RenewRace {
         self.earliest.note(scene, fact);
         match fact {
             Fact::Asked { request: Request::Revoke { id } } => {
-                self.revoked_by_lessee.insert(*id);
+                self.revoked_by_client.insert(*id);
             }
             Fact::Came { ticket, request: Request::Renew { id } } => {
                 let renewed = (scene.member, *id);
@@ -44,7 +44,7 @@ impl Invariant for RenewRace {
                 let last_timer = self.last_timer.get(&scene.member).copied().unwrap_or_default();
                 let in_time = due.is_some_and(|due| scene.clock.max(last_timer) < due);
                 if in_time && !self.expiring.contains(&renewed) {
-                    self.open.entry(renewed).or_default().push((*ticket, scene.latest));
+                    self.pending.entry(renewed).or_default().push((*ticket, scene.latest));
                     self.leases.insert((scene.member, *ticket), *id);
                 }
             }
@@ -57,12 +57,12 @@ impl Invariant for RenewRace {
                 }
             }
             Fact::Forgot { ticket } => {
-                self.closed(scene.member, *ticket);
+                self.complete(scene.member, *ticket);
             }
             Fact::Decided { ticket, answer } => {
-                let Some(id) = self.closed(scene.member, *ticket) else { return Ok(()) };
+                let Some(id) = self.complete(scene.member, *ticket) else { return Ok(()) };
                 let refused = **answer == Err(RequestError::Refused(Error::LeaseNotFound));
-                if refused && !self.revoked_by_lessee.contains(&id) {
+                if refused && !self.revoked_by_client.contains(&id) {
                     let what =
                         format!("expected a timely renew of lease {id} to succeed, but it is gone");
                     return Err(Broken::new(Property::S1d, what).about(id));
@@ -70,7 +70,7 @@ impl Invariant for RenewRace {
                 return checks.hold(&[Property::S1d]);
             }
             Fact::Demoted => {
-                self.open.retain(|(member, _), _| *member != scene.member);
+                self.pending.retain(|(member, _), _| *member != scene.member);
                 self.leases.retain(|(member, _), _| *member != scene.member);
                 self.expiring.retain(|(member, _)| *member != scene.member);
             }
@@ -79,8 +79,8 @@ impl Invariant for RenewRace {
             }
             Fact::Expired { batch } => {
                 for id in &batch.leases {
-                    if let Some(came) = self.waits(scene, *id) {
-                        let since = scene.latest.saturating_since(came);
+                    if let Some(arrived) = self.pending_since(scene, *id) {
+                        let since = scene.latest.saturating_since(arrived);
                         let what = format!(
                             "expected lease {id} to await a renew of {since:?} ago, but it \
                              expired"
@@ -99,20 +99,22 @@ impl Invariant for RenewRace {
 
 impl RenewRace {
     /// The arrival of the lease's oldest pending renew.
-    fn waits(&self, scene: &Scene<'_>, id: LeaseId) -> Option<Instant> {
-        let waits = self.open.get(&(scene.member, id))?.iter().map(|(_, came)| *came);
-        let over =
-            |came: &Instant| came.saturating_add(scene.config.request_timeout) <= scene.latest;
-        waits.filter(|came| !over(came)).min()
+    fn pending_since(&self, scene: &Scene<'_>, id: LeaseId) -> Option<Instant> {
+        let pending_since =
+            self.pending.get(&(scene.member, id))?.iter().map(|(_, arrived)| *arrived);
+        let over = |arrived: &Instant| {
+            arrived.saturating_add(scene.config.request_timeout) <= scene.latest
+        };
+        pending_since.filter(|arrived| !over(arrived)).min()
     }
 
     /// Closes a renew, and returns its lease.
-    fn closed(&mut self, member: MemberId, ticket: Ticket) -> Option<LeaseId> {
+    fn complete(&mut self, member: MemberId, ticket: Ticket) -> Option<LeaseId> {
         let id = self.leases.remove(&(member, ticket))?;
-        if let Some(open) = self.open.get_mut(&(member, id)) {
-            open.retain(|(other, _)| *other != ticket);
-            if open.is_empty() {
-                self.open.remove(&(member, id));
+        if let Some(pending) = self.pending.get_mut(&(member, id)) {
+            pending.retain(|(other, _)| *other != ticket);
+            if pending.is_empty() {
+                self.pending.remove(&(member, id));
             }
         }
         Some(id)
@@ -129,28 +131,28 @@ mod tests {
     const TICKET: Ticket = Ticket(1);
 
     /// A lease due at 10 s, with a pending renew.
-    fn renewed_at(came: u64) -> History<RenewRace> {
+    fn renewed_at(arrived: u64) -> History<RenewRace> {
         let mut history = History::<RenewRace>::default();
         history.holds(promoted());
         history.log(1, granted(7, 10_000));
-        history.at(came);
+        history.at(arrived);
         history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
         history
     }
 
     fn expires_at(history: &mut History<RenewRace>, at: u64) -> Result<Checked, Property> {
         history.at(at);
-        history.see(Fact::Expired { batch: &batch(&[7]) }).map_err(|broken| broken.property)
+        history.check(Fact::Expired { batch: &batch(&[7]) }).map_err(|broken| broken.property)
     }
 
     #[test]
-    fn canary_an_expiry_that_overtakes_a_renew_is_found() {
+    fn canary_expiry_overtakes_renew() {
         assert_eq!(expires_at(&mut renewed_at(9_999), 10_000), Err(Property::S1d));
         assert_eq!(expires_at(&mut renewed_at(10_000), 10_000), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_renew_that_was_asked_for_in_time_and_taken_late_is_as_good() {
+    fn canary_expiry_overtakes_delayed_renew() {
         let taken_late = |timer: bool| {
             let mut history = History::<RenewRace>::default();
             history.holds(promoted());
@@ -169,25 +171,25 @@ mod tests {
     }
 
     #[test]
-    fn a_renew_holds_off_the_expiry_for_its_request_timeout_and_no_longer() {
+    fn renew_defers_expiry_until_timeout() {
         // The request timeout is seven seconds.
         assert_eq!(expires_at(&mut renewed_at(9_000), 15_999), Err(Property::S1d));
         assert_eq!(expires_at(&mut renewed_at(9_000), 16_000), Ok(Checked::Holds));
     }
 
     #[test]
-    fn a_renew_that_is_cancelled_holds_off_nothing() {
+    fn cancelled_renew_allows_expiry() {
         let mut history = renewed_at(9_000);
         history.holds(Fact::Forgot { ticket: TICKET });
         assert_eq!(expires_at(&mut history, 10_000), Ok(Checked::Holds));
     }
 
     #[test]
-    fn a_renew_that_is_answered_holds_off_nothing_more() {
+    fn completed_renew_allows_expiry() {
         let mut history = renewed_at(9_000);
         let answer = Ok(renewed(10_000));
         let decided = Fact::Decided { ticket: TICKET, answer: &answer };
-        assert_eq!(history.see(decided), Ok(Checked::Holds));
+        assert_eq!(history.check(decided), Ok(Checked::Holds));
         assert_eq!(expires_at(&mut history, 19_000), Ok(Checked::Holds));
         let mut history = renewed_at(9_000);
         history.holds(Fact::Demoted);
@@ -196,15 +198,15 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_renew_in_time_that_finds_no_lease_is_found() {
+    fn canary_timely_renew_not_found() {
         let answer = Err(RequestError::Refused(Error::LeaseNotFound));
-        for (asked, verdict) in [(true, Ok(Checked::Holds)), (false, Err(Property::S1d))] {
+        for (is_revoked, verdict) in [(true, Ok(Checked::Holds)), (false, Err(Property::S1d))] {
             let mut history = renewed_at(9_000);
-            if asked {
+            if is_revoked {
                 history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
             }
             history.log(2, revoked(7));
-            let decided = history.see(Fact::Decided { ticket: TICKET, answer: &answer });
+            let decided = history.check(Fact::Decided { ticket: TICKET, answer: &answer });
             assert_eq!(decided.map_err(|broken| broken.property), verdict);
         }
     }

@@ -94,11 +94,11 @@ mod tests {
         let deadlines = (1..).map(lease).zip(dues.iter().copied().map(extended));
         let (deadlines, items) = (&deadlines.collect(), &BTreeMap::new());
         let fact = Fact::After { records: &[], deadlines, timer: true, primary: true, items };
-        history.see(fact).map_err(|broken| broken.property)
+        history.check(fact).map_err(|broken| broken.property)
     }
 
     #[test]
-    fn canary_a_promotion_that_shortens_stretches_or_swaps_is_found() {
+    fn canary_promotion_moves_deadline() {
         assert_eq!(promoted_with(&[10_000, 11_000]), Ok(Checked::Holds));
         assert_eq!(promoted_with(&[9_999, 11_000]), Err(Property::S1a));
         assert_eq!(promoted_with(&[10_000, 11_001]), Err(Property::S1a));
@@ -107,16 +107,16 @@ mod tests {
     /// Of 1,000 leases, due each millisecond from the tenth second on, 750 stay and the others wait for
     /// the next second.
     #[test]
-    fn canary_a_promotion_of_many_leases_that_overtake_or_come_too_soon_or_too_late_is_found() {
-        type Damage = fn(&mut Vec<u64>);
-        let damages: [(Damage, Result<Checked, Property>); 5] = [
+    fn canary_wrong_smoothing_of_pile_up() {
+        type Mutation = fn(&mut Vec<u64>);
+        let mutations: [(Mutation, Result<Checked, Property>); 5] = [
             (|_| {}, Ok(Checked::Holds)),
             (|dues| dues.swap(3, 4), Err(Property::S1a)),
             (|dues| dues.swap(803, 804), Err(Property::S1a)),
             (|dues| dues[750] -= 1, Err(Property::S1a)),
             (|dues| dues[999] += 1, Err(Property::S1a)),
         ];
-        for (damage, verdict) in damages {
+        for (mutate, verdict) in mutations {
             let mut history = History::<Smoothing>::default();
             for id in 1..=1_000 {
                 let number = i64::try_from(id).expect("it is small");
@@ -124,11 +124,11 @@ mod tests {
             }
             history.holds(promoted());
             let mut dues: Vec<u64> = (10_000..10_750).chain(11_000..11_250).collect();
-            damage(&mut dues);
+            mutate(&mut dues);
             let deadlines = (1..).map(lease).zip(dues.into_iter().map(extended)).collect();
             let (deadlines, items) = (&deadlines, &BTreeMap::new());
             let fact = Fact::After { records: &[], deadlines, timer: true, primary: true, items };
-            assert_eq!(history.see(fact).map_err(|broken| broken.property), verdict);
+            assert_eq!(history.check(fact).map_err(|broken| broken.property), verdict);
         }
     }
 }

@@ -161,12 +161,12 @@ mod tests {
             history.holds(Fact::Agreed { entry: &entry, applied: &Applied::default() });
         }
         let end = End { losses, ..End::default() };
-        history.see(Fact::Ended { end: &end }).map_err(|broken| broken.property)
+        history.check(Fact::Ended { end: &end }).map_err(|broken| broken.property)
     }
 
     #[test]
-    fn canary_a_subscriber_is_waited_for_no_longer_than_its_timeout() {
-        for (timeout, verdict) in [(12, Ok(Checked::NotConcerned)), (2, Err(Property::L5))] {
+    fn canary_backpressure_outlasts_timeout() {
+        for (timeout, verdict) in [(12, Ok(Checked::Skipped)), (2, Err(Property::L5))] {
             let mut history = History::<BoundedLifetime>::default();
             history.config.subscriber_patience = Duration::from_secs(timeout * 60);
             history.config.checkpoint_interval = Duration::from_secs(20);
@@ -178,15 +178,15 @@ mod tests {
                 let entry = entry(second + 1, granted(8, 60_000));
                 history.holds(Fact::Agreed { entry: &entry, applied: &Applied::default() });
             }
-            let ended = history.see(Fact::Ended { end: &End::default() });
+            let ended = history.check(Fact::Ended { end: &End::default() });
             assert_eq!(ended.map_err(|broken| broken.property), verdict, "{timeout} minutes");
         }
     }
 
     #[test]
-    fn canary_a_lease_that_gets_its_ttl_from_each_leader_is_found() {
+    fn canary_failover_resets_ttl() {
         assert_eq!(led_for(11, 0), Ok(Checked::Holds));
         assert_eq!(led_for(20, 0), Err(Property::L5));
-        assert_eq!(led_for(20, 1), Ok(Checked::NotConcerned));
+        assert_eq!(led_for(20, 1), Ok(Checked::Skipped));
     }
 }

@@ -1,5 +1,5 @@
 //! What a healthy majority owes. Each obligation must be met within one bound of when it arose, or of the last fault
-//! that postponed it. The property says what was still pending:
+//! that postponed it. The property identifies what was still pending:
 //!
 //! - L10, start-up and shutdown: a member is starting or stopping.
 //! - L7, leader election: there is no primary, or there is still an election after the bound.
@@ -98,7 +98,7 @@ impl Healthy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::invariant::harness::is_blind;
+    use crate::judge::invariant::harness::is_disabled;
 
     const HEALTHY: Healthy = Healthy { since: secs(10), bound: secs(30) };
 
@@ -107,11 +107,11 @@ mod tests {
     }
 
     fn id(result: Result<(), Finding>) -> Option<String> {
-        Some(result.err()?.id).filter(|id| !is_blind(id))
+        Some(result.err()?.id).filter(|id| !is_disabled(id))
     }
 
     #[test]
-    fn canary_an_obligation_is_overdue() {
+    fn canary_overdue_obligation() {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
         let released = [L1, L3, L6, L7, L10, L11, L12].map(PropertyDef::from);
         for property in released.into_iter().chain([WAKE_UP, MEMBERSHIP_PROGRESS]) {
@@ -125,13 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_log_keeps_electing() {
+    fn canary_endless_elections() {
         assert_eq!(id(HEALTHY.check_election(secs(39), MemberId(2))), None);
         assert_eq!(id(HEALTHY.check_election(secs(40), MemberId(2))).as_deref(), Some("L7"));
     }
 
     #[test]
-    fn names_what_is_pending() {
+    fn message_lists_pending_work() {
         let pending = ["a primary", "a response"]
             .map(|expected| Obligation::new(Property::L7, secs(0), expected.to_owned()));
         assert_eq!(

@@ -39,7 +39,7 @@ impl<R: Rule> Run<R> {
         run
     }
 
-    fn tell(&mut self, client: i64, event: &RecipeEvent<'_>) -> bool {
+    fn report(&mut self, client: i64, event: &RecipeEvent<'_>) -> bool {
         let (now, client) = (Duration::from_secs(self.state.applied.0), format!("app-{client}"));
         let check = self.checker.on_cluster_event(now, &ClusterEvent::Recipe(&client, event));
         self.message = format!("{check:?}");
@@ -49,16 +49,16 @@ impl<R: Rule> Run<R> {
     fn begin(&mut self, client: i64, method: Method) -> (i64, u64) {
         self.last_call += 1;
         let call = Call { method, lease: Some(lease(client)) };
-        assert!(!self.tell(client, &RecipeEvent::Began(self.last_call, &call)));
+        assert!(!self.report(client, &RecipeEvent::Began(self.last_call, &call)));
         (client, self.last_call)
     }
 
     fn queued(&mut self, (client, id): (i64, u64)) {
-        assert!(!self.tell(client, &RecipeEvent::Queued(id)));
+        assert!(!self.report(client, &RecipeEvent::Queued(id)));
     }
 
     fn end(&mut self, (client, id): (i64, u64)) {
-        assert!(!self.tell(client, &RecipeEvent::Ended(id)));
+        assert!(!self.report(client, &RecipeEvent::Ended(id)));
     }
 
     fn returns(&mut self, call: (i64, u64), outcome: &Outcome<'_>) -> bool {
@@ -66,7 +66,7 @@ impl<R: Rule> Run<R> {
     }
 
     fn returns_after(&mut self, call: (i64, u64), outcome: &Outcome<'_>, secs: u64) -> bool {
-        self.tell(call.0, &RecipeEvent::Returned(call.1, outcome, Duration::from_secs(secs)))
+        self.report(call.0, &RecipeEvent::Returned(call.1, outcome, Duration::from_secs(secs)))
     }
 
     /// Begins a call that returns at once.
@@ -153,7 +153,7 @@ fn ticket(token: LogIndex) -> Item {
 const NO_LEADER: Outcome<'_> = Outcome::Leader(None);
 
 #[test]
-fn second_holder_needs_the_first_revoked() {
+fn second_holder_needs_revoke() {
     let mut run = Run::<locks::Exclusion>::new();
     assert!(!run.call(1, Method::Lock(lock()), &Acquired(LogIndex(1))));
     assert!(!run.call(2, Method::Campaign(election(), "v".into()), &Acquired(LogIndex(2))));
@@ -188,7 +188,7 @@ fn token_must_rise() {
 }
 
 #[test]
-fn only_a_cancelled_waiter_may_be_overtaken() {
+fn only_cancelled_waiter_is_overtaken() {
     let mut run = Run::<locks::Fairness>::new();
     let first = run.begin(1, Method::Lock(lock()));
     run.queued(first);
@@ -199,7 +199,7 @@ fn only_a_cancelled_waiter_may_be_overtaken() {
 }
 
 #[test]
-fn no_leader_needs_a_vacancy_during_the_call() {
+fn no_leader_needs_vacancy() {
     for method in [Method::Leader, Method::Observe] {
         let mut run = Run::<CurrentLeader>::new();
         let early = run.begin(2, method(election()));
@@ -215,7 +215,7 @@ fn no_leader_needs_a_vacancy_during_the_call() {
 }
 
 #[test]
-fn leader_must_have_led_during_the_call() {
+fn leader_must_be_current() {
     let mut run = Run::<CurrentLeader>::new();
     let (first, items) = run.elect(1);
     let slow = run.begin(2, Method::Leader(election()));
@@ -246,7 +246,7 @@ fn observation_moves_forward() {
 }
 
 #[test]
-fn refusal_needs_a_rival_that_came_first() {
+fn refusal_needs_earlier_rival() {
     // Whether the rival arrives before or after, and how long the call takes.
     for (before, after, secs, is_wrong) in [
         (false, false, 5, true),
@@ -305,7 +305,7 @@ fn limits_hold_both_ways() {
 }
 
 #[test]
-fn release_returns_after_its_commit() {
+fn release_returns_after_commit() {
     let mut run = Run::<JustifiedResults>::new();
     let token = LogIndex(2);
     run.claim(1, &ticket(token));
@@ -320,7 +320,7 @@ fn release_returns_after_its_commit() {
 }
 
 #[test]
-fn watch_must_not_skip_a_change() {
+fn watch_skips_no_change() {
     for (next, is_wrong) in [("y", false), ("x", true)] {
         let mut run = Run::<watch::WatchOrder>::new();
         run.commit(Command::Attach { id: lease(1), items: vec!["y".into(), "x".into()] });
@@ -342,11 +342,11 @@ fn early_lag_needs_a_snapshot() {
         member: MemberId(member),
         since: LogIndex(since),
     };
-    assert!(run.tell(1, &lag(1, 1)));
+    assert!(run.report(1, &lag(1, 1)));
     let (after, applied, digest, changes) =
         (LogIndex(0), LogIndex(2), Default::default(), Vec::new());
     let transaction = &Transaction { after, applied, digest, reset: true, changes };
     run.fact(3, &Fact::Commit { transaction, revoked: &[], deletes: &[], difference: None });
-    assert!(!run.tell(1, &lag(1, 1)));
-    assert!(run.tell(1, &lag(1, 3)) && run.tell(1, &lag(2, 1)));
+    assert!(!run.report(1, &lag(1, 1)));
+    assert!(run.report(1, &lag(1, 3)) && run.report(1, &lag(2, 1)));
 }

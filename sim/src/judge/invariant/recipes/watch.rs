@@ -1,5 +1,5 @@
 //! S31, watch order: a watch starts with the log's holders at its index, then reports exactly the
-//! log's changes to its items, in order, until it says that it lagged. Its index never falls.
+//! log's changes to its items, in order, until it reports a lag. Its index never falls.
 //! A member drops a watch only if its buffer is full, or for a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -114,19 +114,19 @@ mod tests {
     use crate::model::Applied;
 
     #[test]
-    fn canary_members_that_part_are_found() {
+    fn canary_digests_diverge() {
         let mut history = History::<Agreement>::default();
         let stands =
             |digest| Fact::Stands { applied: LogIndex(4), digest: Digest::from_u64(digest) };
         history.on(1);
-        assert_eq!(history.see(stands(1)), Ok(Checked::Holds));
+        assert_eq!(history.check(stands(1)), Ok(Checked::Holds));
         history.on(2);
-        assert_eq!(history.see(stands(1)), Ok(Checked::Holds));
-        assert_eq!(history.see(stands(2)).map_err(|b| b.property), Err(Property::S5));
+        assert_eq!(history.check(stands(1)), Ok(Checked::Holds));
+        assert_eq!(history.check(stands(2)).map_err(|b| b.property), Err(Property::S5));
     }
 
     #[test]
-    fn canary_a_restart_in_an_old_term_is_found() {
+    fn canary_restart_in_old_term() {
         for (term, holds) in [(1, false), (2, true)] {
             let mut history = History::<Agreement>::default();
             let elected = |term| Fact::Elected { term: Term(term), leader: MemberId(1) };
@@ -134,7 +134,7 @@ mod tests {
             history.log(1, granted(7, 10_000));
             history.log(2, granted(8, 10_000));
             history.holds(Fact::Vanished { after: LogIndex(1) });
-            assert_eq!(history.see(elected(term)).is_ok(), holds);
+            assert_eq!(history.check(elected(term)).is_ok(), holds);
             // A new entry replaces the lost one.
             assert_eq!(history.try_log(2, granted(9, 10_000)), Ok(Checked::Holds));
             assert!(history.try_log(1, granted(9, 10_000)).is_err());
@@ -142,32 +142,32 @@ mod tests {
     }
 
     #[test]
-    fn canary_two_leaders_of_a_term_are_found() {
+    fn canary_two_leaders_in_term() {
         let mut history = History::<Agreement>::default();
         let elected = |leader| Fact::Elected { term: Term(3), leader: MemberId(leader) };
-        assert_eq!(history.see(elected(1)), Ok(Checked::Holds));
-        assert_eq!(history.see(elected(1)), Ok(Checked::Holds));
-        assert_eq!(history.see(elected(2)).map_err(|b| b.property), Err(Property::S5));
+        assert_eq!(history.check(elected(1)), Ok(Checked::Holds));
+        assert_eq!(history.check(elected(1)), Ok(Checked::Holds));
+        assert_eq!(history.check(elected(2)).map_err(|b| b.property), Err(Property::S5));
     }
 
     #[test]
-    fn canary_a_log_that_hands_out_another_entry_or_leaves_one_out_is_found() {
+    fn canary_wrong_or_skipped_entry() {
         let mut history = History::<Agreement>::default();
         let (one, other) = (&entry(1, granted(7, 10_000)), &entry(1, granted(8, 10_000)));
         let handed = |agreed| Fact::Handed { entry: one, agreed };
-        assert_eq!(history.see(handed(Some(one))), Ok(Checked::Holds));
+        assert_eq!(history.check(handed(Some(one))), Ok(Checked::Holds));
         for agreed in [Some(other), None] {
-            assert_eq!(history.see(handed(agreed)).map_err(|b| b.property), Err(Property::S5));
+            assert_eq!(history.check(handed(agreed)).map_err(|b| b.property), Err(Property::S5));
         }
     }
 
     #[test]
-    fn canary_members_that_apply_different_entries_are_found() {
+    fn canary_applied_entries_diverge() {
         let mut history = History::<Agreement>::default();
         let applied = Applied::default();
         let (one, other) = (entry(1, granted(7, 10_000)), entry(1, granted(8, 10_000)));
         history.holds(Fact::Applied { entry: &one, applied: &applied });
         let other = Fact::Applied { entry: &other, applied: &applied };
-        assert_eq!(history.see(other).map_err(|b| b.property), Err(Property::S5));
+        assert_eq!(history.check(other).map_err(|b| b.property), Err(Property::S5));
     }
 }

@@ -62,11 +62,11 @@ mod tests {
     use crate::model::Applied;
 
     fn agree(history: &mut History<Fencing>, entry: &Entry) -> Result<Checked, Broken> {
-        history.see(Fact::Agreed { entry, applied: &Applied::default() })
+        history.check(Fact::Agreed { entry, applied: &Applied::default() })
     }
 
     #[test]
-    fn canary_a_proposal_of_an_earlier_term_is_found() {
+    fn canary_stale_proposal_commits() {
         let mut history = History::<Fencing>::default();
         let mut late = entry(1, revoked(7));
         late.term = Term(2);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_proposal_that_is_committed_twice_is_found() {
+    fn canary_proposal_commits_twice() {
         let mut history = History::<Fencing>::default();
         assert_eq!(agree(&mut history, &entry(1, revoked(7))), Ok(Checked::Holds));
         let again = Entry { index: lessor::LogIndex(2), ..entry(1, revoked(7)) };
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_term_that_goes_back_is_found() {
+    fn canary_term_decreases() {
         let mut history = History::<Fencing>::default();
         let mut newer = entry(1, revoked(7));
         newer.term = Term(2);

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn canary_a_member_that_decides_after_its_demotion_is_found() {
+    fn canary_demoted_member_acts() {
         let mut history = History::<Primary>::default();
         let batch = batch(&[7]);
         let (request, response) = (renew(7), renewed(10_000));
@@ -76,21 +76,24 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(history.see(expired()).map_err(|b| b.property), Err(Property::S6));
+        assert_eq!(history.check(expired()).map_err(|b| b.property), Err(Property::S6));
         history.holds(promoted());
-        assert_eq!(history.see(expired()), Ok(Checked::Holds));
-        assert_eq!(history.see(served()), Ok(Checked::Holds));
+        assert_eq!(history.check(expired()), Ok(Checked::Holds));
+        assert_eq!(history.check(served()), Ok(Checked::Holds));
         history.holds(Fact::Demoted);
-        assert_eq!(history.see(expired()).map_err(|b| b.property), Err(Property::S6));
-        assert_eq!(history.see(served()).map_err(|b| b.property), Err(Property::S6));
+        assert_eq!(history.check(expired()).map_err(|b| b.property), Err(Property::S6));
+        assert_eq!(history.check(served()).map_err(|b| b.property), Err(Property::S6));
     }
 
     #[test]
-    fn canary_a_promotion_before_the_barrier_is_found() {
+    fn canary_promotion_before_barrier() {
         let mut history = History::<Primary>::default();
         history.log(1, granted(7, 10_000));
         let promoted = |barrier| Fact::Promoted { again: false, barrier };
-        assert_eq!(history.see(promoted(LogIndex(1))), Ok(Checked::Holds));
-        assert_eq!(history.see(promoted(LogIndex(2))).map_err(|b| b.property), Err(Property::S6b));
+        assert_eq!(history.check(promoted(LogIndex(1))), Ok(Checked::Holds));
+        assert_eq!(
+            history.check(promoted(LogIndex(2))).map_err(|b| b.property),
+            Err(Property::S6b)
+        );
     }
 }

@@ -76,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_lease_that_expires_after_its_revoke_is_found() {
+    fn canary_expiry_after_revoke() {
         let batch = batch(&[7]);
         let expired = Fact::Expired { batch: &batch };
-        assert_eq!(gone().see(expired).map_err(|b| b.property), Err(Property::S7));
+        assert_eq!(gone().check(expired).map_err(|b| b.property), Err(Property::S7));
     }
 
     #[test]
-    fn canary_a_renew_after_the_revoke_is_found() {
+    fn canary_renew_after_revoke() {
         let (request, response) = (renew(7), renewed(10_000));
         let served = Fact::Served {
             request: &request,
@@ -91,11 +91,11 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(gone().see(served).map_err(|b| b.property), Err(Property::S9a));
+        assert_eq!(gone().check(served).map_err(|b| b.property), Err(Property::S9a));
     }
 
     #[test]
-    fn canary_a_lease_that_is_found_after_its_revoke_is_found() {
+    fn canary_lookup_finds_revoked_lease() {
         let record = LeaseRecord { id: lease(7), ttl: Ttl::from_secs(10), remaining: None };
         let status = LeaseStatus { record, remaining: Duration::ZERO, items: Vec::new() };
         let (request, response) =
@@ -106,7 +106,7 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(gone().see(served).map_err(|b| b.property), Err(Property::S7));
+        assert_eq!(gone().check(served).map_err(|b| b.property), Err(Property::S7));
         let response = Response::Lookup(None);
         let served = Fact::Served {
             request: &request,
@@ -114,6 +114,6 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(gone().see(served), Ok(Checked::Holds));
+        assert_eq!(gone().check(served), Ok(Checked::Holds));
     }
 }

@@ -74,13 +74,14 @@ impl Invariant for StaleLeader {
                 return checks.hold(&[Property::S9b, Property::S9c]);
             }
             Fact::Served {
-                request: Request::Grant { ttl: asked, .. },
+                request: Request::Grant { ttl: requested, .. },
                 response: Response::Granted { id, ttl, .. },
                 ..
             } => {
-                if ttl < asked || !self.granted.contains(&(*id, *ttl)) {
-                    let what =
-                        format!("expected lease {id}'s logged TTL, at least {asked}, got {ttl}");
+                if ttl < requested || !self.granted.contains(&(*id, *ttl)) {
+                    let what = format!(
+                        "expected lease {id}'s logged TTL, at least {requested}, got {ttl}"
+                    );
                     return Err(Broken::new(Property::S2a, what).about(*id));
                 }
                 return checks.hold(&[Property::S2a]);
@@ -130,7 +131,7 @@ mod tests {
         let (request, response) = (renew(7), renewed(10_000));
         let (asked, came) = (millis(came), Duration::from_millis(came));
         let served = Fact::Served { request: &request, asked, came, response: &response };
-        history.see(served).map_err(|broken| broken.property)
+        history.check(served).map_err(|broken| broken.property)
     }
 
     fn leader() -> History<StaleLeader> {
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_renew_by_a_stale_leader_is_found() {
+    fn canary_renew_by_stale_leader() {
         let mut history = leader();
         history.at(5_000);
         history.holds(Fact::Elected { term: Term(2), leader: MemberId(2) });
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_renew_of_what_has_expired_is_found() {
+    fn canary_renew_of_expired_lease() {
         let mut history = leader();
         let batch = batch(&[7]);
         history.holds(Fact::Expired { batch: &batch });
@@ -163,19 +164,19 @@ mod tests {
 
     fn acknowledged(
         history: &mut History<StaleLeader>,
-        asked: u64,
+        requested: u64,
         acknowledged: u64,
     ) -> Result<Checked, Property> {
-        let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_millis(asked) };
-        let (ttl, place) = (Ttl::from_millis(acknowledged), LogIndex(1));
-        let response = Response::Granted { id: lease(7), ttl, index: place };
+        let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_millis(requested) };
+        let (ttl, index) = (Ttl::from_millis(acknowledged), LogIndex(1));
+        let response = Response::Granted { id: lease(7), ttl, index };
         let (asked, came) = (millis(0), Duration::ZERO);
         let served = Fact::Served { request: &request, asked, came, response: &response };
-        history.see(served).map_err(|broken| broken.property)
+        history.check(served).map_err(|broken| broken.property)
     }
 
     #[test]
-    fn canary_a_grant_for_less_than_was_asked_or_more_than_was_stored_is_found() {
+    fn canary_wrong_granted_ttl() {
         let mut history = leader();
         assert_eq!(acknowledged(&mut history, 10_001, 10_000), Err(Property::S2a));
         assert_eq!(acknowledged(&mut history, 10_000, 10_001), Err(Property::S2a));
@@ -183,17 +184,17 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_grant_once_that_is_told_of_another_lease_is_found() {
+    fn canary_grant_once_returns_wrong_lease() {
         let (mut history, request) = (leader(), RequestId(7));
         let id = request.lease();
         history.log(2, granted(id.get(), 10_000));
         let mut acknowledged = |id, secs| {
-            let (ttl, place) = (Ttl::from_secs(secs), LogIndex(2));
+            let (ttl, index) = (Ttl::from_secs(secs), LogIndex(2));
             let request = Request::GrantOnce { request, ttl: Ttl::from_secs(20) };
-            let response = Response::Granted { id, ttl, index: place };
+            let response = Response::Granted { id, ttl, index };
             let (asked, came) = (millis(0), Duration::ZERO);
             let served = Fact::Served { request: &request, asked, came, response: &response };
-            history.see(served).map_err(|broken| broken.property)
+            history.check(served).map_err(|broken| broken.property)
         };
         assert_eq!(acknowledged(id, 10), Ok(Checked::Holds));
         assert_eq!(acknowledged(id, 20), Err(Property::S2a));
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_may_speak_of_a_lease_whose_successor_is_there() {
+    fn response_about_reused_id() {
         let mut history = leader();
         history.log(2, revoked(7));
         history.log(3, granted(7, 2_000));

@@ -130,16 +130,16 @@ mod tests {
         let mut history = History::<Atomicity>::default();
         history.holds(Fact::Durable { applied: LogIndex(3) });
         let stored = Stored { applied: LogIndex(3), ..Stored::default() };
-        history.see(Fact::Opened { stored: &stored, difference, rotten })
+        history.check(Fact::Opened { stored: &stored, difference, rotten })
     }
 
     #[test]
-    fn a_store_that_is_what_the_log_says_is_fine() {
+    fn matching_store_passes() {
         assert_eq!(opened(false, Some(None)), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_store_that_holds_half_a_lease_is_found() {
+    fn canary_partially_stored_lease() {
         let half = Difference::Item { item: "k".into(), stored: Some(lease(7)), log: None };
         let half = Some(Some(half));
         assert_eq!(opened(false, half.clone()).map_err(|b| b.property), Err(Property::S4b));
@@ -148,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_store_that_gets_another_salt_is_found() {
+    fn canary_store_salt_changes() {
         let mut history = History::<Atomicity>::default();
         let mut open = |applied, id_salt| {
             let stored = Stored { applied: LogIndex(applied), id_salt, ..Stored::default() };
             let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
-            history.see(opened).map_err(|broken| broken.property)
+            history.check(opened).map_err(|broken| broken.property)
         };
         assert_eq!(open(0, 7), Ok(Checked::Holds));
         assert_eq!(open(0, 8), Ok(Checked::Holds), "nothing was committed, so it was not stored");
@@ -162,38 +162,38 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_store_at_an_index_that_never_was_is_found() {
+    fn canary_store_at_uncommitted_index() {
         assert_eq!(opened(false, None).map_err(|b| b.property), Err(Property::S4b));
     }
 
     #[test]
-    fn canary_a_durable_commit_that_is_gone_is_found() {
+    fn canary_durable_commit_lost() {
         let mut history = History::<Atomicity>::default();
         history.holds(Fact::Durable { applied: LogIndex(3) });
         let stored = Stored { applied: LogIndex(2), ..Stored::default() };
         let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
-        assert_eq!(history.see(opened).map_err(|b| b.property), Err(Property::S4a));
+        assert_eq!(history.check(opened).map_err(|b| b.property), Err(Property::S4a));
     }
 
     #[test]
-    fn canary_a_member_that_continues_without_its_store_is_found() {
+    fn canary_runs_on_unreadable_store() {
         let mut history = History::<Atomicity>::default();
-        assert_eq!(history.see(Fact::Unreadable), Ok(Checked::NotConcerned));
+        assert_eq!(history.check(Fact::Unreadable), Ok(Checked::Skipped));
         let stands = || Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
-        assert_eq!(history.see(stands()).map_err(|b| b.property), Err(Property::S4d));
+        assert_eq!(history.check(stands()).map_err(|b| b.property), Err(Property::S4d));
         history.holds(Fact::Opened {
             stored: &Stored::default(),
             difference: Some(None),
             rotten: false,
         });
-        assert_eq!(history.see(stands()), Ok(Checked::NotConcerned));
-        assert_eq!(history.see(Fact::Unreadable), Ok(Checked::NotConcerned));
-        assert_eq!(history.see(Fact::Replaced), Ok(Checked::NotConcerned));
-        assert_eq!(history.see(stands()), Ok(Checked::NotConcerned));
+        assert_eq!(history.check(stands()), Ok(Checked::Skipped));
+        assert_eq!(history.check(Fact::Unreadable), Ok(Checked::Skipped));
+        assert_eq!(history.check(Fact::Replaced), Ok(Checked::Skipped));
+        assert_eq!(history.check(stands()), Ok(Checked::Skipped));
     }
 
     #[test]
-    fn canary_a_response_before_its_commit_is_found() {
+    fn canary_response_before_commit() {
         let mut history = History::<Atomicity>::default();
         let acknowledged = |speaks_of, durable| Fact::Told {
             ticket: lessor::Ticket(1),
@@ -201,18 +201,18 @@ mod tests {
             speaks_of: LogIndex(speaks_of),
             durable: LogIndex(durable),
         };
-        assert_eq!(history.see(acknowledged(4, 4)), Ok(Checked::Holds));
-        assert_eq!(history.see(acknowledged(4, 3)).map_err(|b| b.property), Err(Property::S4a));
+        assert_eq!(history.check(acknowledged(4, 4)), Ok(Checked::Holds));
+        assert_eq!(history.check(acknowledged(4, 3)).map_err(|b| b.property), Err(Property::S4a));
     }
 
     #[test]
-    fn canary_a_record_that_is_left_behind_is_found() {
+    fn canary_leftover_lease_record() {
         let mut history = History::<Atomicity>::default();
         let stored = Some((lessor::Ttl::from_secs(10), None));
         let difference = Some(Difference::Lease { id: lease(7), stored, log: None });
         let transaction = transaction(0, 1);
         let (revoked, deletes) = (&[], &[]);
         let commit = Fact::Commit { transaction: &transaction, revoked, deletes, difference };
-        assert_eq!(history.see(commit).map_err(|b| b.property), Err(Property::S4));
+        assert_eq!(history.check(commit).map_err(|b| b.property), Err(Property::S4));
     }
 }

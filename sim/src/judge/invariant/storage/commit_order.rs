@@ -78,11 +78,11 @@ mod tests {
         let transaction = &transaction(after, applied);
         let (revoked, deletes) = (&[], &[]);
         let commit = Fact::Commit { transaction, revoked, deletes, difference: None };
-        history.see(commit).map_err(|broken| broken.property)
+        history.check(commit).map_err(|broken| broken.property)
     }
 
     #[test]
-    fn canary_a_transaction_out_of_order_is_found() {
+    fn canary_transaction_out_of_order() {
         let mut history = History::<CommitOrder>::default();
         assert_eq!(commit(&mut history, 0, 2), Ok(Checked::Holds));
         assert_eq!(commit(&mut history, 2, 3), Ok(Checked::Holds));
@@ -91,21 +91,21 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_member_that_continues_after_a_lost_write_is_found() {
+    fn canary_commit_after_failed_write() {
         let mut history = History::<CommitOrder>::default();
         history.holds(Fact::WriteFailed);
         assert_eq!(commit(&mut history, 0, 1), Err(Property::S12b));
         let stored = Stored::default();
         let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
-        assert_eq!(history.see(opened), Ok(Checked::Holds));
+        assert_eq!(history.check(opened), Ok(Checked::Holds));
         assert_eq!(commit(&mut history, 0, 1), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_a_store_that_takes_a_transaction_twice_is_found() {
+    fn canary_duplicate_transaction_commits() {
         let mut history = History::<CommitOrder>::default();
-        assert_eq!(history.see(Fact::Repeated { refused: true }), Ok(Checked::Holds));
-        let taken = history.see(Fact::Repeated { refused: false });
+        assert_eq!(history.check(Fact::Repeated { refused: true }), Ok(Checked::Holds));
+        let taken = history.check(Fact::Repeated { refused: false });
         assert_eq!(taken.map_err(|broken| broken.property), Err(Property::S12a));
     }
 }

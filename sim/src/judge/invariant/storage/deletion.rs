@@ -81,7 +81,7 @@ mod tests {
         let (transaction, deletes) = (transaction(0, 1), deletes.iter().collect::<Vec<_>>());
         let commit =
             Fact::Commit { transaction: &transaction, revoked, deletes: &deletes, difference };
-        History::<Deletion>::default().see(commit)
+        History::<Deletion>::default().check(commit)
     }
 
     fn items(keys: &[&str]) -> Vec<Item> {
@@ -93,13 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn a_revoke_that_deletes_its_items_in_order_is_fine() {
+    fn ordered_delete_passes() {
         let revoked = [(lease(7), items(&["a", "b"])), (lease(8), items(&[]))];
         assert_eq!(commit(&revoked, &[delete(7, &["a", "b"])], None), Ok(Checked::Holds));
     }
 
     #[test]
-    fn canary_each_wrong_delete_is_found() {
+    fn canary_wrong_range_deletes() {
         let revoked = [(lease(7), items(&["a", "b"]))];
         let cases = [
             ("order", &revoked[..], vec![delete(7, &["b", "a"])], Property::S3a),
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_an_item_that_vanishes_without_a_range_delete_is_found() {
+    fn canary_item_lost_without_delete() {
         let lost = Difference::Item { item: "k".into(), stored: None, log: Some(lease(7)) };
         assert_eq!(commit(&[], &[], Some(lost)).map_err(|b| b.property), Err(Property::S3));
     }

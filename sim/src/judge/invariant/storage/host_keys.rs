@@ -40,19 +40,20 @@ mod tests {
     use crate::judge::invariant::harness::{Checked, History, lease};
 
     #[test]
-    fn canary_data_that_no_command_has_made_is_found() {
+    fn canary_host_data_differs() {
         let mut history = History::<HostKeys>::default();
-        assert_eq!(history.see(Fact::DataCompared { differs: false }), Ok(Checked::Holds));
-        let broken = history.see(Fact::DataCompared { differs: true }).map_err(|one| one.property);
+        assert_eq!(history.check(Fact::DataCompared { differs: false }), Ok(Checked::Holds));
+        let broken =
+            history.check(Fact::DataCompared { differs: true }).map_err(|one| one.property);
         assert_eq!(broken, Err(Property::S20));
     }
 
     #[test]
-    fn canary_a_key_that_goes_before_its_lease_is_found() {
+    fn canary_host_key_missing() {
         let mut history = History::<HostKeys>::default();
-        assert_eq!(history.see(Fact::KeysLeft { overdue: false }), Ok(Checked::Holds));
+        assert_eq!(history.check(Fact::KeysLeft { overdue: false }), Ok(Checked::Holds));
         let wrong = Fact::KeysWrong { what: "key a is gone", lease: Some(lease(7)) };
-        let broken = history.see(wrong).expect_err("it is wrong");
+        let broken = history.check(wrong).expect_err("it is wrong");
         assert_eq!((broken.property, broken.lease), (Property::S20, Some(lease(7))));
     }
 }

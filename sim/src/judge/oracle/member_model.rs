@@ -10,19 +10,19 @@ use lessor::{
 
 use lessor_spec::Specification;
 
-use super::metrics::Counted;
+use super::metrics::ExpectedMetrics;
 use super::recording::MemberRecording;
 use super::spin::SpinDetector;
 use crate::model::{Applied, State, Store};
 
 #[derive(Debug, Default)]
-pub(super) struct Watched {
+pub(super) struct MemberModel {
     /// A second member that gets the same inputs.
     pub(super) twin: Option<Member>,
     pub(super) recording: Option<MemberRecording>,
     /// Present while the member has few leases.
     pub(super) specification: Option<Box<Specification>>,
-    pub(super) counted: Counted,
+    pub(super) metrics: ExpectedMetrics,
     /// The budget, in leases, accrued since the last `Lessor::check`.
     pub(super) unchecked: usize,
     /// The cost that its items added to that check, in leases.
@@ -44,13 +44,13 @@ pub(super) struct Watched {
     /// When it last granted each lease, or worked on a renew of it.
     pub(super) refreshed_at: BTreeMap<LeaseId, Instant>,
     pub(super) is_stopped: bool,
-    pub(super) asked: BTreeMap<Ticket, (Duration, Instant, Request)>,
+    pub(super) pending: BTreeMap<Ticket, (Duration, Instant, Request)>,
     /// Recently completed requests, to describe a duplicate response.
-    pub(super) answered: VecDeque<(Ticket, Request)>,
+    pub(super) completed: VecDeque<(Ticket, Request)>,
     /// The index on which each unsent success depends.
     pub(super) decided: BTreeMap<Ticket, LogIndex>,
     /// Changes applied but not yet durable.
-    pub(super) undurable: Undurable,
+    pub(super) pending_changes: PendingChanges,
     /// The durable index.
     pub(super) persisted: LogIndex,
     /// The index that its disk can recover after a power loss. A snapshot counts once an entry
@@ -91,7 +91,7 @@ impl Inspected {
 
 /// The index of each lease's last change.
 #[derive(Debug, Default)]
-pub(super) struct Undurable {
+pub(super) struct PendingChanges {
     pub(super) leases: BTreeMap<LeaseId, LogIndex>,
     /// The last index at which any lease lost an item.
     pub(super) losses: LogIndex,
@@ -99,7 +99,7 @@ pub(super) struct Undurable {
     pub(super) installed: LogIndex,
 }
 
-impl Undurable {
+impl PendingChanges {
     /// Records which leases `entry` changes. `state` must not have applied it yet.
     pub(super) fn note(&mut self, state: &State, entry: &Entry) {
         let Some(proposal) = &entry.proposal else { return };
@@ -169,13 +169,13 @@ impl Undurable {
     }
 }
 
-impl Watched {
+impl MemberModel {
     /// The request of a recently completed ticket.
-    pub(super) fn answered_with(&self, ticket: Ticket) -> Option<&Request> {
-        self.answered.iter().find(|(of, _)| *of == ticket).map(|(_, request)| request)
+    pub(super) fn completed_request(&self, ticket: Ticket) -> Option<&Request> {
+        self.completed.iter().find(|(of, _)| *of == ticket).map(|(_, request)| request)
     }
 
-    pub(super) fn pass(&mut self, clock: Instant) {
+    pub(super) fn observe_clock(&mut self, clock: Instant) {
         self.latest = self.latest.max(clock);
     }
 
