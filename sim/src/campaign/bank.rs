@@ -1,8 +1,9 @@
-//! The bug bank: known bugs, each a small patch that brings one of its kind back, and the figures of how
-//! often a campaign finds it.
+//! The bug bank: known bugs as small patches that reintroduce them, and how often a campaign finds
+//! each.
 //!
-//! A bug is a file of `scenarios/bugs`: a head in TOML, then a unified diff. The one rule: a patch lands
-//! where it was meant to. What a hunk makes of the code must be there once, in a function that the head names.
+//! A bug is a file in `scenarios/bugs` with a TOML header and a unified diff. A patch must apply
+//! where it was meant to: each hunk's result must occur exactly once, in a function that the header
+//! names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,32 +18,32 @@ use crate::judge;
 pub struct Bug {
     /// The stem of its file: a number and a name.
     pub name: String,
-    /// What its head says.
+    /// Its header.
     pub head: Head,
     /// Its file.
     pub path: PathBuf,
     hunks: Vec<Hunk>,
 }
 
-/// What is said of a bug.
+/// The header of a bug's file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Head {
     /// What goes wrong, as a sentence.
     pub title: String,
-    /// The thread that reported it, or who found it.
+    /// The thread that reported it, or how it was found.
     pub origin: String,
-    /// The properties that it breaks.
+    /// The properties that it violates.
     pub breaks: Vec<String>,
     /// The functions and structures that it changes.
     pub sites: Vec<String>,
 }
 
-/// What one hunk makes of a file.
+/// The result of one hunk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Hunk {
     file: PathBuf,
-    /// The lines afterwards, and how many of them are before the first that it changes.
+    /// The lines after patching, and the number of context lines before the first change.
     lines: Vec<String>,
     before: usize,
 }
@@ -52,7 +53,7 @@ impl Bug {
     ///
     /// # Errors
     ///
-    /// What is wrong with the file, as a sentence.
+    /// A message if the file is unreadable or invalid.
     pub fn load(path: &Path) -> Result<Self, String> {
         let text =
             std::fs::read_to_string(path).map_err(|error| format!("cannot read it: {error}"))?;
@@ -72,11 +73,11 @@ impl Bug {
         Ok(Self { name, head, path: path.to_path_buf(), hunks })
     }
 
-    /// Reads all bugs of a folder, in the order of their names.
+    /// Reads all bugs in a directory, sorted by name.
     ///
     /// # Errors
     ///
-    /// Which file is wrong, and what is wrong with it.
+    /// A message that names the invalid file and the problem.
     pub fn load_all(folder: &Path) -> Result<Vec<Self>, String> {
         let entries =
             folder.read_dir().map_err(|error| format!("{}: {error}", folder.display()))?;
@@ -98,11 +99,11 @@ impl Bug {
         self.head.origin.split_once("the test `")?.1.split('`').next()
     }
 
-    /// Verifies that the patch, which was applied in `folder`, did what it was meant to.
+    /// Verifies that the patch, which was applied in `directory`, changed the intended functions.
     ///
     /// # Errors
     ///
-    /// Which hunk landed elsewhere, as a sentence.
+    /// A message that names the misplaced hunk.
     pub fn has_landed(&self, folder: &Path) -> Result<(), String> {
         for hunk in &self.hunks {
             let file = hunk.file.display();
@@ -147,7 +148,7 @@ fn hunks(diff: &str) -> Vec<Hunk> {
     hunks
 }
 
-/// The name of the function or the structure that a line is in, by the last one that begins before it.
+/// The name of the last function or structure that starts before a line.
 fn function_at<'a>(lines: &[&'a str], position: usize) -> Option<&'a str> {
     let name = |line: &&'a str| {
         let words = ["pub ", "pub(crate) ", "pub(super) ", "const ", "async "];
@@ -160,31 +161,32 @@ fn function_at<'a>(lines: &[&'a str], position: usize) -> Option<&'a str> {
     lines[..=position.min(lines.len() - 1)].iter().rev().find_map(name)
 }
 
-/// How a campaign and the tests fared against a bug.
+/// How often a campaign and the tests detected a bug.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Figures {
-    /// How many seeds were replayed, none of them stopped early.
+    /// The number of seeds that were replayed to their end.
     pub seeds: u64,
-    /// How many failed.
+    /// The number of seeds that failed.
     pub hits: u64,
-    /// How many were clean though the bug changed their trace: it happens there, and nothing judges it.
+    /// The number of clean seeds whose trace the bug changed: it was triggered, but no checker
+    /// reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unjudged: Option<u64>,
-    /// How long the replays took together, in milliseconds of one core.
+    /// The total CPU time of the replays, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub core_ms: Option<u64>,
-    /// How many failed by which property, or location of a panic.
+    /// The number of failures by property or panic location.
     pub by: BTreeMap<String, u64>,
-    /// How many steps and herds the shrunk scenario has, if there is one.
+    /// The number of steps and client groups in the shrunk scenario, if there is one.
     pub steps: Option<u64>,
-    /// Which tests of `lessor` failed, by their kind; none if they were not run.
+    /// The number of failed tests of `lessor` by kind; `None` if they were not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tests: Option<BTreeMap<String, u64>>,
 }
 
 impl Figures {
-    /// The interval in which the share of seeds that find the bug lies with a confidence of 95 %, by
-    /// Wilson's score. Each end is from 0 to 1.
+    /// The 95 % Wilson score interval of the share of seeds that find the bug. Both ends are from 0
+    /// to 1.
     #[must_use]
     pub fn interval(&self) -> (f64, f64) {
         let (n, z) = (self.seeds.max(1) as f64, Z);
@@ -195,7 +197,7 @@ impl Figures {
         ((centre - half).max(0.0), (centre + half).min(1.0))
     }
 
-    /// Which properties found it in the campaign; a panic is one of S15.
+    /// The properties that detected the bug in the campaign. A panic counts as S15.
     #[must_use]
     pub fn properties(&self) -> BTreeSet<&str> {
         let property = |by| if str::starts_with(by, "panic-") { "S15" } else { by };
@@ -213,17 +215,17 @@ impl Figures {
         self.interval().0 / 3.0
     }
 
-    /// Whether more seeds would hardly show that the bug is found less often than before.
+    /// Whether further seeds are unlikely to show a regression against `before`.
     #[must_use]
     pub fn is_enough_after(&self, before: &Self) -> bool {
         before.hits > 0 && self.hits > 0 && self.interval().0 >= before.least()
     }
 
-    /// Regressions beyond what random variation explains.
+    /// Checks for a regression beyond random variation.
     ///
     /// # Errors
     ///
-    /// That, as a sentence.
+    /// A description of the regression.
     pub fn is_no_worse_than(&self, before: &Self) -> Result<(), String> {
         let found = self.hits as f64 / self.seeds.max(1) as f64;
         let least = before.least();
@@ -250,7 +252,7 @@ impl Figures {
     }
 }
 
-/// As a row: hits, interval, seeds and core seconds until it is found, what was not judged, steps.
+/// A table row: hits, interval, seeds and CPU seconds to detection, undetected seeds, and steps.
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (low, high) = self.interval();
@@ -273,12 +275,12 @@ impl fmt::Display for Figures {
     }
 }
 
-/// What was measured, for each bug by its name.
+/// The stored measurements of all bugs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Baseline {
     /// The version of this format, 1.
     pub schema: u64,
-    /// The figures.
+    /// The figures, by bug name.
     pub bugs: BTreeMap<String, Figures>,
 }
 
@@ -349,7 +351,7 @@ diff --git a/a.rs b/a.rs
         }
     }
 
-    /// The figures are those of Wilson's paper's formula, precomputed.
+    /// The expected values are precomputed from Wilson's formula.
     #[test]
     fn the_interval_is_wilsons() {
         let close = |(low, high): (f64, f64), (l, h): (f64, f64)| {

@@ -1,4 +1,4 @@
-//! Many scenario files at a time. It looks at the wall clock, and nothing of that gets into a trace.
+//! Replays many scenario files in parallel. It reads the wall clock, which never affects a trace.
 #![expect(clippy::disallowed_methods, reason = "real time passes around the replays")]
 
 use std::path::{Path, PathBuf};
@@ -11,16 +11,16 @@ use crate::record::report::{Report, Verdict};
 use crate::record::trace::Line;
 use crate::scenario::Scenario;
 
-/// A scenario that was replayed, from which file and how fast.
+/// A replayed scenario, with its file and timing.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Debug)]
 pub struct Replayed {
     pub path: PathBuf,
-    /// How it went.
+    /// The result.
     pub report: Report,
-    /// Where a second replay parted from it, if it gave another hash.
+    /// Where a second replay diverged, if its hash differs.
     pub differs: Option<String>,
-    /// Real time that the first replay took.
+    /// The wall-clock time of the first replay.
     pub wall: Duration,
 }
 
@@ -39,7 +39,7 @@ impl Replayed {
         Self { path: path.to_path_buf(), report, differs: None, wall: start.elapsed() }
     }
 
-    /// Replays a scenario, and again to see whether it is the same.
+    /// Replays a scenario twice, to check determinism.
     #[must_use]
     pub fn twice(testbed: &Testbed, path: &Path, scenario: &Scenario) -> Self {
         let once = Self::once(testbed, path, scenario);
@@ -49,14 +49,14 @@ impl Replayed {
         Self { differs, ..once }
     }
 
-    /// The gravest thing that was found.
+    /// The most severe verdict that applies.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let verdict = self.report.verdict();
         if self.differs.is_some() { verdict.max(Verdict::Nondeterminism) } else { verdict }
     }
 
-    /// Each thing that is wrong, as a sentence.
+    /// One sentence for each failure.
     pub fn findings(&self) -> impl Iterator<Item = String> {
         let differs = self.differs.iter();
         let differs =
@@ -65,7 +65,7 @@ impl Replayed {
     }
 }
 
-/// Where two traces part, in words.
+/// Describes where two traces diverge.
 #[must_use]
 pub fn parted(here: &[Line], there: &[Line]) -> String {
     let equal = here.iter().zip(there).take_while(|(here, there)| here == there).count();
@@ -79,17 +79,17 @@ pub fn parted(here: &[Line], there: &[Line]) -> String {
     format!("the first difference: {} and {}", line(here), line(there))
 }
 
-/// What came of many replays.
+/// The results of many replays.
 #[derive(Debug)]
 pub struct Batch {
-    /// Those that were done, in the order of the scenarios.
+    /// The completed replays, in the order of the scenarios.
     pub replayed: Vec<Replayed>,
-    /// Real time that all of them took.
+    /// The total wall-clock time.
     pub wall: Duration,
 }
 
-/// Replays each scenario twice, `jobs` at a time or one a core, until all are done or `interrupted`
-/// is set. Calls `begun` with the number of each that it begins, and `done` with what came of it.
+/// Replays each scenario twice, on `jobs` threads or one per core, until all are done or
+/// `interrupted` is set. Calls `begun` with each scenario's index, and `done` with its result.
 pub fn replay_all(
     testbed: &Testbed,
     scenarios: &[(PathBuf, Scenario)],

@@ -1,8 +1,8 @@
-//! Every order of a few steps, breadth first, so the first counterexample is a shortest one. Each member runs
-//! beside its specification, and verifies itself.
+//! A bounded model checker. It searches breadth first, so the first counterexample is a shortest
+//! one. Each member runs beside its specification, and checks its own invariants.
 //!
-//! States that are the same are gone on from once. Leases stand for each other until one is granted, and
-//! members until one leads, so the first member leads at the start.
+//! Equal states are expanded once. Leases are symmetric until one is granted, and members until one
+//! leads, so the first member leads at the start.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,39 +17,39 @@ pub use self::group::{GroupStep, SmallRequest};
 
 mod group;
 
-/// How large the groups are, and how long the orders.
+/// The cluster size and search depth.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// How many members there are.
+    /// The number of members.
     pub members: u8,
-    /// How many leases there may be.
+    /// The maximum number of leases.
     pub leases: u8,
-    /// How many steps follow each other at most.
+    /// The maximum number of steps in a sequence.
     pub steps: u8,
 }
 
-/// What came of all orders of so many steps.
+/// The statistics of one level of the search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Depth {
-    /// How many steps they have.
+    /// The number of steps.
     pub steps: u8,
-    /// How many orders were tried: each state of the level before, with each step that makes sense there.
+    /// The number of sequences tried: each state of the previous level, with each enabled step.
     pub tried: u64,
-    /// To how many new states they led. Not counted for the last level.
+    /// The number of new states. Not counted for the last level.
     pub states: Option<u64>,
 }
 
-/// Steps that lead to something that must not be.
+/// A sequence of steps that leads to a violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Counterexample {
     /// The steps.
     pub steps: Vec<GroupStep>,
-    /// What is wrong, as a sentence.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// Tries all orders of up to so many steps, and tells of each level. Gives the first counterexample, if there
-/// is one, and ends early if it is interrupted.
+/// Tries all sequences within the bounds, and reports each level. Returns the first counterexample,
+/// if any, and ends early if interrupted.
 pub fn exhaust(
     bounds: Bounds,
     jobs: Option<u16>,
@@ -77,7 +77,7 @@ fn search(
     for length in 1..=steps {
         let is_last = length == steps;
         let (mut tried, mut next) = (0, Vec::new());
-        // In parts, so that what is tried and not looked at yet needs little memory.
+        // In chunks, to bound the memory of unprocessed results.
         for part in level.chunks(PART) {
             let tries = pool::map(jobs, part, interrupted, |_, path: &Vec<GroupStep>| {
                 resume_apply(&start, path, !is_last)
@@ -104,7 +104,8 @@ fn search(
     None
 }
 
-/// Every step that may follow these, and the hash of the state that it leads to if one is to go on from there.
+/// Tries every step that is enabled after a path, and hashes each resulting state that is to be
+/// expanded.
 fn resume_apply(
     start: &Group,
     path: &[GroupStep],
@@ -130,7 +131,7 @@ fn resume_apply(
     group.steps().into_iter().map(after).collect()
 }
 
-/// How many states are gone on from before the results are looked at.
+/// The number of states that are expanded before their results are processed.
 const PART: usize = 10_000;
 
 #[cfg(test)]

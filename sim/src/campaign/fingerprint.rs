@@ -1,4 +1,4 @@
-//! Tells one kind of failure from another.
+//! Identifies kinds of failure.
 
 use crate::record::report::{Report, Verdict};
 use crate::record::source_path::portable;

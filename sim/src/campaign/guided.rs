@@ -1,4 +1,4 @@
-//! Scenarios that go where none has been: what reached something new is kept, and changed a little.
+//! Coverage-guided fuzzing: scenarios that reach something new are kept and mutated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,33 +10,33 @@ use crate::record::reach::Cell;
 use crate::record::report::Report;
 use crate::scenario::{Scenario, Script, ScriptStep};
 
-/// What runs have reached so far, and the scenarios that did so first.
+/// The coverage so far, and the scenarios that first reached it.
 #[derive(Debug, Default)]
 pub struct Corpus {
     seen: BTreeSet<Feature>,
     kept: Vec<Script>,
-    /// How many runs in a row brought nothing new.
+    /// The number of consecutive runs without new coverage.
     idle: u64,
 }
 
-/// Something that a run can reach.
+/// A unit of coverage.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Feature {
-    /// A mark, by its position, and how often: once, a few times, many times.
+    /// A mark's index, and a bucket of its count: once, a few times or many times.
     Mark(usize, u32),
     Cell(Cell),
     State(u32),
 }
 
 impl Corpus {
-    /// Notes what a scenario has reached, and keeps the scenario if some of it is new.
+    /// Records a run's coverage, and keeps its scenario if any is new.
     pub fn learn(&mut self, scenario: &Scenario, report: &Report) {
         if self.note(report) {
             self.kept.push(scenario.into());
         }
     }
 
-    /// Notes what a run has reached, and returns whether some of it is new.
+    /// Records a run's coverage, and returns whether any is new.
     pub(super) fn note(&mut self, report: &Report) -> bool {
         let before = self.seen.len();
         let marks = report.marks.iter().enumerate().filter(|(_, count)| **count > 0);
@@ -48,14 +48,14 @@ impl Corpus {
         is_new
     }
 
-    /// How many runs in a row brought nothing new.
+    /// The number of consecutive runs without new coverage.
     #[must_use]
     pub fn idle(&self) -> u64 {
         self.idle
     }
 
-    /// A scenario that was kept, changed in one to four places; `None` if there is none, if the result is
-    /// invalid, or if it is time for one from the generator.
+    /// A corpus scenario with one to four mutations. Returns `None` if the corpus is empty, the
+    /// result is invalid, or a generated scenario is due.
     #[must_use]
     pub fn mutated(&self, seed: u64) -> Option<Scenario> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -76,16 +76,16 @@ impl Corpus {
         scenario.name = format!("guided-{seed}");
         scenario.story = format!("Changed from {}, which reached something new.", scenario.seed);
         scenario.seed = seed;
-        // A failure is kept as a file, so a mutation that no file can express is of no use.
+        // Failures are saved as files, so a mutation that no file can express is useless.
         scenario.round_trips().then(|| Scenario::from(&scenario))
     }
 }
 
-/// Changes one thing, or takes it from another scenario.
+/// Applies one mutation, which may copy from another scenario.
 fn change(scenario: &mut Script, other: &Script, draw: &mut impl FnMut(usize) -> usize) {
     let count = scenario.steps.len();
     match draw(6) {
-        // Close to something else, where they meet.
+        // Close to another step, so that they interact.
         0 | 1 if count > 1 => {
             let near = scenario.steps[draw(count)].at;
             let moved = draw(count);
@@ -118,11 +118,11 @@ fn change(scenario: &mut Script, other: &Script, draw: &mut impl FnMut(usize) ->
     }
 }
 
-/// Up to 20 ms from a moment.
+/// A time within 20 ms of `at`.
 fn close_to(at: Duration, draw: &mut impl FnMut(usize) -> usize) -> Duration {
     let by = Duration::from_millis(u64::try_from(draw(21)).unwrap_or(0));
     if draw(2) == 0 { at.saturating_sub(by) } else { at }
 }
 
-/// One scenario in so many comes from the generator.
+/// One in this many scenarios comes from the generator.
 const FRESH: usize = 4;

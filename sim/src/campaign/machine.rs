@@ -1,5 +1,5 @@
-//! What no simulation can show: a store and a whole engine on the files, the threads and the clock of this machine. A
-//! campaign begins with it.
+//! A smoke test of what simulation cannot cover: a store and an engine on real files, threads and
+//! clocks. A campaign starts with it.
 #![expect(
     clippy::disallowed_methods,
     reason = "it is about the system, and no replay depends on it"
@@ -26,11 +26,11 @@ use crate::stopwatch::recv_within;
 
 mod cluster;
 
-/// Works with leases for a moment in a temporary folder.
+/// Runs the smoke test in a temporary directory.
 ///
 /// # Errors
 ///
-/// What went wrong, as a sentence.
+/// A description of the failure.
 pub fn try_machine() -> Result<(), String> {
     let (tell, told) = mpsc::channel();
     thread::spawn(move || tell.send(work().map_err(|error| error.to_string())));
@@ -46,7 +46,7 @@ fn work() -> Done {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run_engines(folder.path()))?;
     runtime.block_on(cluster::run_member(folder.path()))?;
-    // With its tasks, which have the recorder.
+    // Also drops its tasks, which own the recorder.
     drop(runtime);
     let files = FlightRecorder::files(folder.path().join(FLIGHT))?;
     must(files.len() == 2, "two engines that were recorded leave another number of recordings")?;
@@ -56,7 +56,7 @@ fn work() -> Done {
     Ok(())
 }
 
-/// Creates and opens a store, and takes it away from who has it open.
+/// Creates and opens a store, and replaces its file while it is open.
 fn keep_a_store(folder: &Path) -> Done {
     let (path, copy) = (folder.join("leases.redb"), folder.join("copy"));
     let [first, second] = [1, 2].map(|id| LeaseId::new(id).expect("it is not zero"));
@@ -88,7 +88,7 @@ fn keep_a_store(folder: &Path) -> Done {
     must(refused.is_err_and(says), "a folder is taken for a store")
 }
 
-/// Grants leases, of which one expires, and finds the other again.
+/// Grants two leases. One expires, and the other survives a restart.
 async fn run_engines(folder: &Path) -> Done {
     let path = folder.join("engine.redb");
     let config = Config::default().with_min_ttl(SHORT);
@@ -145,7 +145,7 @@ fn must(holds: bool, otherwise: &str) -> Done {
 const FLIGHT: &str = "flight";
 const SHORT: Duration = Duration::from_millis(20);
 const LONG: Duration = Duration::from_secs(600);
-/// It takes a fraction of a second.
+/// The test normally takes a fraction of a second.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Mutants as bugs of a bank: what cargo-mutants would change, written as patches.
+//! Converts the mutants of cargo-mutants to patches for a bug bank.
 
 use serde::Deserialize;
 
@@ -17,16 +17,17 @@ struct Function {
     function_name: String,
 }
 
-/// The patches of up to `most` mutants, evenly drawn from a list in JSON; each with the name of its file.
+/// Samples up to `most` mutants evenly from a JSON list, and returns each one's file name and
+/// patch.
 ///
 /// # Errors
 ///
-/// What is wrong with the list, as a sentence.
+/// A message if the list is invalid.
 pub fn patches(list: &str, most: usize) -> Result<Vec<(String, String)>, String> {
     let mutants: Vec<Mutant> = serde_json::from_str(list)
         .map_err(|error| format!("cannot read the list of cargo mutants: {error}"))?;
     let every = mutants.len().div_ceil(most.max(1)).max(1);
-    // From the middle of each part, so that more of them do not begin with the same ones.
+    // Start in the middle of each stride, so that samples of different sizes differ.
     let drawn = mutants.iter().enumerate().skip(every / 2).step_by(every);
     drawn.map(|(number, mutant)| mutant.patch(number)).collect()
 }
@@ -38,7 +39,7 @@ impl Mutant {
         let site = function.rsplit("::").next().unwrap_or_default().to_owned();
         let hunks = diff.find("@@ ").map(|start| &diff[start..]);
         let hunks = hunks.ok_or_else(|| format!("the mutant {number} of {file} has no diff"))?;
-        // What it changes is behind the name of the file.
+        // The `+++` line describes the mutation.
         let what = diff.lines().find_map(|line| line.strip_prefix("+++ ")).unwrap_or(function);
         let name = format!("{number:04}-{site}.patch");
         let (title, origin) = (what.to_owned(), "cargo-mutants".to_owned());

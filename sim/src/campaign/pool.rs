@@ -1,4 +1,4 @@
-//! The threads that replay.
+//! The thread pool for replays.
 #![expect(
     clippy::disallowed_methods,
     reason = "replays run on real threads, which see nothing of each other"
@@ -7,14 +7,14 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// How many cores there are.
+/// The number of available cores.
 #[must_use]
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Calls `work` with 0, 1, 2 and so on, each number once, on `jobs` threads or one a core, until it
-/// returns false to each of them.
+/// Calls `work` once with each of 0, 1, 2 and so on, on `jobs` threads or one per core. A thread
+/// ends when `work` returns false.
 pub(crate) fn each(jobs: Option<u16>, work: impl Fn(u64) -> bool + Sync) {
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
@@ -24,8 +24,8 @@ pub(crate) fn each(jobs: Option<u16>, work: impl Fn(u64) -> bool + Sync) {
     });
 }
 
-/// What comes of each item and its position, on as many threads as [`each`]; in the order of the items, as
-/// many as were begun before `interrupted` was set.
+/// Maps each item and its index in parallel, as [`each`] does. Returns the results in order, for
+/// the items that were started before `interrupted` was set.
 pub(super) fn map<I: Sync, T: Send>(
     jobs: Option<u16>,
     items: &[I],

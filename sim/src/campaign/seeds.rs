@@ -1,7 +1,7 @@
-//! A campaign over seeds: each is drawn, replayed on a thread of its own and judged; what failed is
-//! replayed again in a fresh process, and so is one seed in twenty.
+//! A campaign over seeds. Each seed's scenario is generated, replayed on its own thread and
+//! checked. Failures, and one seed in twenty, are replayed again in a fresh process.
 //!
-//! What a campaign found is a [`Tally`], which shards write to files and [`Tally::merge`] joins.
+//! The result is a [`Tally`]. Shards write theirs to files, and [`Tally::merge`] combines them.
 #![expect(
     clippy::disallowed_methods,
     reason = "a campaign runs on real threads and processes, in real time, around the replays"
@@ -25,33 +25,33 @@ use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
 use crate::scenario::Scenario;
 
-/// Which seeds, and how.
+/// The seeds and options of a campaign.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The first seed.
     pub start: u64,
-    /// How many follow each other; by default all up to the last one there is.
+    /// The number of consecutive seeds; by default unlimited.
     pub seeds: Option<u64>,
-    /// Only those of this shard, counted from 1, of so many.
+    /// The shard's number, counted from 1, and the number of shards.
     pub shard: (u64, u64),
-    /// How many at a time; by default one a core.
+    /// The number of parallel replays; by default one per core.
     pub jobs: Option<u16>,
-    /// When to begin no more.
+    /// No seed starts after this time.
     pub time: Option<Duration>,
-    /// Whether to go on however many failures there are.
+    /// Whether to continue regardless of the number of failures.
     pub keep_going: bool,
-    /// Whether scenarios that reach something new are kept and changed, in place of drawing all of them.
+    /// Whether to mutate scenarios that reach new coverage, instead of generating all of them.
     pub guided: bool,
-    /// After how many seeds in a row that reach nothing new to begin no more.
+    /// Stops after this many consecutive seeds without new coverage.
     pub until_stable: Option<u64>,
-    /// The program that replays a seed in a process of its own: `PROGRAM replay SEED --json -`.
+    /// The program that replays a seed in a fresh process: `PROGRAM replay SEED --json -`.
     pub program: PathBuf,
-    /// What replays them here.
+    /// The testbed for replays in this process.
     pub testbed: Testbed,
 }
 
 impl Plan {
-    /// Which campaign this is a shard of.
+    /// The identity of the campaign to which this shard belongs.
     #[must_use]
     pub fn campaign(&self) -> CampaignId {
         CampaignId {
@@ -69,25 +69,25 @@ impl Plan {
 pub struct CampaignId {
     /// The first seed.
     pub start: u64,
-    /// How many seeds follow each other, over all shards; none if only their time was limited.
+    /// The number of consecutive seeds over all shards; `None` if only time was limited.
     pub seeds: Option<u64>,
-    /// How many shards there are.
+    /// The number of shards.
     pub of: u64,
     /// The version of the simulator.
     pub version: String,
-    /// A hash of what the generator draws from a few seeds: another generator makes other campaigns.
+    /// A hash of a few generated scenarios, which identifies the generator.
     pub generator: String,
 }
 
 impl CampaignId {
-    /// The seeds of a shard in their order, and none behind the last one there is.
+    /// A shard's seed at this position, or `None` past the end.
     fn seed(&self, shard: u64, number: u64) -> Option<u64> {
         let position = number.checked_mul(self.of)?.checked_add(shard - 1)?;
         let wanted = self.seeds.is_none_or(|seeds| position < seeds);
         self.start.checked_add(position).filter(|_| wanted)
     }
 
-    /// What of another campaign is not the same, as half a sentence.
+    /// Describes how another campaign differs, as a clause for an error message.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Option<String> {
         let seeds = |seeds: &Option<u64>| {
@@ -105,7 +105,7 @@ impl CampaignId {
     }
 }
 
-/// What tells this generator from another one.
+/// A hash that identifies the generator.
 pub(crate) fn generator(testbed: &Testbed) -> String {
     let mut hasher = twox_hash::xxhash3_128::Hasher::new();
     for seed in 0..SAMPLE {
@@ -118,7 +118,7 @@ pub(crate) fn generator(testbed: &Testbed) -> String {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ended {
-    /// All its seeds, or its time, are over.
+    /// It ran out of seeds or time.
     #[default]
     Done,
     /// There were too many failures.
@@ -127,10 +127,10 @@ pub enum Ended {
     Interrupted,
 }
 
-/// Why results of shards are not those of a whole campaign.
+/// Why the results of shards cannot be merged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MergeError {
-    /// Something of the other one is not the same, in words.
+    /// They belong to different campaigns. The text says what differs.
     OtherCampaign(String),
     /// Both have this shard.
     ShardTwice(u64),
@@ -138,80 +138,81 @@ pub enum MergeError {
     SeedTwice(u64),
 }
 
-/// What came of one seed. Equal replays differ only in `wall_us`.
+/// The result of one seed. Equal replays differ only in `wall_us`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
     /// The hash of its trace.
     pub hash: String,
-    /// The word of its verdict.
+    /// The name of its verdict.
     pub verdict: String,
-    /// What tells it from other failures; empty if it is clean.
+    /// The failure's fingerprint; empty if the seed is clean.
     pub fingerprint: String,
-    /// What was found, as sentences.
+    /// One sentence for each failure.
     pub findings: Vec<String>,
-    /// Events, shown or not.
+    /// The number of events, shown or not.
     pub events: u64,
-    /// Virtual time that passed.
+    /// The elapsed virtual time.
     pub virtual_ms: u64,
-    /// Real time that it took.
+    /// The elapsed wall-clock time.
     pub wall_us: u64,
-    /// Whether its scenario is not the one of its seed, but one that was changed.
+    /// Whether the scenario was mutated, instead of generated from the seed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guided: bool,
 }
 
-/// What came of many seeds.
+/// The results of a campaign, or of some of its shards.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Tally {
     /// The version of this format.
     pub schema: u64,
-    /// Of which campaign it is.
+    /// The campaign's identity.
     pub campaign: CampaignId,
-    /// Which of its shards are in it, counted from 1; of a whole campaign only 1 of 1.
+    /// The included shards, counted from 1. An unsharded campaign is shard 1 of 1.
     pub shards: Vec<u64>,
-    /// Why it has ended; of several shards the gravest.
+    /// Why it ended; for several shards, the most severe reason.
     pub ended: Ended,
     /// Each seed, in order.
     pub seeds: Vec<Outcome>,
-    /// How often each property was judged.
+    /// How often each property was checked.
     pub judged: BTreeMap<String, u64>,
-    /// How often each kind of fault was ordered, and had an effect.
+    /// How often each kind of fault was injected, and had an effect.
     pub faults: BTreeMap<String, FaultCount>,
     /// How often each of [`MARKS`] was reached.
     #[serde(default)]
     pub marks: BTreeMap<String, u64>,
-    /// The lowest seed that reached each of [`MARKS`] that was reached.
+    /// The lowest seed that reached each of [`MARKS`], if any did.
     #[serde(default)]
     pub first_reached: BTreeMap<String, u64>,
-    /// What no seed could show, because of its host, its log or its one member: ids of properties, faults and
-    /// marks.
+    /// The IDs of the properties, faults and marks that no seed could exercise, because of its
+    /// host, its log or its single member.
     #[serde(default)]
     pub hidden: BTreeSet<String>,
-    /// How often each fault struck a member in each situation: [`Cell`](crate::record::reach::Cell).
+    /// How often each fault hit a member in each situation, by
+    /// [`Cell`](crate::record::reach::Cell).
     #[serde(default)]
     pub reach: BTreeMap<String, u64>,
-    /// In which states members got which inputs, as numbers that only tell them apart.
+    /// The combinations of input and member state, as opaque numbers.
     #[serde(default)]
     pub states: BTreeSet<u32>,
-    /// What went wrong when an engine ran on the files, the threads and the clock of this machine.
+    /// The failure of the smoke test on real files, threads and clocks, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
-    /// The scenarios that failed and are not those of their seeds.
+    /// The mutated scenarios that failed, by seed.
     #[serde(skip)]
     pub changed: BTreeMap<u64, Scenario>,
-    /// How many requests of lessees were answered with success.
+    /// The number of client requests that succeeded.
     pub acknowledged: u64,
-    /// How many seeds were replayed in a fresh process as well.
+    /// The number of seeds that were also replayed in a fresh process.
     pub verified: u64,
-    /// Real time of the whole campaign, added up over shards.
+    /// The campaign's wall-clock time, summed over shards.
     pub wall_ms: u64,
 }
 
-/// Runs a campaign until all its seeds are done, its time is over, there are too many failures, or
-/// `interrupted` is set. Calls `begun` with each seed, and `done` with what came of it, its scenario, and how
-/// many failures there are so far.
+/// Runs a campaign until it runs out of seeds or time, has too many failures, or `interrupted` is
+/// set. Calls `begun` with each seed, and `done` with its outcome, its scenario and the number of
+/// failures so far.
 pub fn fuzz(
     plan: &Plan,
     interrupted: &AtomicBool,
@@ -272,8 +273,8 @@ pub fn fuzz(
     tally
 }
 
-/// Replays a seed, or the scenario that takes its place, and says whether that was done a second time: a seed in
-/// a fresh process.
+/// Replays a seed, or the mutated scenario that replaces it. Also returns whether a second replay
+/// verified it, which for a seed runs in a fresh process.
 fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario, Report, bool) {
     let begin = Instant::now();
     let guided = changed.is_some();
@@ -300,20 +301,20 @@ fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario,
     (outcome, scenario, report, verify)
 }
 
-/// What another process made of a seed.
+/// The result of replaying a seed in another process.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Elsewhere {
     /// The hash of its trace.
     pub hash: String,
-    /// The lines of its trace that are shown.
+    /// The shown lines of its trace.
     pub trace: Vec<String>,
 }
 
-/// Replays a seed in a process of its own, by `PROGRAM replay SEED --json -`, and more arguments.
+/// Replays a seed in a fresh process, by `PROGRAM replay SEED --json -` with further arguments.
 ///
 /// # Errors
 ///
-/// Why there is no result, in words.
+/// A message if the process gives no result.
 pub fn elsewhere(
     testbed: &Testbed,
     program: &Path,
@@ -323,7 +324,8 @@ pub fn elsewhere(
     let mut command = Command::new(program);
     command.args(["replay", &seed.to_string(), "--json", "-"]).args(testbed.arguments());
     command.args(more).stderr(Stdio::null());
-    // Ctrl-C on a terminal ends all of its foreground group, and this seed would seem not to be determined.
+    // Ctrl-C signals the terminal's whole foreground group, which would make this seed look
+    // nondeterministic.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", program.display());
@@ -382,7 +384,7 @@ impl Tally {
         self.verified += u64::from(verified);
     }
 
-    /// Keeps what all seeds hide.
+    /// Keeps only what is hidden in every seed.
     fn hide(&mut self, hidden: BTreeSet<String>, is_first: bool) {
         if is_first {
             self.hidden = hidden;
@@ -391,7 +393,7 @@ impl Tally {
         }
     }
 
-    /// A seed has reached a mark.
+    /// Records that a seed has reached a mark.
     fn reached(&mut self, mark: &str, seed: u64) {
         match self.first_reached.get_mut(mark) {
             Some(first) => *first = seed.min(*first),
@@ -399,11 +401,11 @@ impl Tally {
         }
     }
 
-    /// Joins the tally of other shards to this one.
+    /// Merges the tally of other shards into this one.
     ///
     /// # Errors
     ///
-    /// Why they are not parts of one whole; this one is then as it was.
+    /// If they are not disjoint shards of one campaign. This tally is then unchanged.
     pub fn merge(&mut self, other: Self) -> Result<(), MergeError> {
         if let Some(what) = self.campaign.difference(&other.campaign) {
             return Err(MergeError::OtherCampaign(what));
@@ -448,7 +450,8 @@ impl Tally {
         Ok(())
     }
 
-    /// The shards that are not in it. If none is missing, it becomes that of an undivided campaign.
+    /// Returns the missing shards. If there are none, the tally becomes that of an unsharded
+    /// campaign.
     pub fn missing(&mut self) -> Vec<u64> {
         // Stops once there are too many missing shards to list.
         let shards = &self.shards;
@@ -468,7 +471,7 @@ impl Tally {
         self.changed.get(&seed).cloned().unwrap_or_else(|| testbed.scenario(seed))
     }
 
-    /// The failures by what tells them apart, those of the fewest events first.
+    /// The failures by fingerprint, those with the fewest events first.
     #[must_use]
     pub fn failures(&self) -> BTreeMap<&str, Vec<&Outcome>> {
         let mut failures = BTreeMap::<&str, Vec<&Outcome>>::new();
@@ -481,7 +484,7 @@ impl Tally {
         failures
     }
 
-    /// What a campaign of this size should have done and has not, as sentences.
+    /// One sentence for each thing that a campaign of this size should have exercised, but did not.
     #[must_use]
     pub fn vacuous(&self) -> Vec<String> {
         if self.seeds.len() < ENOUGH_SEEDS {
@@ -509,7 +512,7 @@ impl Tally {
         faults.chain(properties).chain(marks).chain(silent).collect()
     }
 
-    /// The gravest thing that was found.
+    /// The most severe verdict that applies.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let words = self.seeds.iter().map(|outcome| outcome.verdict.as_str());
@@ -525,17 +528,17 @@ impl Tally {
 
 /// The version of the format of tallies.
 pub const SCHEMA: u64 = 2;
-/// So many seeds tell one generator from another.
+/// The number of seeds that the generator's hash covers.
 const SAMPLE: u64 = 16;
-/// No more missing shards are named.
+/// The maximum number of missing shards to list.
 const MOST_NAMED: usize = 8;
-/// So many different failures end a campaign.
+/// A campaign ends after this many different failures.
 const MOST_FAILURES: usize = 10;
-/// One seed in so many is replayed in a fresh process.
+/// One in this many seeds is replayed in a fresh process.
 const VERIFIED: u64 = 20;
-/// From so many seeds on a campaign must have met everything.
+/// A campaign of at least this many seeds must exercise every property and fault that is not rare.
 const ENOUGH_SEEDS: usize = 100;
-/// And from so many on it must have been everywhere.
+/// A campaign of at least this many seeds must reach every mark.
 const ENOUGH_FOR_MARKS: usize = 5_000;
 /// What fewer than about ten seeds in a hundred reach, so that a small campaign may miss it by chance.
 const RARE: &str = "S4d S19 S25 S26 S27 S28 S28a S29 S30 S30a S31 S33 S34 S37 \

@@ -1,8 +1,8 @@
-//! From a scenario that fails to a short one that fails in the same way.
+//! Shrinks a failing scenario to a short one that fails in the same way.
 //!
-//! A change is kept if the scenario still breaks the same property, from its own seed or from one of
-//! a few others: any removal shifts every later RNG draw. Each change makes the scenario
-//! simpler by some measure, so that this ends.
+//! A change is kept if the scenario still violates the same property, with its own seed or one of a
+//! few others, since any removal shifts every later RNG draw. Each change makes the scenario
+//! simpler by some measure, so the search terminates.
 #![expect(clippy::wildcard_enum_match_arm, reason = "some kinds of faults have nothing weaker")]
 
 use std::sync::Arc;
@@ -20,30 +20,30 @@ use crate::scenario::{
     Upkeep,
 };
 
-/// How long to try, and on how many cores.
+/// The time and threads that a search may use.
 #[derive(Clone, Debug)]
 pub struct Budget {
-    /// After this time no candidate is begun, and those that are under way are given up.
+    /// After this time no candidate starts, and running ones are cancelled.
     pub time: Duration,
-    /// How many replays run at a time; by default one a core.
+    /// The number of parallel replays; by default one per core.
     pub jobs: Option<u16>,
-    /// Set by the caller for the result so far.
+    /// The caller sets this to stop the search and get the best result so far.
     pub interrupted: Arc<AtomicBool>,
 }
 
-/// What came of it.
+/// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The shortest scenario that was found.
     pub scenario: Scenario,
-    /// How many candidates were tried.
+    /// The number of candidates tried.
     pub tried: u64,
-    /// Whether nothing more can be taken away, rather than the time being over.
+    /// Whether the search reached a local minimum before its time ran out.
     pub complete: bool,
 }
 
-/// Shrinks a scenario that fails with this fingerprint, and calls `progress` with what is left whenever
-/// something was taken away.
+/// Shrinks a scenario that fails with this fingerprint, and calls `progress` with each smaller
+/// scenario that still fails.
 pub fn shrink(
     testbed: &Testbed,
     scenario: &Scenario,
@@ -68,8 +68,8 @@ pub fn shrink(
     })
 }
 
-/// As [`shrink`], with another idea of what a failure is. It is told a flag that is set when the answer
-/// does not matter any more.
+/// As [`shrink`], with a custom failure predicate. The predicate gets a cancellation flag, which is
+/// set once its result is no longer needed.
 pub fn shrink_by(
     scenario: &Scenario,
     budget: &Budget,
@@ -162,7 +162,7 @@ impl<'a> Search<'a> {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// Takes the candidate if it fails from any of its seeds, the earliest of them.
+    /// Accepts the candidate if it fails with any of its seeds, and keeps the first such seed.
     fn accepts(&mut self, candidate: &Script) -> bool {
         if *candidate == self.best || self.is_over() {
             return false;
@@ -195,7 +195,7 @@ impl<'a> Search<'a> {
         found < SEEDS
     }
 
-    /// Takes away as many steps as possible, first by halves, last one by one (ddmin).
+    /// Removes as many steps as possible, first by halves and finally one by one (ddmin).
     fn steps(&mut self) {
         let mut size = self.best.steps.len().div_ceil(2);
         while size > 0 {
@@ -216,7 +216,7 @@ impl<'a> Search<'a> {
     fn each(&mut self, simpler: impl Fn(&Script) -> Vec<Script>) {
         let mut position = 0;
         while !self.is_over() {
-            // After a change the candidates are others, but those before this position were rejected.
+            // A change gives new candidates, but those before this position were rejected.
             let candidates = simpler(&self.best);
             match candidates.iter().skip(position).position(|candidate| self.accepts(candidate)) {
                 Some(rejected) => position += rejected,
@@ -246,8 +246,8 @@ fn explicit_recipes(scenario: &Script) -> Vec<Script> {
     explicit.collect()
 }
 
-/// Without the built-in clients, or without all other clients. Their steps alternate in time, so removing halves is
-/// slow to part them.
+/// Without the built-in clients, or without all other clients. Their steps alternate in time, so
+/// removing halves is slow to separate them.
 fn one_workload(scenario: &Script) -> Vec<Script> {
     if !scenario.has_recipes() {
         return Vec::new();
@@ -265,7 +265,7 @@ fn one_workload(scenario: &Script) -> Vec<Script> {
     ]
 }
 
-/// Fewer herds, with fewer lessees that do less.
+/// Fewer client groups, with fewer clients that do less.
 fn herds(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     for position in 0..scenario.herds.len() {
@@ -306,7 +306,7 @@ fn herds(scenario: &Script) -> Vec<Script> {
     simpler
 }
 
-/// Those of a herd from one number to another, who act when they did.
+/// A range of a group's clients, with their original start times.
 fn part(herd: &Herd, from: u32, to: u32) -> Herd {
     let begin = |number: u32| {
         let at = herd.over * number / herd.leases;
@@ -323,7 +323,7 @@ fn part(herd: &Herd, from: u32, to: u32) -> Herd {
     }
 }
 
-/// Fewer members: steps that name one who is gone go too, or name another.
+/// Fewer members. Steps that name a removed member are dropped, or name another.
 fn members(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     for members in (1..scenario.members).take(3) {
@@ -440,7 +440,7 @@ fn with_a_shorter_span(injection: &Injection) -> impl Iterator<Item = Injection>
     })
 }
 
-/// A request of many items, with only one of them: any of the first few may be the one that matters.
+/// A request with only one of its items. Any of the first few may be the one that matters.
 fn with_one_item(request: &Request) -> Vec<Request> {
     let with = |position: usize| {
         let mut fewer = request.clone();
@@ -460,8 +460,8 @@ fn with_one_item(request: &Request) -> Vec<Request> {
     (0..8).map_while(with).collect()
 }
 
-/// Down the lattice: a partition → one member → one direction → a delay; some of many → one; for ever
-/// → for a while.
+/// Weakens a fault: a partition → one member → one direction → a delay; many → one; permanent →
+/// temporary.
 fn weaker_fault(fault: &Fault) -> Vec<Fault> {
     let mut weaker = match fault.clone() {
         Fault::Partition { side, span } => {
@@ -500,14 +500,14 @@ fn weaker_fault(fault: &Fault) -> Vec<Fault> {
     weaker
 }
 
-/// Half of it, in whole seconds.
+/// Halves a span, to whole seconds.
 fn half(span: Span) -> Span {
     Span(Duration::from_secs(span.0.as_secs() / 2))
 }
 
 const SECOND: Span = Span(Duration::from_secs(1));
 
-/// Settings at their defaults, and ids that do not stand out.
+/// Default settings, and ordinary lease IDs.
 fn settings(scenario: &Script) -> Vec<Script> {
     let default = Config::default().with_hash_key(scenario.config.all.hash_key);
     let mut simpler = Vec::new();
@@ -593,7 +593,7 @@ fn shorter(scenario: &Script) -> Vec<Script> {
             simpler.push(truncated(scenario, duration));
         }
     }
-    // A liveness failure needs the ending, but not the wait for it.
+    // A liveness failure needs the liveness phase, but not the wait for it.
     let soon = Duration::from_secs(last.as_secs() + 1);
     if let Some(ending) = scenario.ending.as_ref().filter(|ending| soon < ending.at) {
         let ending = Some(Ending { at: soon, ..ending.clone() });
@@ -659,10 +659,10 @@ fn earlier(scenario: &Script, position: usize) -> Vec<Script> {
     simpler
 }
 
-/// All of it, without the wait before anything happens.
+/// The scenario without the idle time before its first action.
 fn sooner(scenario: &Script) -> Option<Script> {
     if !scenario.expects.is_empty() {
-        // What is expected of a moment would be expected of another one.
+        // Shifting the steps would change what timed expectations mean.
         return None;
     }
     let steps = scenario.steps.iter().map(|step| step.at);
@@ -681,7 +681,8 @@ fn sooner(scenario: &Script) -> Option<Script> {
     Some(sooner)
 }
 
-/// From so many seeds a candidate is tried: from one the search gets stuck at several times the size.
+/// The number of seeds per candidate. With only one, the search gets stuck at several times the
+/// size.
 const SEEDS: u64 = 16;
 
 #[cfg(test)]
@@ -757,7 +758,7 @@ mod tests {
         assert_eq!(moved.start, Duration::from_millis(39_500), "it begins when it did");
     }
 
-    /// A candidate that never ends is told to give up, and the search with it.
+    /// The deadline cancels a candidate that never ends.
     #[test]
     fn a_search_ends_when_its_time_is_over_whatever_is_under_way() {
         let scenario = generate(3);

@@ -1,5 +1,6 @@
-//! When a failure was decided: a run is kept up to a moment and the rest drawn anew, from many seeds, at many
-//! moments. Where the share of these futures that fail rises, the failure was decided.
+//! Finds when a failure was decided. At many points, the run is kept up to that point and continued
+//! from many seeds. Each continuation is called a future. The failure was decided where the share
+//! of failing futures rises.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -14,40 +15,40 @@ use crate::host::{Fork, Options, Testbed};
 use crate::record::report::Report;
 use crate::scenario::{Instruction, Scenario, Script, ScriptStep};
 
-/// A moment of a run, and how many of the futures from there fail.
+/// A point in a run, and how many futures from it fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
     /// Virtual time.
     pub at: Duration,
-    /// How many futures were tried.
+    /// The number of futures tried.
     pub futures: u32,
-    /// How many of them fail in the same way.
+    /// The number that fail in the same way.
     pub failed: u32,
 }
 
 impl Moment {
-    /// How many futures of a hundred fail.
+    /// The percentage of futures that fail.
     #[must_use]
     pub fn share(&self) -> u32 {
         self.failed * 100 / self.futures.max(1)
     }
 }
 
-/// How many futures each moment has at most.
+/// The maximum number of futures per point.
 pub const FUTURES: u32 = 64;
-/// If the first ones agree, there are no more.
+/// If this many futures agree, no more are tried.
 const FIRST: u32 = 16;
-/// At how many moments one looks at first.
+/// The number of points in the first pass.
 const MOMENTS: usize = 40;
-/// At how many more between the two where the share rises most.
+/// The number of points that each refinement adds within the steepest rise.
 const CLOSER: u32 = 8;
-/// How often one looks that closely, each time between two that are nearer to each other.
+/// The number of refinements.
 const LOOKS: u32 = 3;
-/// How long a future goes on after the moment of the failure, if that is no matter of the end.
+/// How long a future runs past the time of the failure, unless the failure was found at the end.
 const BEHIND: Duration = Duration::from_secs(10);
 
-/// Looks at a run that fails in a way (`goal`), at moments up to the first violation: the moments by time, as
-/// far as it came before it was interrupted.
+/// Measures a run that fails with the fingerprint `goal`, at points up to the first violation.
+/// Returns the points that were measured before any interruption, in order of time.
 pub fn why(
     testbed: &Testbed,
     scenario: &Scenario,
@@ -107,12 +108,13 @@ pub fn why(
     moments
 }
 
-/// The two moments between which the share of futures that fail rises most, if it rises at all.
+/// The two adjacent points between which the share of failing futures rises most, if it rises at
+/// all.
 #[must_use]
 pub fn steepest(moments: &[Moment]) -> Option<(Moment, Moment)> {
     let pairs = moments.windows(2).map(|pair| (pair[0], pair[1]));
     let rises = pairs.filter(|(before, after)| after.share() > before.share());
-    // The first of several.
+    // On a tie, the earliest.
     rises.rev().max_by_key(|(before, after)| after.share() - before.share())
 }
 
@@ -123,14 +125,15 @@ pub(crate) fn decisive(moments: &[Moment]) -> Option<(Moment, Moment)> {
     rises.rev().max_by_key(|(before, after)| after.share() - before.share())
 }
 
-/// Orders moments so that a search that is cut short still covers the whole run, starting with the last one.
+/// Orders points so that an interrupted search still covers the whole run, starting with the last
+/// point.
 fn coarse_to_fine(moments: &[Duration]) -> Vec<Duration> {
     let mut numbered: Vec<_> = moments.iter().rev().enumerate().collect();
     numbered.sort_by_key(|(number, _)| number.reverse_bits());
     numbered.into_iter().map(|(_, at)| *at).collect()
 }
 
-/// The moments to look at: when something is ordered, and others between.
+/// The points to measure: the times of steps, and others in between.
 fn moments(scenario: &Script, until: Duration) -> Vec<Duration> {
     let steps = scenario.steps.iter().map(|step| step.at).filter(|at| *at < until);
     let mut moments: BTreeSet<Duration> = steps.chain([Duration::ZERO, until]).collect();
@@ -143,8 +146,8 @@ fn moments(scenario: &Script, until: Duration) -> Vec<Duration> {
     all.into_iter().skip(skip).step_by(every).collect()
 }
 
-/// The same scenario up to a moment, and then what another seed draws. Dense futures would fail for reasons of
-/// their own.
+/// The same scenario up to `at`, followed by another seed's steps. Dense futures would fail for
+/// reasons of their own.
 fn future(scenario: &Script, at: Duration, seed: u64) -> Script {
     let mut future = scenario.clone();
     future.may_miss = true;
@@ -159,7 +162,7 @@ fn future(scenario: &Script, at: Duration, seed: u64) -> Script {
     future.on_log(scenario.log_name.clone())
 }
 
-/// A step for a group with fewer members, if it makes sense there.
+/// Adapts a step to a smaller cluster, if it is valid there.
 fn of_group(mut step: ScriptStep, scenario: &Script) -> Option<ScriptStep> {
     step.action.fold_members(scenario.members.into());
     (step.action.fits(scenario.members) && step.at < scenario.duration).then_some(step)

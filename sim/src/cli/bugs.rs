@@ -24,7 +24,7 @@ mod program;
 mod schemata;
 mod workspace;
 
-/// Measures the known bugs, and gives the exit code.
+/// Measures the known bugs, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     let target = match Target::open(args.json.as_deref()) {
         Ok(target) => target,
@@ -149,7 +149,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     code
 }
 
-/// Says what is worse than in the baseline, and how much that is.
+/// Prints the regressions against the baseline, and returns their number.
 fn regressions(baseline: &Baseline, measured: &BTreeMap<String, Figures>) -> usize {
     let worse = measured.iter().filter_map(|(name, figures)| {
         let worse = match baseline.bugs.get(name) {
@@ -161,7 +161,7 @@ fn regressions(baseline: &Baseline, measured: &BTreeMap<String, Figures>) -> usi
     worse.inspect(|what| complain(what)).count()
 }
 
-/// Who found a bug how often: the properties of the campaign that did most often, then kinds of tests.
+/// What detected a bug, and how often: the most frequent properties, then kinds of tests.
 fn found_by(figures: &Figures) -> Vec<String> {
     let mut by: Vec<_> = figures.by.iter().collect();
     by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));

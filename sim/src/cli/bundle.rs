@@ -1,4 +1,4 @@
-//! `cargo sim bundle`: a failure in one file, to pass on.
+//! `cargo sim bundle`: packs a failure into one file to share.
 
 use std::fs;
 use std::io::{Cursor, Read, Write as _};
@@ -28,7 +28,7 @@ pub(crate) struct BundleArgs {
     output: Option<PathBuf>,
 }
 
-/// What a bundle says of the run in it, and of what it was made with.
+/// A bundle's metadata: the run, and the build that produced it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct About {
     schema: String,
@@ -38,18 +38,18 @@ pub(super) struct About {
     verdict: String,
     findings: Vec<String>,
     version: String,
-    /// Whether it was built with assertions (`debug`) or not (`release`); earlier versions did not say.
+    /// `debug` with assertions, otherwise `release`. Older bundles lack it.
     #[serde(default)]
     build: String,
-    /// Of the repository in which it was built; with `-dirty` if that had changes. Absent if the sources are
-    /// not those that it was built from.
+    /// The commit that was built, with `-dirty` if the tree had changes. Absent if the sources have
+    /// changed since the build.
     commit: Option<String>,
     command: String,
     os: String,
     arch: String,
 }
 
-/// Replays a scenario, writes the bundle, and gives the exit code: 0, whatever came of the replay.
+/// Replays a scenario, writes the bundle, and returns the exit code, which is 0 for any verdict.
 pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     let scenario = match draw_or_load(tool, &args.what) {
         Ok(scenario) => scenario,
@@ -65,7 +65,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     let report = tool.testbed.replay_closely(&scenario);
     let events = tool.testbed.events(&scenario, &report);
     let about = About::of(tool, &report);
-    // The lines of a file are part of a trace, so it goes in as it is.
+    // Line numbers appear in the trace, so the file is copied verbatim.
     let text = if as_seed(&args.what).is_some() {
         None
     } else if is_one(&args.what) {
@@ -109,7 +109,7 @@ impl About {
         }
     }
 
-    /// Whether a replay here is the run of the bundle, in a sentence.
+    /// A sentence that says whether a replay matches the bundle's run.
     pub(super) fn compare(&self, report: &Report) -> String {
         let Self { hash, version, commit, .. } = self;
         let made = match commit {
@@ -126,7 +126,7 @@ impl About {
     }
 }
 
-/// The files in one archive, the same bytes for the same run.
+/// Builds the archive. The same run gives the same bytes.
 fn pack(scenario: &str, report: &Report, events: &str, about: &About) -> Result<Vec<u8>, String> {
     let mut trace = String::new();
     for line in report.trace.lines() {
@@ -160,7 +160,7 @@ pub(super) fn is_one(path: &Path) -> bool {
         || path.is_file() && has_signature()
 }
 
-/// What a bundle says of itself, and the text of its scenario.
+/// Returns a bundle's metadata and the text of its scenario.
 pub(super) fn read(path: &Path) -> Result<(About, String), String> {
     let wrong =
         |what: String| format!("{}: {what}; name a file written by `bundle`", path.display());
@@ -184,7 +184,7 @@ pub(super) fn read(path: &Path) -> Result<(About, String), String> {
     Ok((about, scenario))
 }
 
-/// The commit of the repository that this was built in, if that is still there as it was then.
+/// The commit that this program was built from, if its sources are still unchanged.
 fn commit() -> Option<String> {
     let program = std::env::current_exe().ok()?;
     if !is_of(&program, &fs::read_to_string(program.with_extension("d")).ok()?) {
@@ -204,7 +204,7 @@ fn is_of(program: &Path, sources: &str) -> bool {
     let changed = |path: &str| fs::metadata(path).and_then(|file| file.modified()).ok();
     let built = program.to_str().and_then(changed);
     let sources = sources.split_once(": ").map_or("", |(_, sources)| sources.trim_end());
-    // A space within a path stands behind a backslash.
+    // A backslash escapes a space in a path.
     let sources = sources.replace("\\ ", "\n");
     let mut sources = sources.split(' ').map(|path| path.replace('\n', " "));
     built.is_some() && sources.all(|path| changed(&path).is_some_and(|at| Some(at) <= built))
@@ -213,7 +213,7 @@ fn is_of(program: &Path, sources: &str) -> bool {
 const SCHEMA: &str = "lessor-sim/bundle@1";
 const ABOUT: &str = "about.json";
 const SCENARIO: &str = "scenario.toml";
-/// A scenario is much smaller.
+/// Far above the size of any scenario.
 const MOST_BYTES: u64 = 16 << 20;
 
 pub(crate) const BUNDLE_HELP: &str = "\

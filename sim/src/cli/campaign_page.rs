@@ -1,4 +1,4 @@
-//! What came of a campaign, as a page for a browser: `fuzz --html`.
+//! A campaign's report as an HTML page: `fuzz --html`.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
@@ -12,7 +12,7 @@ use crate::record::reach::Cell;
 use crate::scenario::FaultKind;
 use strum::VariantArray as _;
 
-/// A page that is to be at this path, from which it names the pictures of failures.
+/// Renders the page. Links to the failures' timelines are relative to `path`.
 pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
     let verdict = tally.verdict().word();
     let line = verdict_in_words(tally);
@@ -90,7 +90,7 @@ fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
     }
 }
 
-/// How many marks were reached within how many seeds, as a curve.
+/// Plots the number of marks reached against the number of seeds.
 fn growth(page: &mut String, tally: &Tally) {
     let (seeds, marks) = (tally.seeds.len().max(1), tally.marks.len().max(1));
     let position = |seed: &u64| tally.seeds.partition_point(|outcome| outcome.seed < *seed) + 1;
@@ -113,7 +113,7 @@ fn growth(page: &mut String, tally: &Tally) {
     );
 }
 
-/// What members were doing when faults struck them: the darker, the more often.
+/// A heat map of the situations in which faults hit members.
 fn matrix(page: &mut String, tally: &Tally) {
     let situations: Vec<_> = Situation::all().collect();
     page.push_str("<h2>What members were doing when a fault struck</h2>\n<table class=\"reach\">\n<tr><th></th>");
@@ -140,7 +140,7 @@ fn matrix(page: &mut String, tally: &Tally) {
     page.push_str("</table>\n");
 }
 
-/// A table of bars: a name, a part of a whole, and what to say of it.
+/// A table of bars, each with a name, a fraction and a caption.
 fn bars<'a>(
     page: &mut String,
     title: &str,
@@ -160,7 +160,7 @@ fn bars<'a>(
     page.push_str("</table>\n");
 }
 
-/// A table of counts that are far apart, the least first.
+/// A table of counts on a logarithmic scale, the smallest first.
 fn counts(page: &mut String, title: &str, counts: &BTreeMap<String, u64>) {
     let most = counts.values().max().copied().unwrap_or(1);
     let mut sorted: Vec<_> = counts.iter().map(|(name, count)| (*count, name.as_str())).collect();
@@ -169,12 +169,12 @@ fn counts(page: &mut String, title: &str, counts: &BTreeMap<String, u64>) {
     bars(page, title, rows.map(|(count, name)| (name, log(count), log(most), count.to_string())));
 }
 
-/// The place of a count on a scale of powers of two.
+/// A count's position on a base-2 logarithmic scale.
 fn log(count: u64) -> u64 {
     u64::from(u64::BITS - count.leading_zeros())
 }
 
-/// A path, as the page at another one names it.
+/// A path relative to the page.
 fn from(page: &Path, path: &Path) -> PathBuf {
     let folder = page.parent().unwrap_or(Path::new(""));
     if page.is_absolute() || folder.components().any(|of| matches!(of, Component::ParentDir)) {
@@ -184,7 +184,7 @@ fn from(page: &Path, path: &Path) -> PathBuf {
     up.map(|_| "..").collect::<PathBuf>().join(path)
 }
 
-/// Text in a page.
+/// Escapes text for HTML.
 fn escaped(text: &str) -> impl Display {
     fmt::from_fn(move |f| {
         text.chars().try_for_each(|c| match c {
@@ -197,7 +197,7 @@ fn escaped(text: &str) -> impl Display {
     })
 }
 
-/// How many seeds of each kind of failure are listed.
+/// The number of seeds listed per fingerprint.
 const LISTED: usize = 20;
 const STYLE: &str = include_str!("campaign_page.css");
 

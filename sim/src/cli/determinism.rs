@@ -32,7 +32,7 @@ pub(crate) struct DeterminismArgs {
     against: Vec<PathBuf>,
 }
 
-/// Compares the same seeds in every way, and gives the exit code.
+/// Runs all comparisons on the same seeds, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
     let checked = fuzz::this_program().and_then(|program| {
         fuzz::in_range(args.start, args.seeds)?;
@@ -109,7 +109,7 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
     verdict.code()
 }
 
-/// The seeds, and how far they are.
+/// The seeds and the progress.
 struct Work {
     plan: Plan,
     progress: Progress,
@@ -142,7 +142,7 @@ impl Work {
         differ.collect()
     }
 
-    /// The seeds of which another process makes another trace, with the first event that differs.
+    /// The seeds whose trace differs in another process, each with the first differing event.
     fn compare(&self, base: &[(u64, String)], program: &Path, more: &[&str]) -> Vec<String> {
         let seeds = base.iter().take_while(|_| !self.interrupt.is_asked());
         let differ = seeds.filter_map(|(seed, hash)| {
@@ -161,7 +161,8 @@ impl Work {
     }
 }
 
-/// The first event in which another process parts from this one: of all events if both can show all.
+/// The first event at which another process diverges from this one. Compares all events if both
+/// support `--all`.
 fn where_they_part(
     testbed: &Testbed,
     program: &Path,
@@ -183,7 +184,7 @@ fn where_they_part(
     let all = elsewhere(testbed, program, seed, &[more, &["--all"]].concat());
     let (here, there) = match all {
         Ok(all) => (here(&Options { focus, ..Options::default() }), all.trace),
-        // A build from before there was `--all`.
+        // An older build without `--all`.
         Err(_) => (here(&Options::default()), shown.trace.clone()),
     };
     first_difference(&here, &there).map_or_else(

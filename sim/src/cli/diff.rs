@@ -1,4 +1,4 @@
-//! `cargo sim diff`: where two runs part.
+//! `cargo sim diff`: where two runs diverge.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub(crate) struct DiffArgs {
     context: usize,
 }
 
-/// Shows the first event at which two runs part, and gives the exit code.
+/// Shows the first event at which two runs diverge, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
     let (one, other) = match (draw_or_load(tool, &args.one), draw_or_load(tool, &args.other)) {
         (Ok(one), Ok(other)) => (one, other),
@@ -38,7 +38,7 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
         print(&format!("the same: hash {} over {} events\n", first.hash(), first.events()));
         return 0;
     }
-    // They may part in what is only counted or hashed, long before anything that is shown.
+    // They may diverge in events that are only counted or hashed, long before any shown line.
     let (here, there) = (all(&tool.testbed, &one), all(&tool.testbed, &other));
     let mut text = String::new();
     let parted = here.iter().zip(&there).take_while(|(here, there)| here == there).count();
@@ -53,7 +53,7 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
     DIFFERENT
 }
 
-/// Two lines that differ, so that they do so as text.
+/// Formats two differing lines with enough precision to show the difference.
 fn in_words(here: Option<&Line>, there: Option<&Line>) -> (String, String) {
     let words = |line: Option<&Line>, with_nanos: bool| match line {
         None => "no further event with text".to_owned(),

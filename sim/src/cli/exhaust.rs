@@ -1,4 +1,4 @@
-//! `cargo sim exhaust`: every order of a few steps, against the specification.
+//! `cargo sim exhaust`: bounded model checking against the specification.
 #![expect(clippy::disallowed_methods, reason = "it says how fast it was; nothing depends on that")]
 
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ pub(crate) struct ExhaustArgs {
     json: Option<PathBuf>,
 }
 
-/// Searches all orders, and gives the exit code.
+/// Runs the search, and returns the exit code.
 pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     let target = match Target::open(args.json.as_deref()) {
         Ok(target) => target,

@@ -67,7 +67,7 @@ pub(crate) struct FuzzArgs {
     keep_going: bool,
 }
 
-/// Runs a campaign, and gives the exit code.
+/// Runs a campaign, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     let (plan, target) = match (plan(tool, args), Target::open(args.json.as_deref())) {
         (Ok(plan), Ok(target)) => (plan, target),
@@ -113,7 +113,7 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     tally.machine = machine;
     if tally.seeds.is_empty() && !interrupt.is_asked() {
         complain("no seed was replayed; give more --seeds, more --time, or another --shard");
-        // A shard that has nothing to do is one of those that `merge` asks for.
+        // `merge` needs the result of an empty shard too.
         return show(tool, &tally, target, NOTHING_RAN);
     }
     for outcomes in tally.failures().into_values() {
@@ -174,7 +174,7 @@ fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
     std::process::exit(Verdict::Liveness.code().into())
 }
 
-/// A number of seeds, if there are so many from the first one on.
+/// Checks that this many seeds follow `start` without overflow.
 pub(crate) fn in_range(start: u64, seeds: u64) -> Result<u64, u8> {
     if start.checked_add(seeds - 1).is_some() {
         return Ok(seeds);
@@ -186,7 +186,7 @@ pub(crate) fn in_range(start: u64, seeds: u64) -> Result<u64, u8> {
     Err(BAD_INPUT)
 }
 
-/// What is about to run.
+/// Describes the campaign that is about to run.
 fn in_words(plan: &Plan) -> String {
     let (shard, shards) = plan.shard;
     let of = if shards == 1 { String::new() } else { format!("shard {shard} of {shards} of ") };
@@ -200,12 +200,12 @@ fn in_words(plan: &Plan) -> String {
     format!("replaying {of}{which}{time}, {jobs} at a time{how}")
 }
 
-/// What went wrong without any simulation.
+/// Describes a failure of the smoke test.
 fn on_this_machine(what: &str) -> String {
     format!("the smoke test on real files and threads failed: {what}")
 }
 
-/// A failure, as soon as it is known.
+/// The message that is printed as soon as a seed fails.
 fn news(called: &Called, outcome: &Outcome) -> String {
     let Outcome { seed, verdict, fingerprint, .. } = outcome;
     // A finding begins with its property.
@@ -220,7 +220,7 @@ fn news(called: &Called, outcome: &Outcome) -> String {
     )
 }
 
-/// What a replay of it is called by: its seed, or the file that was kept of a scenario that no seed stands for.
+/// The argument that replays an outcome: its seed, or the saved file of a mutated scenario.
 pub(super) fn name_of(called: &Called, outcome: &Outcome) -> String {
     if outcome.guided {
         quote_path(folder(outcome).join(SCENARIO))
@@ -229,7 +229,7 @@ pub(super) fn name_of(called: &Called, outcome: &Outcome) -> String {
     }
 }
 
-/// Where this program is, to be run afresh.
+/// This program's path, for starting a fresh process.
 pub(crate) fn this_program() -> Result<PathBuf, u8> {
     std::env::current_exe().map_err(|error| {
         complain(&format!(
@@ -249,19 +249,20 @@ pub(super) fn show(tool: &Tool, tally: &Tally, target: Target, code: u8) -> u8 {
     code
 }
 
-/// Where a failure is kept.
+/// The directory in which a failure is saved.
 pub(super) fn folder(outcome: &Outcome) -> PathBuf {
     Path::new(FAILURES).join(&outcome.fingerprint).join(format!("seed-{}", outcome.seed))
 }
 
-/// Keeps what is needed to look at a failure, and to replay it after the generator has changed.
+/// Saves what is needed to inspect a failure, and to replay it after the generator has changed.
 fn save(tool: &Tool, outcome: &Outcome, scenario: &Scenario) {
     let folder = folder(outcome);
     let report = tool.testbed.replay_closely(scenario);
     keep(&folder, scenario, &report, &tool.testbed.events(scenario, &report));
 }
 
-/// Writes a run that has failed into a directory: its scenario, its trace and its picture. Says whether that worked.
+/// Writes a failed run's scenario, trace and timeline to a directory. Returns whether that
+/// succeeded.
 pub(super) fn keep(folder: &Path, scenario: &Scenario, report: &Report, events: &str) -> bool {
     let written = std::fs::create_dir_all(folder)
         .and_then(|()| std::fs::write(folder.join(SCENARIO), scenario.to_toml()))
@@ -363,7 +364,7 @@ fn statistics(tally: &Tally) -> String {
     text
 }
 
-/// Which faults struck members in which situations, and which never did.
+/// Describes which faults hit members in which situations, and which never did.
 fn reach_in_words(tally: &Tally) -> String {
     let reached = |cell: &Cell| tally.reach.contains_key(&cell.to_string());
     let (all, never) = (Cell::all().count(), Cell::all().filter(|cell| !reached(cell)));
@@ -384,11 +385,11 @@ fn reach_in_words(tally: &Tally) -> String {
     )
 }
 
-/// What the campaign has come to, in a line.
+/// The campaign's verdict in one line.
 pub(super) fn verdict_in_words(tally: &Tally) -> String {
     let seeds = tally.seeds.len();
     let clean = tally.seeds.iter().filter(|outcome| outcome.fingerprint.is_empty()).count();
-    // With 95 %: nothing is known of how likely something is from fewer than three seeds.
+    // The rule of three gives a 95 % bound, which says nothing for up to three seeds.
     let bound = match seeds {
         4.. if clean == seeds => format!(" (p < {:.4})", 3.0 / seeds as f64),
         _ => String::new(),
@@ -416,17 +417,17 @@ pub(super) fn verdict_in_words(tally: &Tally) -> String {
     )
 }
 
-/// By these words `bugs` recognises a campaign that hung.
+/// `bugs` recognises a hung campaign by this text.
 pub(super) const HANGS_AT: &str = "hangs at";
 const SEEDS: u64 = 200;
-/// How many marks are shown.
+/// The number of marks shown.
 const RAREST: usize = 10;
-/// How many seeds of each kind of failure are kept.
+/// The number of seeds saved per fingerprint.
 pub(super) const KEPT: usize = 4;
 const FAILURES: &str = "target/sim/failures";
-/// The scenario of a failure that is kept.
+/// The file name of a saved failure's scenario.
 pub(super) const SCENARIO: &str = "scenario.toml";
-/// The picture of a failure that is kept.
+/// The file name of a saved failure's timeline.
 pub(super) const PICTURE: &str = "timeline.html";
 
 pub(crate) const FUZZ_HELP: &str = "\

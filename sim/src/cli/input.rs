@@ -1,4 +1,4 @@
-//! What users name: scenario files and directories of them, seeds, and times.
+//! Parses arguments: scenario files and directories, seeds, shards and times.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,7 +11,7 @@ use crate::scenario::{Scenario, ScenarioError};
 use super::output::{BAD_INPUT, CANNOT_JUDGE, NOTHING_RAN, complain};
 use super::{Tool, bundle};
 
-/// A part of something that several machines share, such as 1/4.
+/// Parses a shard such as 1/4.
 pub(crate) fn shard(text: &str) -> Result<(u64, u64), String> {
     let parts = text.split_once('/').map(|(shard, of)| (shard.parse(), of.parse()));
     match parts {
@@ -58,7 +58,7 @@ pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
     Ok(search.found)
 }
 
-/// A walk through directories that enters each once and takes each file once, whatever links lead to it.
+/// A directory walk that visits each directory and file once, despite symbolic links.
 #[derive(Default)]
 struct Walk {
     found: Vec<PathBuf>,
@@ -66,7 +66,7 @@ struct Walk {
 }
 
 impl Walk {
-    /// Adds a file, or what is in a directory. An error comes with the path that it is about.
+    /// Adds a file, or a directory's contents. An error includes its path.
     fn gather(&mut self, path: &Path) -> Result<(), (PathBuf, io::Error)> {
         let failed = |error| (path.to_path_buf(), error);
         let real = path.canonicalize().map_err(failed)?;
@@ -94,7 +94,7 @@ fn is_scenario(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "toml")
 }
 
-/// What to say of a link that leads nowhere.
+/// The error message for a dangling symbolic link.
 fn broken_link(path: &Path) -> Option<String> {
     let target = path.read_link().ok()?;
     (!path.exists()).then(|| {
@@ -115,7 +115,7 @@ pub(crate) fn draw_or_load(tool: &Tool, what: &Path) -> Result<Scenario, u8> {
     }
 }
 
-/// The scenario of a file, or why it cannot be replayed here.
+/// Loads a scenario file, or reports why this testbed cannot replay it.
 pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
     let scenario = if bundle::is_one(path) {
         let (about, text) = bundle::read(path).map_err(|what| {
@@ -134,13 +134,13 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
     Ok(scenario)
 }
 
-/// Says why a file is no scenario, and gives the exit code.
+/// Prints why a file cannot be loaded, and returns the exit code.
 fn refuse(error: &ScenarioError) -> u8 {
     complain(&error.to_string());
     if matches!(error, ScenarioError::OtherSchema { .. }) { CANNOT_JUDGE } else { BAD_INPUT }
 }
 
-/// The seed that an argument names, if it is no path.
+/// The seed that an argument names, if it is not a path.
 pub(crate) fn as_seed(what: &Path) -> Option<u64> {
     seed(what.to_str()?).ok()
 }
@@ -152,7 +152,7 @@ fn is_like_a_seed(text: &str) -> bool {
         && text.chars().all(of_number)
 }
 
-/// A span of real or virtual time: a number of seconds, or one with a unit.
+/// Parses a duration: a number of seconds, or a number with a unit.
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
     let wrong = || {
         "a time is a number of seconds, or a number with ms, s, m, h or d, such as 90, 1.5s or 10m"

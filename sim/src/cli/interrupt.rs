@@ -1,4 +1,5 @@
-//! Ctrl-C: the first ends the work at the next good moment, and says which; the second ends the process.
+//! Ctrl-C handling. The first stops the work at the next safe point, and the second ends the
+//! process.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,12 +11,12 @@ use super::output::{INTERRUPTED, complain};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interrupt {
     asked: Arc<AtomicBool>,
-    /// What is replayed at the moment, by its number.
+    /// The replays in progress, by number.
     running: Arc<Mutex<BTreeMap<usize, String>>>,
 }
 
 impl Interrupt {
-    /// Listens to Ctrl-C from here on. `then` says what the first one leads to.
+    /// Installs the Ctrl-C handler. `then` describes the effect of the first Ctrl-C.
     pub(crate) fn listen(then: &'static str) -> Self {
         let interrupt = Self::default();
         let told = interrupt.clone();
@@ -36,22 +37,22 @@ impl Interrupt {
         self.asked.load(Ordering::Relaxed)
     }
 
-    /// The flag itself.
+    /// The cancellation flag.
     pub(crate) fn flag(&self) -> Arc<AtomicBool> {
         self.asked.clone()
     }
 
-    /// Notes that this is under way.
+    /// Records that a replay has started.
     pub(crate) fn begin(&self, number: usize, what: String) {
         self.running().insert(number, what);
     }
 
-    /// Notes that it is done.
+    /// Records that a replay has ended.
     pub(crate) fn end(&self, number: usize) {
         self.running().remove(&number);
     }
 
-    /// What is under way, behind a comma or the like; empty if nothing is.
+    /// Lists the replays in progress, as a suffix for a message. Empty if there are none.
     pub(crate) fn in_words(&self) -> String {
         let running = self.running();
         let names: Vec<_> = running.values().take(SHOWN).cloned().collect();

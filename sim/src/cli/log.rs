@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// How much of it.
+/// The log level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Level {
     Error,
@@ -32,7 +32,7 @@ impl From<Level> for LevelFilter {
     }
 }
 
-/// Prints what `lessor` logs from now on, to the standard error.
+/// Starts printing the log of `lessor` to standard error.
 pub(crate) fn start(level: Level) {
     let lines = tracing_subscriber::fmt::layer()
         .with_timer(VirtualTime)

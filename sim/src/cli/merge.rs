@@ -1,4 +1,4 @@
-//! `cargo sim merge`: the shards of a campaign as a whole.
+//! `cargo sim merge`: combines the shards of a campaign.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ pub(crate) struct MergeArgs {
     json: Option<PathBuf>,
 }
 
-/// Joins the results of shards, and gives the exit code of the whole.
+/// Merges the results of shards, and returns the whole campaign's exit code.
 pub(crate) fn run(tool: &Tool, args: &MergeArgs) -> u8 {
     let target = match Target::open(args.json.as_deref()) {
         Ok(target) => target,
@@ -51,7 +51,7 @@ fn on_log_of(tool: &Tool, tally: &Tally) -> Tool {
     Tool { verbose: tool.verbose, ..Tool::of(testbed) }
 }
 
-/// The whole of what is in these files, or why it is none.
+/// Merges these files, or explains why they are not one complete campaign.
 fn join(files: &[PathBuf]) -> Result<Tally, String> {
     let mut whole: Option<Tally> = None;
     for file in files {
@@ -90,7 +90,7 @@ fn join(files: &[PathBuf]) -> Result<Tally, String> {
 
 fn load(file: &Path) -> Result<Tally, String> {
     let failed = |error: std::io::Error| format!("cannot read it: {error}");
-    // A pipe or a device may never end, and never begin.
+    // Reading a pipe or a device could block forever.
     if !std::fs::metadata(file).map_err(failed)?.is_file() {
         return Err("it is not a regular file".to_owned());
     }
@@ -106,7 +106,7 @@ fn load(file: &Path) -> Result<Tally, String> {
     serde_json::from_slice(&text).map_err(not_ours)
 }
 
-/// What every schema has.
+/// The fields that all schema versions share.
 #[derive(serde::Deserialize)]
 struct Head {
     schema: u64,

@@ -106,17 +106,17 @@ enum Verb {
     Properties(PropertiesArgs),
 }
 
-/// What every verb works with.
+/// The context of all subcommands.
 pub(crate) struct Tool {
     testbed: Testbed,
     called: Called,
     verbose: bool,
 }
 
-/// How people call this program, for what it tells them to type.
+/// How users invoke this program, for suggested commands.
 struct Called {
     command: String,
-    /// What follows a seed.
+    /// The arguments that follow a seed.
     arguments: Vec<String>,
 }
 
@@ -160,7 +160,7 @@ impl Tool {
         title.map_or_else(|| id.to_owned(), |title| format!("{title} ({id})"))
     }
 
-    /// Has the scenarios of seeds use this log.
+    /// Selects this log for generated scenarios.
     fn with_log(mut self, name: &str) -> Result<Self, u8> {
         self.testbed = self.testbed.with_log(name).map_err(|known| {
             output::complain(&format!("there is no log \"{name}\"; choose one of: {known}"));
@@ -170,7 +170,7 @@ impl Tool {
         Ok(self)
     }
 
-    /// The command line, with examples as people would type them.
+    /// The clap command, with examples that use this program's name.
     fn command_line(&self) -> clap::Command {
         let mut line = Cli::command().bin_name(&self.called.command);
         let examples = |line: clap::Command| match line.get_after_help().map(ToString::to_string) {
@@ -185,8 +185,9 @@ impl Tool {
     }
 }
 
-/// The whole command line of the simulator, for a testbed with parts of your own: run, replay, fuzz, exhaust,
-/// merge, diff, shrink, why, bundle, determinism, bugs, properties. Gives the exit code of docs/SIMULATION.md.
+/// Runs the simulator's command line on a testbed with your own parts: run, replay, fuzz, exhaust,
+/// merge, diff, shrink, why, bundle, determinism, bugs, properties. Returns the exit code that
+/// docs/SIMULATION.md lists.
 ///
 /// ```no_run
 /// use lessor::backend::RedbBackend;
@@ -202,7 +203,7 @@ pub fn main(testbed: Testbed) -> ExitCode {
     ExitCode::from(run(Tool::of(testbed)))
 }
 
-/// Does what the arguments say, and gives the exit code.
+/// Runs the subcommand, and returns the exit code.
 fn run(tool: Tool) -> u8 {
     let matches = tool.command_line().try_get_matches();
     let mut cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
@@ -242,7 +243,7 @@ fn run(tool: Tool) -> u8 {
     output::exit_code(code)
 }
 
-/// Prints a help text, or what is wrong with the arguments, and gives the exit code.
+/// Prints help or a usage error, and returns the exit code.
 fn help(text: &clap::Error) -> u8 {
     let printed = text.print().and_then(|()| std::io::stdout().flush());
     let code = u8::try_from(text.exit_code()).unwrap_or(output::BAD_INPUT);
@@ -255,7 +256,7 @@ fn help(text: &clap::Error) -> u8 {
     }
 }
 
-/// How examples call this program, until it is known how people do.
+/// The placeholder for the program's name in examples.
 const COMMAND: &str = "cargo sim";
 
 const HELP: &str = "\

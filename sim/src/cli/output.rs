@@ -1,5 +1,5 @@
-//! What the tool writes, and where: nothing that was found out is lost because it cannot be
-//! written.
+//! Output to the terminal and to files. A result that cannot be written to its file is printed
+//! instead.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,13 +13,13 @@ use crate::record::report::{Report, Verdict};
 use super::Tool;
 use crate::model::shell::quote;
 
-/// Whether something could not be written to the standard output.
+/// Whether a write to standard output has failed.
 static CUT_SHORT: AtomicBool = AtomicBool::new(false);
 
-/// Writes to the standard output. A reader who has seen enough may close it.
+/// Writes to standard output. A closed pipe is not an error.
 pub(crate) fn print(text: &str) {
     let mut output = anstream::stdout();
-    // What is left in a buffer would be lost in silence when the process ends.
+    // Buffered output would be lost silently at exit.
     let written = output.write_all(text.as_bytes()).and_then(|()| output.flush());
     match written {
         Ok(()) => {}
@@ -32,18 +32,18 @@ pub(crate) fn print(text: &str) {
     }
 }
 
-/// Writes a sentence to the standard error.
+/// Writes an error message to standard error.
 pub(crate) fn complain(text: &str) {
     // Nowhere left to report to.
     let _ = writeln!(anstream::stderr(), "lessor-sim: {text}");
 }
 
-/// The exit code, once all is written: a result that was cut short is no success.
+/// The final exit code. Truncated output turns success into failure.
 pub(crate) fn exit_code(code: u8) -> u8 {
     if code == 0 && CUT_SHORT.load(Ordering::Relaxed) { BAD_INPUT } else { code }
 }
 
-/// The word of a verdict, in its colour.
+/// A verdict's name, in its colour.
 pub(crate) fn painted(verdict: Verdict) -> String {
     let good = matches!(verdict, Verdict::Clean | Verdict::Stopped);
     let color = if good { AnsiColor::Green } else { AnsiColor::Red };
@@ -51,13 +51,13 @@ pub(crate) fn painted(verdict: Verdict) -> String {
     format!("{style}{}{style:#}", verdict.word())
 }
 
-/// So many of something.
+/// A number with a singular or plural noun.
 pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
 }
 
-/// Where a result goes besides, or in place of, the text for people. It is opened before the work
-/// begins, and holds what it held before until there is a result.
+/// The destination of a machine-readable result. It is opened before the work starts, and keeps its
+/// old contents until there is a result.
 #[derive(Debug)]
 pub(crate) enum Target {
     /// Nowhere: only the text is printed.
@@ -68,13 +68,13 @@ pub(crate) enum Target {
     File {
         path: PathBuf,
         file: File,
-        /// Whether it is new and still empty: then it goes if there is no result.
+        /// Whether the file is new and still empty, and so is removed if there is no result.
         unused: bool,
     },
 }
 
 impl Target {
-    /// Opens what the user has named, and makes its directory.
+    /// Opens the destination that the user named, and creates its directory.
     pub(crate) fn open(named: Option<&Path>) -> Result<Self, u8> {
         match named {
             None => Ok(Self::Nowhere),
@@ -101,7 +101,7 @@ impl Target {
         }
     }
 
-    /// Whether the text for people is to be printed.
+    /// Whether standard output is free for the human-readable text.
     pub(crate) fn leaves_stdout(&self) -> bool {
         match self {
             Self::Nowhere | Self::File { .. } => true,
@@ -109,8 +109,8 @@ impl Target {
         }
     }
 
-    /// Writes JSON, and gives the exit code: that of the run, or 2 if the run was well and what it
-    /// found cannot be written.
+    /// Writes JSON, and returns the exit code: the run's, or 2 if the run succeeded but the write
+    /// failed.
     pub(crate) fn write_json(self, code: u8, document: &serde_json::Value) -> u8 {
         match self {
             Self::Nowhere => code,
@@ -118,7 +118,7 @@ impl Target {
         }
     }
 
-    /// Writes text, as [`write_json`](Self::write_json). What a file does not take is printed.
+    /// Writes text, as [`write_json`](Self::write_json). Prints it if the file cannot be written.
     pub(crate) fn write(mut self, code: u8, text: &str) -> u8 {
         match &mut self {
             Self::Nowhere => code,
@@ -153,7 +153,7 @@ impl Drop for Target {
     }
 }
 
-/// Makes of a file this text and nothing else.
+/// Replaces a file's contents.
 fn replace(file: &mut File, text: &str) -> io::Result<()> {
     // A device has no length.
     if file.metadata()?.is_file() {
@@ -163,7 +163,7 @@ fn replace(file: &mut File, text: &str) -> io::Result<()> {
     file.flush()
 }
 
-/// A command for a shell, which takes what it does for a comment. So several can be pasted as they stand.
+/// A shell command with its description as a comment, so that several can be pasted at once.
 pub(crate) fn to_paste(does: &str, command: &str) -> String {
     format!("  # {does}\n  {command}\n")
 }
@@ -204,7 +204,7 @@ pub(crate) const INTERRUPTED: u8 = 130;
 /// How many lines of its trace a failed scenario shows in the summary.
 pub(crate) const LAST_LINES: usize = 30;
 
-/// What follows the verdict of a clean run that says nothing of liveness.
+/// The suffix for the verdict of a clean run that did not check liveness.
 pub(crate) fn liveness_caveat(report: &Report) -> &'static str {
     let is_unchecked = report.verdict() == Verdict::Clean && !report.is_liveness_checked();
     if is_unchecked { " (liveness not checked)" } else { "" }

@@ -1,4 +1,4 @@
-//! Long texts on a terminal, page by page, as git shows them.
+//! Pages long output on a terminal, as git does.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::{Command, Stdio};
@@ -8,15 +8,14 @@ use anstream::{AutoStream, ColorChoice};
 
 use super::output::print;
 
-/// Prints a text through a pager if the standard output is a terminal: what `PAGER` names, or else
-/// less if it is there.
+/// Prints text, through `$PAGER` or else `less` if standard output is a terminal.
 pub(super) fn print_paged(text: &str) {
     if !(io::stdout().is_terminal() && is_shown(text)) {
         print(text);
     }
 }
 
-/// Whether a pager has shown it.
+/// Runs the pager, and returns whether it showed the text.
 #[expect(clippy::disallowed_methods, reason = "the pager is what its user has set")]
 fn is_shown(text: &str) -> bool {
     let named = std::env::var("PAGER").ok().filter(|pager| !pager.trim().is_empty());
@@ -28,12 +27,12 @@ fn is_shown(text: &str) -> bool {
     if let Some(mut input) = pager.stdin.take() {
         let plain = AutoStream::choice(&io::stdout()) == ColorChoice::Never;
         let text = if plain { strip_str(text).to_string() } else { text.to_owned() };
-        // Who has seen enough leaves before the end.
+        // The user may quit the pager before the end.
         let _ = input.write_all(text.as_bytes());
     }
-    // These codes are the shell's: it has not found the pager, or may not run it.
+    // These are the shell's codes for a command that is missing or not executable.
     pager.wait().is_ok_and(|status| !matches!(status.code(), Some(126 | 127)))
 }
 
-/// It shows colours, and leaves at once what fits on a screen.
+/// The flags keep colours, and exit at once if the text fits on the screen.
 const LESS: &str = "command -v less >/dev/null || exit 127; exec less -FRX";

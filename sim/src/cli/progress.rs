@@ -1,4 +1,4 @@
-//! Progress: a bar on a terminal, and elsewhere a line now and then.
+//! Progress reports: a bar on a terminal, and otherwise a periodic line.
 #![expect(
     clippy::disallowed_methods,
     reason = "somebody waits in real time; nothing of it gets into a trace"
@@ -15,17 +15,17 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::interrupt::Interrupt;
 use super::output::complain;
 
-/// How far something is. What it tells goes to the standard error.
+/// Reports progress to standard error.
 pub(crate) struct Progress {
     bar: ProgressBar,
     message: Arc<Mutex<String>>,
-    /// Closed when it is over, which ends the thread that tells.
+    /// Dropping it ends the reporting thread.
     over: Option<Sender<()>>,
     teller: Option<JoinHandle<()>>,
 }
 
 impl Progress {
-    /// Begins to tell how many of `total` things are done, if it is known how many there are.
+    /// Starts reporting how many items are done, out of `total` if that is known.
     pub(crate) fn begin(noun: &'static str, total: Option<u64>, interrupt: &Interrupt) -> Self {
         let (bar, message) = (bar(noun, total), Arc::new(Mutex::new(String::new())));
         let (over, is_over) = channel();
@@ -46,19 +46,19 @@ impl Progress {
         Self { bar, message, over: Some(over), teller }
     }
 
-    /// One more is done.
+    /// Counts one finished item.
     pub(crate) fn done(&self) {
         self.bar.inc(1);
     }
 
-    /// What there is to say besides.
+    /// Sets the message that follows the count.
     pub(crate) fn say(&self, message: &str) {
         let behind = if message.is_empty() { String::new() } else { format!(", {message}") };
         *self.message.lock().unwrap_or_else(PoisonError::into_inner) = behind;
         self.bar.set_message(message.to_owned());
     }
 
-    /// Writes lines that stay, above the bar if there is one.
+    /// Prints permanent lines, above the bar if there is one.
     pub(crate) fn tell(&self, lines: &str) {
         self.bar.suspend(|| {
             for line in lines.lines() {
@@ -73,7 +73,7 @@ impl Drop for Progress {
         drop(self.over.take());
         self.bar.finish_and_clear();
         if let Some(teller) = self.teller.take() {
-            // It has nothing that could fail.
+            // The thread cannot fail.
             let _ = teller.join();
         }
     }
@@ -99,5 +99,5 @@ fn bar(noun: &'static str, total: Option<u64>) -> ProgressBar {
     bar
 }
 
-/// So long nothing is said where there is no terminal.
+/// The interval between progress lines without a terminal.
 const SILENCE: Duration = Duration::from_secs(10);

@@ -19,7 +19,7 @@ pub(crate) struct PropertiesArgs {
     json: Option<PathBuf>,
 }
 
-/// Prints the catalogue, and gives the exit code.
+/// Prints the catalogue, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
     let properties = tool.testbed.checkers().properties().map(|property| {
         let known = Property::of_id(property.id);

@@ -1,4 +1,4 @@
-//! The replay of what a real engine has recorded.
+//! Replays a real engine's recording.
 #![expect(clippy::disallowed_methods, reason = "real time passes around the replay")]
 
 use std::fs;
@@ -21,7 +21,7 @@ pub(super) fn is_one(path: &Path) -> bool {
     path.is_dir() || path.extension().is_some_and(|extension| extension == "rec")
 }
 
-/// Replays a recording, and gives the exit code.
+/// Replays a recording, and returns the exit code.
 pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
     refuse_what_is_for_scenarios(args)?;
     check_members(args, 1)?;
@@ -52,7 +52,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
     Ok(targets.write(args, &Replayed { path, report, differs: None, wall }, &summary, ""))
 }
 
-/// A recording has no seed, and ends where it ends.
+/// A recording has no seed, and a fixed end.
 fn refuse_what_is_for_scenarios(args: &ReplayArgs) -> Result<(), u8> {
     let given = [
         ("--seed", args.seed.is_some()),

@@ -95,14 +95,14 @@ pub(crate) struct ReplayArgs {
     detail: DetailArg,
 }
 
-/// How many events are written as data.
+/// The level of detail of the events file.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum DetailArg {
     Auto,
     Full,
 }
 
-/// Replays a scenario or a recording, prints its trace, and gives the exit code.
+/// Replays a scenario or a recording, prints its trace, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &ReplayArgs) -> u8 {
     let outcome =
         if recording::is_one(&args.what) { recording::run(args) } else { run_scenario(tool, args) };
@@ -153,7 +153,7 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     Ok(targets.write(args, &replayed, &besides, &next))
 }
 
-/// What can be done with a run that failed. It is kept in a file of another name than the one that it came from.
+/// The commands to suggest after a failure. The saved scenario's name differs from the input's.
 fn next(tool: &Tool, args: &ReplayArgs, name: &str) -> String {
     let command = &tool.called.command;
     let source = tool.called.source(&args.what);
@@ -184,13 +184,14 @@ pub(super) fn check_members(args: &ReplayArgs, members: u8) -> Result<(), u8> {
     }
 }
 
-/// What is wrong is about a lease or a member: all of it is worth a second look, if nothing was asked for.
+/// The focus for a second replay, if the failure concerns a lease or a member and the user selected
+/// nothing.
 pub(super) fn closer(options: &Options, report: &Report) -> Option<Focus> {
     let closer = report.focus();
     (options.focus.is_empty() && !closer.is_empty()).then_some(closer)
 }
 
-/// Where everything goes that is wanted besides the text.
+/// The destinations of all output besides the text.
 pub(super) struct Targets {
     json: Target,
     events: Target,
@@ -206,7 +207,7 @@ impl Targets {
         })
     }
 
-    /// How many events are wanted, of a run of which this is the report.
+    /// The level of detail for the run with this report.
     pub(super) fn detail(
         &self,
         args: &ReplayArgs,
@@ -233,7 +234,7 @@ impl Targets {
         Ok(Some(detail))
     }
 
-    /// Writes all of it, and prints the text with these lines besides, and what can be done next.
+    /// Writes all outputs, and prints the text with these extra lines and the suggested commands.
     pub(super) fn write(
         self,
         args: &ReplayArgs,
@@ -260,10 +261,10 @@ impl Targets {
     }
 }
 
-/// More events than these are not written one by one.
+/// The maximum number of events that are written individually.
 const MOST_EVENTS: u64 = 1_000_000;
 
-/// What the arguments ask to see.
+/// The focus that the arguments select.
 pub(super) fn focus(args: &ReplayArgs) -> Focus {
     Focus {
         all: args.all,
@@ -273,7 +274,7 @@ pub(super) fn focus(args: &ReplayArgs) -> Focus {
     }
 }
 
-/// The lines of the trace that the arguments leave.
+/// The trace lines that pass the arguments' filters.
 fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
     let of_lease = |line: &Line| {
         args.lease.is_empty()

@@ -51,7 +51,7 @@ pub(crate) fn run_default(tool: &Tool, args: &RunArgs) -> u8 {
     replay(tool, args, &seeds)
 }
 
-/// Replays scenario files, and gives the exit code.
+/// Replays scenario files, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &RunArgs) -> u8 {
     let as_file =
         |path: PathBuf| if as_seed(&path).is_some() { Path::new(".").join(path) } else { path };
@@ -61,7 +61,7 @@ pub(crate) fn run(tool: &Tool, args: &RunArgs) -> u8 {
     }
 }
 
-/// Replays seeds or files, and gives the exit code.
+/// Replays seeds or files, and returns the exit code.
 fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
     let target = match Target::open(args.json.as_deref()) {
         Ok(target) => target,
@@ -109,7 +109,7 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
     code
 }
 
-/// Reads all scenarios, or says what is wrong with each that is none.
+/// Loads all scenarios, or reports each invalid one.
 fn load_all(
     tool: &Tool,
     paths: &[PathBuf],
@@ -130,7 +130,7 @@ fn load_all(
     if code == 0 { Ok(scenarios) } else { Err(code) }
 }
 
-/// A failure, as soon as it is known.
+/// The message that is printed as soon as a scenario fails.
 fn news(tool: &Tool, replayed: &Replayed) -> String {
     let (name, verdict) = (&replayed.report.name, replayed.verdict().word());
     let finding = replayed.findings().next().unwrap_or_default();
@@ -219,10 +219,10 @@ fn summary(
 
 /// How many seeds are replayed when there are no scenario files.
 const DEFAULT_SEEDS: u64 = 12;
-/// Has a directory for each scenario that has failed.
+/// Has a subdirectory for each failed scenario.
 const KEPT: &str = "target/sim/runs";
 
-/// A replay for machines. Equal replays differ only in `wall_ms`.
+/// A replay as JSON. Equal replays differ only in `wall_ms`.
 pub(crate) fn record(replayed: &Replayed) -> serde_json::Value {
     let report = &replayed.report;
     json!({

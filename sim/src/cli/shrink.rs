@@ -36,13 +36,14 @@ pub(crate) struct ShrinkArgs {
     jobs: Option<u16>,
 }
 
-/// Shrinks a failure, and gives the exit code.
+/// Shrinks a failure, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     let mut scenario = match draw_or_load(tool, &args.what) {
         Ok(scenario) => scenario,
         Err(code) => return code,
     };
-    // Before the work, so that nothing is lost; without --output the name depends on what is broken.
+    // Open it first, so that no work is lost. Without `--output`, the name depends on the violated
+    // property.
     let named = args.output.as_deref().map(|output| Target::open(Some(output))).transpose();
     let named = match named {
         Ok(named) => named,
@@ -70,7 +71,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         Ok(target) => target,
         Err(code) => return code,
     };
-    // Else one that is not met for want of steps would do as well.
+    // Otherwise another expectation that fails for lack of steps would count as the same failure.
     if let (None, Some(unmet)) = (first.report.violations.first(), first.report.unmet.first()) {
         let mut script = Script::from(&scenario);
         script.expect_only(unmet.line);
@@ -88,7 +89,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     if interrupt.is_asked() { INTERRUPTED } else { code }
 }
 
-/// Verifies what was found, writes and prints it, and gives the exit code.
+/// Verifies, writes and prints the result, and returns the exit code.
 fn finish(
     tool: &Tool,
     scenario: &Scenario,
@@ -99,7 +100,7 @@ fn finish(
     interrupt: &Interrupt,
 ) -> u8 {
     let mut found = shrunk.scenario;
-    // Once its bug is mended, what is left of its faults need not meet anything.
+    // Once the bug is fixed, the remaining faults may have no effect.
     found.may_miss = true;
     let again = tool.testbed.replay(&found);
     if fingerprint(&again) != goal {
@@ -140,7 +141,7 @@ fn finish(
     code
 }
 
-/// How long a scenario is.
+/// Describes a scenario's size.
 fn size(scenario: &Scenario) -> String {
     let steps = count(scenario.steps.len(), "step", "steps");
     let leases: usize = scenario.herds.iter().map(|herd| herd.leases as usize).sum();

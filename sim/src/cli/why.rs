@@ -42,7 +42,7 @@ pub(crate) struct WhyArgs {
     json: Option<PathBuf>,
 }
 
-/// Looks for the moment at which a failure was decided, and gives the exit code.
+/// Finds when a failure was decided, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let scenario = match draw_or_load(tool, &args.what) {
         Ok(scenario) => scenario,
@@ -121,7 +121,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     code
 }
 
-/// The curve, and what happened where it rises.
+/// Describes the curve, and the events where it rises.
 fn in_words(
     goal: &str,
     moments: &[Moment],
@@ -134,7 +134,7 @@ fn in_words(
     let mut last = None;
     for moment in moments {
         let marks = decided.is_some_and(|(_, after)| after.at == moment.at);
-        // Of a stretch that is level its two ends say enough.
+        // Show only the two ends of a flat section.
         let level = last == Some(moment.share()) && moments.last() != Some(moment) && !marks;
         let starts = decided.is_some_and(|(before, _)| before.at == moment.at);
         if level && !starts {
@@ -180,13 +180,13 @@ fn with_curve(events: &str, moments: &serde_json::Value) -> String {
     format!("{header}\n{rest}")
 }
 
-/// When it is, as JSON has it.
+/// A point's time in nanoseconds, for JSON.
 fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.at.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What happened between two moments, as the trace has it: what led to the failure, and what happened to members,
-/// links and the log, or whatever it was if there is none of these. Of more than so many lines these are the last.
+/// The last trace lines between two points: the failure's causes and the events of members, links
+/// and the log, or all lines if there are none of these.
 fn lines<'r>(report: &'r Report, events: &str, (before, after): (Moment, Moment)) -> Vec<&'r Line> {
     let between = |line: &&Line| line.at > before.at && line.at <= after.at + LATE;
     let all: Vec<_> = report.trace.lines().iter().filter(between).collect();
@@ -199,9 +199,9 @@ fn lines<'r>(report: &'r Report, events: &str, (before, after): (Moment, Moment)
     lines.split_off(lines.len().saturating_sub(LINES))
 }
 
-/// A step begins up to so much after its moment, because the simulator's timers have whole milliseconds.
+/// A step starts up to this much late, because the simulator's timers have millisecond resolution.
 const LATE: Duration = Duration::from_millis(1);
-/// So many lines are shown.
+/// The maximum number of lines shown.
 const LINES: usize = 6;
 /// The length of the longest bar.
 const WIDTH: u32 = 40;

@@ -81,7 +81,7 @@ impl Context {
         self.request_at(Some(self.member), request);
     }
 
-    /// `None` stands for the leader.
+    /// `None` means the leader.
     pub(super) fn request_at(&mut self, member: Option<MemberId>, request: Request) {
         self.actions.push(Instruction::request(member, request));
     }

@@ -120,7 +120,7 @@ impl Injector for Refuse {
     }
 }
 
-/// A member's `accept` fails while it has so many accepted connections open.
+/// A member's `accept` fails while it has `limit` accepted connections open.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Descriptors {

@@ -32,12 +32,12 @@ struct State {
     fired: u32,
     /// The member under a burst, and the number of the next action.
     burst: Option<(MemberId, usize)>,
-    /// What members last dealt with.
+    /// The lease that members handled last.
     lease: Option<LeaseId>,
     items: Vec<Item>,
     leaders: BTreeSet<MemberId>,
     primaries: BTreeSet<MemberId>,
-    /// Of the last entry that each member has applied.
+    /// The term of the last entry that each member has applied.
     terms: BTreeMap<MemberId, Term>,
 }
 

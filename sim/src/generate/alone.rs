@@ -1,4 +1,4 @@
-//! A single member, on the log that it has in production. No election follows a demotion, so the operator
+//! A standalone member on its production log. No election follows a demotion, so the operator
 //! promotes it again.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::draw::Draw;
 use super::step;
 use crate::scenario::{Instruction, PartName, Script, ScriptStep};
 
-/// Puts a scenario of one member on its own log.
+/// Moves a scenario of one member to the local log.
 pub(super) fn on_local_log(draw: &mut Draw, scenario: Script) -> Script {
     let mut scenario = scenario.on_log(PartName::LOCAL);
     let ask = |request| Instruction::request(Some(MemberId(1)), request);
@@ -19,7 +19,7 @@ pub(super) fn on_local_log(draw: &mut Draw, scenario: Script) -> Script {
     };
     let demotions = steps.iter().filter(is_demotion).map(|step| step.at);
     let mut promotions: Vec<_> = demotions.map(|at| at + draw.span_ms(1, 5_000)).collect();
-    // While the log is short, terms are no higher than its indices only if it sees to that.
+    // While the log is short, its terms could exceed its indices unless it prevents that.
     if draw.chance(30) {
         let mut at = draw.span_ms(10, 5_000);
         for _ in 0..2 + draw.below(4) {

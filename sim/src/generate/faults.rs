@@ -1,5 +1,5 @@
-//! Faults: how often a seed has each kind (`share`), and what it is then (`strike`). Whether this seed has
-//! it is drawn in `draw_scenario`.
+//! Generates faults. `share` gives each kind's probability, and `inject` its parameters.
+//! `draw_scenario` picks a seed's kinds.
 
 use std::iter;
 use std::num::NonZeroU32;
@@ -16,12 +16,12 @@ use crate::scenario::{
 };
 
 impl FaultKind {
-    /// Those that a swarm has or has not; the others come with one of them.
+    /// The kinds that a swarm enables or disables. The others accompany one of these.
     pub(super) fn drawn() -> impl Iterator<Item = Self> {
         Self::VARIANTS.iter().copied().filter(|kind| kind.share() > 0)
     }
 
-    /// How many swarms of a hundred have it. Faults that change what may be judged are rarer.
+    /// The percentage of swarms that enable this kind. Faults that disable checks are rarer.
     pub(super) fn share(self) -> u32 {
         match self {
             Self::Elect
@@ -63,7 +63,7 @@ impl FaultKind {
         }
     }
 
-    /// Adds one fault, and what follows from it.
+    /// Adds one fault and its follow-up steps.
     pub(super) fn strike(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
         let at = draw.moment(limits.until);
         let member = draw.member(limits.members);
@@ -97,7 +97,7 @@ impl FaultKind {
             }
             Self::Pause => Fault::Pause { member, span: Span(draw.span_ms(100, 30_000)) },
             Self::Starve => {
-                // Often all run on machines of the same kind.
+                // Often all members run on the same kind of machine.
                 let fault = Fault::Starve { member, by: Span(draw.span_ms(1, 300)), span };
                 if draw.chance(50) {
                     steps.extend(
@@ -155,7 +155,7 @@ impl FaultKind {
                 Fault::Jump { member, by: Signed { span, back } }
             }
             Self::Subscribe => {
-                // Watches the leader at that time.
+                // Subscribes at whichever member leads at that time.
                 let span = Some(Span(draw.span(8, 40)));
                 let then = if draw.chance(50) { Then::Leave } else { Then::Read };
                 let fault = Fault::Subscribe { member, span, then };
@@ -210,7 +210,7 @@ impl FaultKind {
         }
     }
 
-    /// Whether it takes two.
+    /// Whether the fault needs at least two members.
     pub(super) fn is_of_links(self) -> bool {
         matches!(
             self,
@@ -224,16 +224,16 @@ impl FaultKind {
     }
 }
 
-/// Where faults strike.
+/// Bounds for generated faults.
 pub(super) struct Limits {
     pub(super) members: u8,
-    /// None begins later.
+    /// No fault starts later.
     pub(super) until: Duration,
-    /// So many operations of the disk a commit may have.
+    /// The maximum number of disk operations in a commit.
     pub(super) operations: u32,
 }
 
-/// The same fault of each member that it does not name.
+/// Copies a fault to each member that it does not name.
 fn of_others(fault: &Fault, limits: &Limits) -> impl Iterator<Item = Fault> {
     let others = (1..=u64::from(limits.members)).map(MemberId);
     others.filter(|other| !fault.members().contains(other)).map(|other| {
@@ -243,7 +243,7 @@ fn of_others(fault: &Fault, limits: &Limits) -> impl Iterator<Item = Fault> {
     })
 }
 
-/// Members join a group that others have founded, and some leave it. The first one does neither.
+/// Adds joins and leaves. Member 1 does neither.
 pub(super) fn change_group(
     draw: &mut Draw,
     members: u8,
@@ -263,12 +263,12 @@ pub(super) fn change_group(
         always_there -= u8::from(joins || leaves);
         if leaves {
             at += draw.moment(until - at);
-            // Not before all have met, and not two of three.
+            // Not before all peers know each other, and never two of three.
             let loses_disk = draw.chance(40) && !joins && !one_is_lost && at > MET;
             one_is_lost |= loses_disk;
             let gets_copy = loses_disk && draw.chance(50);
             if gets_copy {
-                // Then all others hear of it once more.
+                // Then all peers have contact with it once more.
                 let copied = at.saturating_sub(draw.span_ms(5_000, 15_000));
                 for (after, fault) in [
                     (0, Fault::CopyDisk { member }),
@@ -293,7 +293,7 @@ pub(super) fn change_group(
     }
 }
 
-/// By then the members of a group know the stores of each other, unless one was cut off from the start.
+/// By then the members know each other's stores, unless one was partitioned from the start.
 const MET: Duration = Duration::from_secs(5);
 
 fn crash(draw: &mut Draw, member: MemberId, operations: u32) -> Crash {
@@ -307,8 +307,8 @@ fn crash(draw: &mut Draw, member: MemberId, operations: u32) -> Crash {
     Crash { member, when, disk_operation, unsynced: draw.pick(&UNSYNCED) }
 }
 
-/// A disk that is slow for a while, or one that stalls: what begins in a short time takes longer than most
-/// ttls, but is over when the faults are.
+/// A slow disk, or a stalled one: operations that start in a short window take longer than most
+/// TTLs, but finish before the faults end.
 fn slow_disk(
     draw: &mut Draw,
     member: MemberId,
@@ -361,7 +361,8 @@ pub(super) fn elections(
     }
 }
 
-/// Faults on a member while it leads and is not promoted yet, or stops: random timing rarely hits these.
+/// Adds faults on a member that is elected but not yet promoted, or is stopping. Random timing
+/// rarely hits these windows.
 pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     let passes = |step: &ScriptStep| match &step.action {
         Instruction::Fault(Fault::Elect { member } | Fault::Stop { member }) => {
@@ -385,7 +386,7 @@ pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Scrip
     }
 }
 
-/// Faults of one member.
+/// Faults that target a single member.
 const IN_PASSING: [FaultKind; 11] = [
     FaultKind::Crash,
     FaultKind::Kill,
@@ -400,14 +401,14 @@ const IN_PASSING: [FaultKind; 11] = [
     FaultKind::HoldStore,
 ];
 
-/// A primary is promoted again and again.
+/// Promotes a primary repeatedly.
 pub(super) fn promotions(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     for _ in 0..60 {
         steps.push(step(draw.moment(limits.until), ask(Request::Promote)));
     }
 }
 
-/// All lose their power at once, shortly before the end of the faults.
+/// All members lose power at once, shortly before the faults end.
 pub(super) fn blackout(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     let at = limits.until - draw.span_ms(1, 3_000);
     for member in (1..=u64::from(limits.members)).map(MemberId) {
@@ -420,8 +421,8 @@ pub(super) fn blackout(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptS
     }
 }
 
-/// A slow member works on a large command when it is cut off. Then the others forget their log, and it gets their whole
-/// state in the middle of that command.
+/// Partitions a slow member while it applies a large command. The others compact their logs, so it
+/// gets a snapshot in the middle of that command.
 pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Script) {
     let Configs { all, own } = &mut scenario.config;
     for config in iter::once(all).chain(own.values_mut()) {
@@ -442,7 +443,7 @@ pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Script) 
 
 const UNSYNCED: [Unsynced; 4] = [Unsynced::Drop, Unsynced::Keep, Unsynced::Tear, Unsynced::Tear];
 
-/// Hosts that do not delete the keys of ended leases for a while, at up to three moments, and such leases.
+/// Makes hosts fail to delete the keys of ended leases, up to three times, and adds such leases.
 pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut Script) {
     let members = u64::from(scenario.members);
     let mut first = until;
@@ -457,7 +458,7 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
                 .push(step(at, Instruction::Fault(Fault::RefuseDeletion { member, span })));
         }
     }
-    // Leases that end while the first lasts.
+    // Leases that end during the first fault.
     let early = Duration::from_millis(500);
     let ttl = draw.span_ms(500, 4_000);
     scenario.herds.push(Herd {
@@ -498,7 +499,8 @@ pub(super) fn keep_only_owners(scenario: &mut Script) {
 
 const OWNERS: &str = "owners";
 
-/// A member is cut off for some seconds, in which so much is granted that the others forget what it misses.
+/// Partitions a member for some seconds, with enough grants that the others compact the entries
+/// that it misses.
 pub(super) fn miss_the_log(
     draw: &mut Draw,
     scenario: &mut Script,
@@ -516,7 +518,7 @@ pub(super) fn miss_the_log(
     }
 }
 
-/// Half of the engines that are aborted end by themselves.
+/// Makes half of the aborts go through the handle.
 pub(super) fn abort_by_handle(draw: &mut Draw, steps: &mut [ScriptStep]) {
     for step in steps {
         if let Instruction::Fault(Fault::Abort { by_handle, .. }) = &mut step.action {

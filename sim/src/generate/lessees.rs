@@ -1,4 +1,4 @@
-//! What lessees do.
+//! Generates the workload: single client requests and client groups.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::faults::miss_the_log;
 use super::{ask, step};
 use crate::scenario::{Configs, Fault, Herd, Instruction, Script, ScriptStep, Span, Then};
 
-/// What lessees ask, one by one: few leases and few items, so that they meet.
+/// Single requests, on few leases and items so that they conflict.
 pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(2, 0_u32), (4, 30), (3, 80), (1, 200)]);
     // Each member applies each write.
@@ -30,7 +30,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
         let request = match draw.below(100) {
             0..27 => Request::Grant { id: Some(id), ttl: ttl(draw) },
             27..30 => {
-                // The few leases that are wished for are asked for again, by others too.
+                // Few request IDs, so that they are repeated, also by other clients.
                 let request = RequestId(id.get().unsigned_abs() % 1_000);
                 Request::GrantOnce { request, ttl: ttl(draw) }
             }
@@ -56,7 +56,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
             }
         };
         let member = (elsewhere && draw.chance(40)).then(|| draw.member(members));
-        // The moment at which the ttl of a grant ends is the one to renew at.
+        // Renew exactly when the grant's TTL ends.
         let granted = if let Request::Grant { ttl, .. } = &request {
             Some((id, *ttl))
         } else if let Request::GrantOnce { request, ttl } = &request {
@@ -80,7 +80,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
                 steps.push(step(end, ask));
             }
         }
-        // A lessee retries early.
+        // A client retries early.
         let again = draw.weighted(&[(360, 1), (24, 2), (12, 3), (1, 60)]);
         for time in 0..again {
             let ask = Instruction::Request {
@@ -96,7 +96,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
     steps
 }
 
-/// Grants of leases whose ids the members pick.
+/// Grants for which the member picks the ID.
 pub(super) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(6, 0_u32), (3, 5), (1, 40)]);
     let ask = |draw: &mut Draw| {
@@ -114,7 +114,7 @@ pub(super) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     (0..count).map(|_| ask(draw)).collect()
 }
 
-/// Commands of the host, on the leases and items that lessees ask for one by one. Each has a text of its own.
+/// Host commands on the leases and items of [`single_requests`]. Each has a unique payload.
 pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Script) {
     let count = draw.weighted(&[(7, 0_u32), (2, 10), (1, 60)]);
     let is_emptied = count > 0 && draw.chance(40);
@@ -127,7 +127,7 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Scr
     };
     scenario.steps.extend((0..count).map(&mut command));
     if is_emptied {
-        // A member absent then gets a snapshot in which the host has nothing.
+        // A member that is absent then gets a snapshot without host data.
         if scenario.members > 1 {
             let member = draw.member(scenario.members);
             let before = until.saturating_sub(Duration::from_millis(200));
@@ -139,7 +139,7 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Scr
     }
 }
 
-/// A lease with many items, which a client reads page by page while some come and go.
+/// A lease with many items, which a client reads page by page during attaches and detaches.
 pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(15) {
         return Vec::new();
@@ -163,7 +163,7 @@ pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     steps
 }
 
-/// Leases that are granted, renewed and due at the same moments.
+/// Leases that are granted, renewed and due at the same times.
 pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(15) {
         return Vec::new();
@@ -182,7 +182,7 @@ pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     steps
 }
 
-/// The last renews before a process is paused: their answers are what its lessees count on.
+/// Renews just before a process is paused, whose responses clients then rely on.
 pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
     let pauses = |step: &ScriptStep| matches!(step.action, Instruction::Fault(Fault::Pause { .. }));
     let pauses: Vec<_> = scenario.steps.iter().filter(|step| pauses(step)).collect();
@@ -202,8 +202,8 @@ pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
     scenario.steps.extend(renews);
 }
 
-/// What an engine decides late if it waits for a processor: renews just before their leases are due, and
-/// renews behind a revoke that itself is behind a command of many chunks.
+/// Requests that a starved engine handles late: renews just before the deadline, and renews behind
+/// a revoke that is itself behind a command of many chunks.
 pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
     let starves = |step: &ScriptStep| match &step.action {
         Instruction::Fault(Fault::Starve { span: Some(Span(span)), .. }) => Some((step.at, *span)),
@@ -238,7 +238,7 @@ pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
     scenario.steps.extend(steps);
 }
 
-/// Items have long keys that begin alike.
+/// Gives items long keys with a common prefix.
 pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Script) {
     let is_large = |step: &ScriptStep| matches!(&step.action, Instruction::Request { request: Request::Attach { items, .. }, .. } if items.len() > 4);
     let few = scenario.steps.len() < 100 && !scenario.steps.iter().any(is_large);
@@ -273,7 +273,7 @@ pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Script) {
     }
 }
 
-/// A client forgets the key of an item.
+/// Makes a client send an empty key.
 pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(20) {
         return;
@@ -288,7 +288,7 @@ pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Script) {
     }
 }
 
-/// Lessees name items in any order, and some of them twice.
+/// Shuffles the items of requests, and duplicates some.
 pub(super) fn disorder(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(25) {
         return;
@@ -308,7 +308,7 @@ pub(super) fn disorder(draw: &mut Draw, scenario: &mut Script) {
     }
 }
 
-/// One command takes items from two leases, and a client asks at once what is left to each.
+/// One command takes items from two leases, and a client immediately reads what each has left.
 pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(10) {
         return Vec::new();
@@ -366,8 +366,8 @@ fn items(draw: &mut Draw) -> Vec<Item> {
     std::collections::BTreeSet::<Item>::from_iter(items).into_iter().collect()
 }
 
-/// So many leases end while a subscriber reads nothing that its buffer soon fills. Another subscriber
-/// may read all the time.
+/// Expires enough leases to fill the buffer of a stalled subscriber. A second subscriber may keep
+/// reading.
 pub(super) fn watched(draw: &mut Draw, scenario: &mut Script, until: Duration) {
     let watched =
         |step: &ScriptStep| matches!(step.action, Instruction::Fault(Fault::Subscribe { .. }));
@@ -402,10 +402,10 @@ pub(super) fn watched(draw: &mut Draw, scenario: &mut Script, until: Duration) {
     }
 }
 
-/// Some lessees give up what takes them too long, each herd and each of those that come one by one.
+/// Gives timeouts to some client groups and single requests.
 pub(super) fn patience(draw: &mut Draw, scenario: &mut Script) {
     for herd in &mut scenario.herds {
-        // Shorter than a round trip of the log, or for ever.
+        // Shorter than a round trip of the log, or unlimited.
         let own = [
             (6, None),
             (1, Some(Duration::from_millis(100))),
@@ -426,7 +426,7 @@ pub(super) fn patience(draw: &mut Draw, scenario: &mut Script) {
     }
 }
 
-/// Some herds that renew leave that to guards, each herd on clocks of a rate of its own.
+/// Gives keep-alive guards to some client groups that renew, each group with its own clock drift.
 pub(super) fn guards(draw: &mut Draw, scenario: &mut Script) {
     let bound_ppm = scenario.clocks.bound_ppm;
     let mut revokes = Vec::new();
@@ -437,7 +437,7 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Script) {
             herd.renew_every = None;
             herd.keep_alive = true;
             herd.drift_ppm = drift_ppm;
-            // A client ends a lease under its guard.
+            // A client revokes a lease that a guard keeps alive.
             let id = LeaseId::new(herd.first_lease.get() + i64::from(draw.below(herd.leases)));
             let at = herd.start + herd.over + draw.span_ms(0, 10_000);
             if draw.chance(50) {
@@ -449,7 +449,8 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Script) {
     scenario.steps.sort_by_key(|step| step.at);
 }
 
-/// The first leader takes seconds for a commit while guards renew, which other faults rarely bring about.
+/// Stalls a commit of the first leader for seconds while guards renew, which other faults rarely
+/// do.
 pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Script, until: Duration) {
     let guarded = scenario.herds.iter().find(|herd| herd.keep_alive);
     let Some(at) = guarded.map(|herd| herd.start + herd.over).filter(|at| *at < until) else {
@@ -464,8 +465,8 @@ pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Script, until: 
     }
 }
 
-/// Raises the revoke rate so that all leases of the herds can end within seconds. A longer backlog shows nothing new, and
-/// the audit would wait for it.
+/// Raises the revoke rate so that all leases of the client groups can end within seconds. A longer
+/// backlog shows nothing new, and the audit would wait for it.
 pub(super) fn bound_backlog(scenario: &mut Script) {
     let leases: u32 = scenario.herds.iter().map(|herd| herd.leases).sum();
     let Some(least) = NonZeroU32::new(leases / 20) else { return };
@@ -475,7 +476,8 @@ pub(super) fn bound_backlog(scenario: &mut Script) {
     }
 }
 
-/// Lessees in numbers, each with a lease of its own. They come in the first half, and some stay to the end.
+/// Client groups, with one lease per client. They start in the first half, and some stay to the
+/// end.
 pub(super) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
     let mut herds = Vec::new();
     let count = draw.weighted(&[(4, 0_usize), (4, 1), (2, 2)]);
@@ -492,7 +494,7 @@ pub(super) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
         let ttl = Ttl::from_millis(draw.pick(&[1_000, 2_000, 5_000, 10_000, 40_000]));
         let start = draw.moment(until / 2);
         let over = draw.span_ms(1, 10_000).min(until.saturating_sub(start));
-        // From well in time over the last moment to too late.
+        // The renew interval ranges from ample, through just in time, to too late.
         let share = u32::from(draw.weighted(&[(5, 33_u8), (3, 50), (2, 90), (1, 99), (1, 110)]));
         let every = ttl.as_duration() * share / 100;
         let renews = draw.chance(75) || leases > 1_000;
@@ -516,7 +518,8 @@ pub(super) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
     herds
 }
 
-/// Lets each herd leave after so many renews: a few seconds of a thousand leases show what minutes of them do.
+/// Ends each client group after this many renews: with a thousand leases, a few seconds show as
+/// much as minutes.
 pub(super) fn enough(scenario: &mut Script, renews: u32) {
     let Configs { all, own } = &scenario.config;
     let checkpoints = own.values().chain([all]).map(|config| config.checkpoint_interval).min();
@@ -529,13 +532,13 @@ pub(super) fn enough(scenario: &mut Script, renews: u32) {
     }
 }
 
-/// What lessees attach one by one.
+/// The items of single requests.
 const ITEMS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Each guard is two tasks.
 const MOST_GUARDS: u32 = 200;
 
-/// From a quarter of a second to years, and the most of all.
+/// From 250 ms to years, or the maximum TTL.
 fn ttl(draw: &mut Draw) -> Ttl {
     match draw.below(20) {
         0 => Ttl::MAX,

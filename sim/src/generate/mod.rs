@@ -1,8 +1,8 @@
-//! A seed → a complete scenario, drawn swarm style: which faults there are at all, how often, how many
-//! members, lessees and leases, and which settings are themselves drawn.
+//! Generates a scenario from a seed, by swarm testing: the enabled faults and their frequency, the
+//! numbers of members, clients and leases, and the settings are all random.
 //!
-//! Each part draws from a ChaCha stream of its own name, so that one more draw in one part shifts no
-//! other. Nothing of the generator is needed to replay what it made. Integers only.
+//! Each part draws from its own named ChaCha stream, so that an extra draw in one part shifts no
+//! other. A generated scenario replays without the generator. All arithmetic is on integers.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -32,13 +32,13 @@ pub(crate) use self::operations::{is_raft_seed, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::triggers::add_triggers;
 
-/// The scenario of a seed. Its name is `seed-` and the number.
+/// Generates a seed's scenario, named `seed-` and the number.
 #[must_use]
 pub fn generate(seed: u64) -> Scenario {
     Scenario::from(&for_cluster(seed))
 }
 
-/// The same for a standalone member, on the log that it has in production.
+/// As [`generate`], for a standalone member on its production log.
 #[must_use]
 pub fn generate_alone(seed: u64) -> Scenario {
     Scenario::from(&for_standalone(seed))
@@ -67,7 +67,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
     let mut sizes = stream("sizes");
     let members = sizes.weighted(&[(24, 1), (14, 2), (50, 3), (4, 4), (7, 5), (1, 7)]);
     let members = if alone { 1 } else { members };
-    // The same faults in less time meet each other more often, and few leases get the strictest checks.
+    // The same faults in less time overlap more often, and few leases get the strictest checks.
     let is_dense = sizes.chance(dense_percent);
     let unrest = if is_dense { sizes.span(6, 20) } else { sizes.span(10, 60) };
     // The audit follows at once in most seeds. A few idle first, so that slow timers fire and a log can re-elect.
@@ -89,7 +89,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
         forwards: members > 1 && stream("forwards").chance(20),
         members,
         duration: unrest + rest,
-        // Each member's redb costs as much as all else together.
+        // redb costs as much as everything else together.
         store: if members <= 3 && stream("store").chance(20) {
             PartName::REDB
         } else {
@@ -160,7 +160,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
     }
     let mut promotions = stream("promotions");
     if promotions.chance(10) {
-        // So that renews wait for their unsets, which a promotion must not disturb.
+        // So that renews wait for their checkpoint resets, which a promotion must not disturb.
         scenario.config.all.checkpoint_interval = Duration::from_secs(1);
         faults::promotions(&mut promotions, &limits, steps);
     }
@@ -197,7 +197,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
         && scenario.members <= 3
         && scenario.steps.iter().any(rots)
     {
-        // Most journals are too short to have a page that can rot.
+        // Most journals are too short to have a page to corrupt.
         scenario.store = PartName::REDB;
     }
     fit_duration(&mut scenario);
@@ -211,12 +211,12 @@ fn is_disk_fault(step: &ScriptStep) -> bool {
     matches!(&step.action, Instruction::Fault(fault) if kinds.contains(&fault.kind()))
 }
 
-/// Lets a scenario last until its last step.
+/// Extends a scenario to its last step.
 fn fit_duration(scenario: &mut Script) {
     scenario.duration = scenario.steps.iter().map(|step| step.at).fold(scenario.duration, Ord::max);
 }
 
-/// All heal, or a majority.
+/// A liveness phase in which all members heal, or a majority.
 fn ending(draw: &mut Draw, members: u8, at: Duration) -> Ending {
     let mut core: Vec<_> = (1..=u64::from(members)).map(MemberId).collect();
     let majority = usize::from(members / 2) + 1;
@@ -250,12 +250,12 @@ fn network(draw: &mut Draw) -> NetworkSettings {
     }
 }
 
-/// From that of memory to that of a disk that turns.
+/// Latencies from those of memory to those of a spinning disk.
 fn disks(draw: &mut Draw) -> Disks {
     Disks { latency: Duration::from_millis(draw.pick(&[0, 1, 1, 1, 5, 20, 50])) }
 }
 
-/// Some members have settings of their own, as while a group gets new ones member by member.
+/// Gives some members different settings, as during a rolling reconfiguration.
 fn own_configs(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(20) {
         return;
@@ -268,20 +268,20 @@ fn own_configs(draw: &mut Draw, scenario: &mut Script) {
     }
 }
 
-/// How many requests are in a member at a time: as many as there are, or so few that each is felt.
+/// The capacity of a member's request queue: ample, or small enough to cause backpressure.
 fn queue(draw: &mut Draw) -> NonZeroU32 {
     let few = 1 + draw.below(16);
     let queue = draw.weighted(&[(6, Config::default().queue.get()), (1, 1), (1, 2), (2, few)]);
     NonZeroU32::new(queue).expect("it is not 0")
 }
 
-/// Every clock at a rate of its own, within what a lessee allows for.
+/// Gives every clock its own drift, within the bound that clients allow for.
 fn clocks(draw: &mut Draw, members: u8) -> Clocks {
     let bound_ppm = draw.weighted(&[(5, 0_u16), (3, 200), (2, 20_000)]);
     let bound_ppm = u32::from(bound_ppm);
     let mut clock = |number: u8| MemberClock {
         member: MemberId(u64::from(number)),
-        // A month, or a century: some count from 1970.
+        // Up to a month or a century, since some clocks count from 1970.
         offset: Duration::from_secs(u64::from(draw.below(30 * 86_400)))
             * draw.weighted(&[(9, 1), (1, 1_200)]),
         drift_ppm: draw.rate(bound_ppm),
@@ -306,8 +306,8 @@ fn config(draw: &mut Draw) -> Config {
         .with_hash_key(0)
 }
 
-/// In a few seeds one of the times is very short, or as good as endless. What is done at intervals of
-/// nothing would take all the time of the campaign.
+/// In a few seeds, makes one duration very short or practically infinite. A periodic task with a
+/// zero interval would use up the campaign's time.
 fn extremes(draw: &mut Draw, config: &mut Config) {
     let (time, shortest) = match draw.below(80) {
         0 => (&mut config.retry_interval, 50),
@@ -319,7 +319,7 @@ fn extremes(draw: &mut Draw, config: &mut Config) {
     *time = draw.pick(&[Duration::from_millis(shortest), Duration::from_secs(9_000_000_000)]);
 }
 
-/// In some seeds the log takes longer than the engine waits before it tries again.
+/// In some seeds the log's delays exceed the engine's retry interval.
 fn delays(draw: &mut Draw) -> Delays {
     let (commit, apply, confirm) =
         (draw.span_ms(1, 200), draw.span_ms(1, 500), draw.span_ms(1, 200));
@@ -393,7 +393,7 @@ mod tests {
             }
         }
         assert_eq!(members, BTreeSet::from([1, 2, 3, 4, 5, 7]));
-        // Links heal by themselves, or when the ending comes.
+        // Links heal when their fault's span ends, or in the liveness phase.
         let never = |kind: &&FaultKind| !seen.contains(*kind);
         let unseen: Vec<_> = FaultKind::VARIANTS.iter().filter(never).collect();
         assert_eq!(unseen, [&FaultKind::Heal]);

@@ -141,7 +141,7 @@ struct Plan<'a> {
     draw: &'a mut Draw,
     members: u8,
     max_log_bytes: u32,
-    /// Of the current episode.
+    /// The start of the current episode.
     start: Duration,
     steps: Vec<ScriptStep>,
     /// Whether the cluster has no clients.
@@ -299,7 +299,7 @@ impl Plan<'_> {
         self.end_episode();
     }
 
-    /// An operator changes the cluster for good. Member 1 stays, at its address.
+    /// An operator changes the cluster permanently. Member 1 stays, at its address.
     fn procedure(&mut self) {
         let (second, last) = (MemberId(2), MemberId(self.members.into()));
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };

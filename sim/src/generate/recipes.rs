@@ -18,7 +18,7 @@ pub(crate) fn recipe_steps(scenario: &Script, from: Duration) -> Vec<ScriptStep>
     draw_recipes(scenario, from).into_iter().map(to_step).collect()
 }
 
-/// A seed's operations from a time until the faults end, in order.
+/// A seed's operations from a given time until the faults end, in order.
 pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, Recipe)> {
     let draw = &mut Draw::stream(scenario.seed, "recipe-operations");
     let (until, mut all) = (scenario.recipes_end(), Vec::new());

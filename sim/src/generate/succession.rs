@@ -1,6 +1,6 @@
-//! Leaders in turn: calm but for elections, for so long that an unrenewed lease outlives its
-//! bound if a new leader gives it more than it had left. That is rare at random: it takes many terms,
-//! each shorter than what the lease has left and longer than what the bound allows for.
+//! Leader rotation: no faults but elections, for so long that an unrenewed lease outlives its bound
+//! if each new leader extends it. Random scenarios rarely do that. It takes many terms, each
+//! shorter than the lease's remaining time and longer than the bound's margin.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::draw::Draw;
 use super::{ask, step};
 use crate::scenario::{Ending, Fault, Herd, Instruction, PartName, Script, ScriptStep};
 
-/// Makes a scenario one of many short terms.
+/// Turns a scenario into one of many short terms.
 pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
     let rest = scenario.duration - scenario.ending.as_ref().map_or(UNREST, |ending| ending.at);
     scenario.story = format!("Drawn from seed {}. Members lead in turn.", scenario.seed);
@@ -25,8 +25,8 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
     scenario.config.all.revoke_rate = Config::default().revoke_rate;
     scenario.steps.clear();
     let lease = |number| LeaseId::new(number).expect("it is not 0");
-    // The first leader checkpoints the unrenewed lease; the herd keeps the log going, by a grant
-    // every half a second.
+    // The first leader checkpoints the unrenewed lease. The client group keeps the log busy, with a
+    // grant every 500 ms.
     let steps: &mut Vec<ScriptStep> = &mut scenario.steps;
     let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(40) };
     let grant = ask(request);

@@ -1,5 +1,4 @@
-//! What scenarios may name: the stores that leases are kept in, the logs that order what happens to them, and
-//! the hosts that run members.
+//! The registry of the stores, logs, hosts, faults and checkers that a simulation can use.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,24 +26,25 @@ use crate::generate::{
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario, Script};
 
-/// Runs a member on a machine of the simulation.
+/// Runs a member on a simulated machine.
 ///
-/// What it does must follow from what it is told: no clock, thread, random number or socket but those of
-/// its [`Seat`], or a seed does not replay.
+/// A host must be deterministic, or seeds do not replay. It may use only the clock, randomness and
+/// I/O of its [`Seat`], and no threads.
 pub trait Host: Send + Sync + 'static {
-    /// Runs the member until it is asked to stop, or until it fails. When its machine loses its power, or
-    /// its process is killed, the future is dropped.
+    /// Runs the member until a stop is requested or it fails. The simulator drops the future on a
+    /// power cut or a kill.
     ///
     /// # Errors
     ///
-    /// Why it failed. A member that fails though its disk did what it was told breaks S4.
+    /// Why the member failed. Failing on a healthy disk violates S4.
     fn run(&self, seat: Seat) -> impl Future<Output = Result<(), HostError>> + Send;
 }
 
-/// Why a host has ended.
+/// The error with which a host exits.
 pub type HostError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The parts that scenarios may name, and which of them the scenarios of seeds run on.
+/// The stores, logs and hosts that scenarios can name. Generated scenarios use those that were
+/// added last.
 ///
 /// ```
 /// use lessor::backend::RedbBackend;
@@ -58,9 +58,9 @@ pub type HostError = Box<dyn std::error::Error + Send + Sync>;
 pub struct Testbed {
     stores: BTreeMap<PartName, Arc<Opener>>,
     hosts: BTreeMap<PartName, Arc<dyn AnyHost>>,
-    /// `None` stands for the modelled one.
+    /// `None` is the modelled log.
     logs: BTreeMap<PartName, Option<Arc<LogOpener>>>,
-    /// What the scenarios of seeds are given, in place of what is drawn.
+    /// Overrides the generator's choice.
     store: Option<PartName>,
     host: Option<PartName>,
     log: Option<PartName>,
@@ -69,7 +69,7 @@ pub struct Testbed {
     arguments: Vec<String>,
     checkers: Registry,
     pub(super) application: Arc<dyn AnyApplication>,
-    /// Otherwise the step `recipes` does.
+    /// If false, the `recipes` step starts them.
     pub(super) starts_clients: bool,
     /// Called with the virtual time at which a replay hangs. The replay cannot be cancelled.
     pub(crate) on_hang: Option<Arc<OnHang>>,
@@ -81,7 +81,7 @@ type OnHang = dyn Fn(&Scenario, std::time::Duration) + Send + Sync;
 pub(super) type Opener =
     dyn Fn(Mount, KeyHost) -> Result<Box<dyn Backend>, BackendError> + Send + Sync;
 
-/// Opens a log at a member.
+/// Opens a member's log.
 pub(super) type LogOpener = dyn Fn(LogSeat) -> Result<Box<dyn AnyLog>, HostError> + Send + Sync;
 
 /// The parts that a scenario names.
@@ -89,7 +89,7 @@ pub(super) type LogOpener = dyn Fn(LogSeat) -> Result<Box<dyn AnyLog>, HostError
 pub(super) struct Parts {
     pub(super) open: Arc<Opener>,
     pub(super) host: Arc<dyn AnyHost>,
-    /// `None` if it is the modelled one.
+    /// `None` for the modelled log.
     pub(super) log: Option<Arc<LogOpener>>,
 }
 
@@ -102,7 +102,7 @@ impl Parts {
     }
 }
 
-/// A [`Host`] of any type.
+/// A type-erased [`Host`].
 pub(super) trait AnyHost: Send + Sync {
     fn run<'a>(
         &'a self,
@@ -119,7 +119,7 @@ impl<H: Host> AnyHost for H {
     }
 }
 
-/// A scenario names a part that a testbed does not have.
+/// A scenario names a part that the testbed does not have.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "{scenario}: its {kind} is \"{name}\", which this program does not have; it has {}",
@@ -132,13 +132,13 @@ pub struct UnknownPart {
     /// `store`, `host` or `log`; `fault` if an `inject` step has an unknown name or invalid parameters.
     pub kind: &'static str,
     pub name: PartName,
-    /// The names that there are.
+    /// The registered names.
     pub known: Vec<String>,
 }
 
 impl Testbed {
-    /// The parts that every testbed has: the stores `redb`, `redb-keys` and `journal`, the host `driver`, and the
-    /// logs `modelled`, `raft` and, for a member that is alone, `local`.
+    /// Creates a testbed with the built-in parts: the stores `redb`, `redb-keys` and `journal`, the
+    /// host `driver`, and the logs `modelled`, `raft` and, for a standalone member, `local`.
     #[must_use]
     pub fn new() -> Self {
         let mut none = Self {
@@ -168,12 +168,12 @@ impl Testbed {
         Self { store: None, host: None, log: None, ..parts }
     }
 
-    /// Adds a store that scenarios may name, and has the scenarios of seeds use it. `open` opens it on a
-    /// simulated disk, which is empty at first and keeps what was synced.
+    /// Registers a store, and selects it for generated scenarios. `open` opens it on a simulated
+    /// disk, which starts empty and keeps synced writes across crashes.
     ///
     /// # Panics
     ///
-    /// If no part can have this name, or there is one.
+    /// If the name is in use, or is not 1 to 32 of `a-z`, `0-9` and `-`.
     #[must_use]
     pub fn backend<B: Backend + 'static>(
         mut self,
@@ -202,7 +202,7 @@ impl Testbed {
     ///
     /// # Errors
     ///
-    /// What this testbed cannot replay, and where the scenario has it.
+    /// A message that names the unknown part or the invalid step.
     pub fn validate(
         &self,
         scenario: &Scenario,
@@ -225,28 +225,28 @@ impl Testbed {
         add(&mut self.stores, "store", name, Arc::new(open))
     }
 
-    /// Adds a host that scenarios may name, and has the scenarios of seeds use it.
+    /// Registers a host, and selects it for generated scenarios.
     ///
     /// # Panics
     ///
-    /// If no part can have this name, or there is one.
+    /// If the name is in use, or is not 1 to 32 of `a-z`, `0-9` and `-`.
     #[must_use]
     pub fn host(mut self, name: &str, host: impl Host) -> Self {
         self.host = Some(add(&mut self.hosts, "host", name, Arc::new(host)));
         self
     }
 
-    /// Adds a log that scenarios may name, and has the scenarios of seeds use it. `open` opens a member's end
-    /// of it, and finds there what it needs: the clock, the network, a disk of its own.
+    /// Registers a log, and selects it for generated scenarios. `open` opens one member's end of
+    /// it, from a [`LogSeat`] that provides the clock, the network and a separate disk.
     ///
-    /// A scenario cannot control such a log: it has no `elect`, `depose`, `lose`, `repeat` or `restore`, and
-    /// no delays of the log. Those of seeds leave them out. The testbed learns what is committed from what
-    /// the log tells its members. If it hands them different entries, leaves one out, or has two leaders in
-    /// one term, that breaks S5.
+    /// Scenarios cannot script such a log: `elect`, `depose`, `lose`, `repeat`, `restore` and the
+    /// log's delays are unavailable, and generated scenarios omit them. The testbed learns what is
+    /// committed from the entries that the log delivers. Delivering different entries to two
+    /// members, skipping one, or having two leaders in one term violates S5.
     ///
     /// # Panics
     ///
-    /// If no part can have this name, or there is one.
+    /// If the name is in use, or is not 1 to 32 of `a-z`, `0-9` and `-`.
     #[must_use]
     pub fn log<L: Log>(
         mut self,
@@ -287,11 +287,11 @@ impl Testbed {
         &self.checkers
     }
 
-    /// Has the scenarios of seeds use a log that there is, in place of the one that was added last.
+    /// Selects a registered log for generated scenarios, instead of the one added last.
     ///
     /// # Errors
     ///
-    /// The names that there are.
+    /// The registered names, if `name` is not among them.
     pub(crate) fn with_log(mut self, name: &str) -> Result<Self, String> {
         let known = PartName::new(name).filter(|name| self.logs.contains_key(name));
         self.log = Some(known.ok_or_else(|| names(&self.logs).join(", "))?);
@@ -303,13 +303,13 @@ impl Testbed {
         names(&self.logs)
     }
 
-    /// What follows a seed on the command line of another process that is to replay the same.
+    /// The arguments that another process needs, besides the seed, to replay the same run.
     pub(crate) fn arguments(&self) -> &[String] {
         &self.arguments
     }
 
-    /// Says how people call the program, for its help and for what it tells them to type; by default as it
-    /// was called.
+    /// Sets the command that users type to run this program, for its help and suggested commands.
+    /// The default is the name by which it was invoked.
     #[must_use]
     pub fn called(self, command: &str) -> Self {
         Self { command: Some(command.to_owned()), ..self }
@@ -320,7 +320,7 @@ impl Testbed {
         self.command.as_deref()
     }
 
-    /// The scenario of a seed, on the parts that were added last.
+    /// Generates a seed's scenario, on the parts that were added last.
     #[must_use]
     pub fn scenario(&self, seed: u64) -> Scenario {
         let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
@@ -328,7 +328,7 @@ impl Testbed {
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
-            // A custom host need not have keys, nor try again to delete them.
+            // A custom host need not store keys, nor retry their deletion.
             scenario.store = PartName::REDB;
         }
         scenario.leave_out_what_its_host_lacks();
@@ -345,11 +345,11 @@ impl Testbed {
         Scenario::from(&scenario)
     }
 
-    /// Verifies that there are the parts that a scenario names.
+    /// Checks that the testbed has all parts that a scenario names.
     ///
     /// # Errors
     ///
-    /// Which it names in vain.
+    /// The first part that is missing.
     pub fn check(&self, scenario: &Scenario) -> Result<(), UnknownPart> {
         self.check_parts(&scenario.into())
     }
@@ -380,7 +380,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// The parts that a scenario names, which there are.
+    /// Looks up a scenario's parts, which must exist.
     pub(super) fn parts_of(&self, scenario: &Script) -> Parts {
         Parts {
             open: self.stores[&scenario.store].clone(),
@@ -410,7 +410,7 @@ fn names<T>(parts: &BTreeMap<PartName, T>) -> Vec<String> {
     parts.keys().map(ToString::to_string).collect()
 }
 
-/// Adds a part under a name that is free.
+/// Registers a part under an unused name.
 fn add<T>(parts: &mut BTreeMap<PartName, T>, kind: &str, name: &str, part: T) -> PartName {
     let allowed = PartName::new(name);
     let name = allowed.unwrap_or_else(|| panic!("\"{name}\" is no name of a part: a-z, 0-9 and -"));

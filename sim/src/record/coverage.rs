@@ -1,4 +1,4 @@
-//! Places that a campaign must have come by: each is counted, and one that is never reached makes the
+//! Coverage marks: situations that a campaign must reach. A mark that is never reached makes the
 //! campaign vacuous.
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -23,13 +23,13 @@ use crate::scenario::{Configs, CrashWhen, Fault, FaultKind, Signed};
 
 macro_rules! marks {
     ($($mark:ident $name:literal $what:literal)*) => {
-        /// Something worth reaching.
+        /// A situation that a campaign must reach.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Mark {
             $(#[doc = $what] $mark,)*
         }
 
-        /// All of them, with their names and what they stand for.
+        /// All marks, with their names and descriptions.
         pub const MARKS: [(Mark, &str, &str); [$($name),*].len()] = [$((Mark::$mark, $name, $what),)*];
     };
 }
@@ -127,42 +127,42 @@ marks! {
     CoreEnding "core-ending" "only a majority healed"
 }
 
-/// How often each of [`MARKS`] was reached, and what is kept to know.
+/// Counts how often a run reaches each of [`MARKS`].
 #[derive(Clone, Debug)]
 pub struct Coverage {
     counts: [u64; MARKS.len()],
     expiring: BTreeSet<LeaseId>,
     revoked: BTreeSet<LeaseId>,
-    /// Where each lease was granted last.
+    /// The index of each lease's last grant.
     granted: BTreeMap<LeaseId, LogIndex>,
-    /// Items that a revoked lease has held.
+    /// Items that a revoked lease held.
     freed: BTreeSet<Item>,
     renews: BTreeMap<(MemberId, Ticket), Duration>,
     config: Configs,
     /// The members that have applied a part of a large command.
     applying: BTreeSet<MemberId>,
-    /// The kind of the input that each member handles.
+    /// The kind of input that each member is handling.
     inputs: BTreeMap<MemberId, u32>,
-    /// Those who believe that they lead.
+    /// The members that consider themselves leader.
     leaders: BTreeSet<MemberId>,
-    /// Who was promoted last.
+    /// The member that was promoted last.
     promoted: Option<MemberId>,
-    /// The guards that live, by their leases.
+    /// The live keep-alive guards, by lease.
     guards: BTreeMap<LeaseId, Guard>,
     reach: Reach,
 }
 
-/// A guard that lives.
+/// A live keep-alive guard.
 #[derive(Clone, Copy, Debug)]
 struct Guard {
-    /// Which member it asks.
+    /// The member to which it sends renews.
     member: Option<MemberId>,
-    /// Until when a commit of that member stalls, or did last.
+    /// The end of that member's current or last stalled commit.
     stalled: Option<Duration>,
 }
 
 impl Coverage {
-    /// Of members with these settings.
+    /// Creates empty counts for members with these settings.
     #[must_use]
     pub fn new(config: &Configs) -> Self {
         Self {
@@ -182,7 +182,7 @@ impl Coverage {
         }
     }
 
-    /// Counts the marks that an event reaches. The oracle has not seen it yet.
+    /// Counts the marks that an event reaches. Call it before the oracle sees the event.
     pub fn observe(&mut self, event: &Event<'_>, oracle: &Oracle) {
         let primary = event.member.is_some_and(|member| oracle.is_primary(member));
         let state = event.member.and_then(|member| oracle.applied(member));
@@ -333,18 +333,18 @@ impl Coverage {
         self.counts
     }
 
-    /// What else was reached.
+    /// The fault and state coverage.
     #[must_use]
     pub fn reach(&self) -> &Reach {
         &self.reach
     }
 
-    /// It was reached.
+    /// Counts a mark.
     fn mark(&mut self, mark: Mark) {
         self.counts[mark as usize] += 1;
     }
 
-    /// It was reached if this holds.
+    /// Counts a mark if the condition holds.
     fn mark_if(&mut self, holds: bool, mark: Mark) {
         if holds {
             self.mark(mark);
@@ -404,7 +404,7 @@ impl Coverage {
         self.mark_if(cut.kept > 0 && cut.kept == cut.unsynced, Mark::KeptWrites);
     }
 
-    /// The log has committed an entry on this state.
+    /// Handles an entry that the log has committed on top of `state`.
     fn agreed(&mut self, state: &State, entry: &Entry) {
         let Some(proposal) = &entry.proposal else { return };
         let known = |id: &LeaseId| state.leases.contains_key(id);
@@ -466,7 +466,7 @@ impl Coverage {
         }
     }
 
-    /// A member that has applied up to here is told something.
+    /// Handles an input, before the member does.
     fn before(
         &mut self,
         now: Duration,
@@ -560,9 +560,9 @@ impl Coverage {
     }
 }
 
-/// A commit that takes this long is one in which leases can end.
+/// A commit of this duration is long enough for leases to expire.
 const STALL: Duration = Duration::from_secs(5);
-/// A commit that takes this long is longer than what a guard of a short lease waits between two renews.
+/// A commit of this duration outlasts the renew interval of a short lease's guard.
 const SLOW: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

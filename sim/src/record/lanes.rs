@@ -1,23 +1,23 @@
-//! The lanes of a run as text: who led, what was disturbed, and how much time each lease had left. The picture
-//! of the run, for a terminal.
+//! A run's timeline as text for a terminal, with lanes for roles, faults and each lease's remaining
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// What is drawn, and how wide.
+/// The time range and width of the timeline.
 #[derive(Clone, Copy, Debug)]
 pub struct View {
-    /// How many columns a line has at most.
+    /// The maximum line width.
     pub columns: usize,
-    /// From which moment on, in nanoseconds; by default a while before the first violation.
+    /// The start in nanoseconds; by default shortly before the first violation.
     pub from: Option<u64>,
-    /// Up to which moment; by default that of the first violation.
+    /// The end in nanoseconds; by default the time of the first violation.
     pub to: Option<u64>,
 }
 
-/// Draws events (docs/EVENTS.md).
+/// Draws the timeline of an events file (docs/EVENTS.md).
 #[must_use]
 pub fn lanes(events: &str, view: View) -> String {
     let parsed = events.lines().filter_map(|line| serde_json::from_str(line).ok());
@@ -26,7 +26,7 @@ pub fn lanes(events: &str, view: View) -> String {
     Drawing::new(header, events, view).text()
 }
 
-/// A stretch of time with what was so meanwhile.
+/// A time interval and its label.
 struct Stretch {
     from: u64,
     to: u64,
@@ -91,7 +91,7 @@ impl<'e> Drawing<'e> {
         }
     }
 
-    /// The time at every tenth column or so.
+    /// Draws the time axis, with a label at about every tenth column.
     fn clock(&mut self) {
         let mut row = self.row("seconds");
         let span = self.to - self.from;
@@ -109,7 +109,7 @@ impl<'e> Drawing<'e> {
         self.push(row);
     }
 
-    /// What happened to the log and the network.
+    /// Draws the events of the log and the network.
     fn log(&mut self) {
         let label = |event: &'e Value| {
             let words = event["w"].as_str().or(event["what"].as_str()).unwrap_or_default();
@@ -122,7 +122,7 @@ impl<'e> Drawing<'e> {
         self.faults("network", |fault| LINKS.contains(&word(fault, "what")) || of_links(fault));
     }
 
-    /// What happened at these moments, on as many lines as it takes, up to a few.
+    /// Draws labelled events, on up to [`MOST_LINES`] rows.
     fn labels(&mut self, name: &str, labels: Vec<(u64, String)>) {
         let mut rows: Vec<(usize, Row)> = Vec::new();
         for (at, label) in labels.into_iter().filter(|(at, _)| self.shows(*at)) {
@@ -143,7 +143,7 @@ impl<'e> Drawing<'e> {
         }
     }
 
-    /// The faults that last, of which this holds, on one line.
+    /// Draws the lasting faults that match a predicate, on one row.
     fn faults(&mut self, name: &str, is_one: impl Fn(&Value) -> bool) {
         let mut row = self.row(name);
         for fault in self.lasting().filter(|fault| is_one(fault)) {
@@ -163,7 +163,7 @@ impl<'e> Drawing<'e> {
         self.push_if_any(row);
     }
 
-    /// The faults that were ordered to last.
+    /// The faults that have a duration.
     fn lasting(&self) -> impl Iterator<Item = &'e Value> + use<'e> {
         self.events.iter().filter(|event| event["k"] == "fault" && event["lasts"] == true)
     }
@@ -194,7 +194,7 @@ impl<'e> Drawing<'e> {
         self.push_if_any(expired);
     }
 
-    /// What a member was, one after the other.
+    /// A member's successive roles.
     fn roles(&self, events: &[&Value]) -> Vec<Stretch> {
         let mut roles: Vec<Stretch> = Vec::new();
         let mut term = String::new();
@@ -225,7 +225,7 @@ impl<'e> Drawing<'e> {
         roles
     }
 
-    /// The leases worth a lane: the one that is judged, then those that a client asks about.
+    /// The leases that get a lane: that of the violation, then those that clients request.
     fn leases(&self) -> Vec<Value> {
         let judged = self.events.iter().filter(|event| event["k"] == "judge");
         let asked =
@@ -242,7 +242,7 @@ impl<'e> Drawing<'e> {
 
     fn lease(&mut self, lease: &Value) {
         let name = lease.as_str().map_or_else(|| lease.to_string(), ToOwned::to_owned);
-        // Of a long id the last digits tell most.
+        // The last digits of a long ID are the most distinctive.
         let left_out = name.len().saturating_sub(GUTTER - 1 - "lease ".len());
         let name = if left_out > 0 { format!("…{}", &name[left_out + 1..]) } else { name };
         let mut asked = self.row(&format!("lease {name}"));
@@ -291,7 +291,8 @@ impl<'e> Drawing<'e> {
         self.exists_on(&dues);
     }
 
-    /// The tenths of the ttl that are left, until each of these deadlines, from when on it counts.
+    /// Draws the remaining time in tenths of the TTL. Each deadline comes with the time from which
+    /// it applies.
     fn time_left(&mut self, name: &str, ttl: u64, deadlines: &[(u64, Option<u64>)]) {
         let mut row = self.row(name);
         for (column, cell) in row.cells.iter_mut().enumerate() {
@@ -306,7 +307,7 @@ impl<'e> Drawing<'e> {
         self.push_if_any(row);
     }
 
-    /// On how many members the lease is.
+    /// Draws the number of members that have the lease.
     fn exists_on(&mut self, dues: &BTreeMap<u64, Vec<&Value>>) {
         let mut row = self.row("  exists on");
         for (column, cell) in row.cells.iter_mut().enumerate() {
@@ -359,19 +360,20 @@ impl<'e> Drawing<'e> {
         (self.from..self.to).contains(&at)
     }
 
-    /// The column of a moment: the first for what was before, one too many for what comes after.
+    /// The column of a time: the first column for earlier times, and one past the last for later
+    /// ones.
     fn column(&self, at: u64) -> usize {
         let passed = u128::from(at.saturating_sub(self.from)) * self.width as u128;
         let column = passed / u128::from(self.to - self.from);
         usize::try_from(column).unwrap_or(self.width).min(self.width)
     }
 
-    /// The moment in the middle of a column.
+    /// The time at the middle of a column.
     fn middle(&self, column: usize) -> u64 {
         self.from + (self.to - self.from) * (2 * column as u64 + 1) / (2 * self.width as u64)
     }
 
-    /// Writes from a moment on.
+    /// Writes text, starting at a time's column.
     fn put(&self, row: &mut Row, at: u64, text: &str) {
         let free = row.cells.iter_mut().skip(self.column(at));
         for (cell, letter) in free.zip(text.chars()) {
@@ -379,7 +381,7 @@ impl<'e> Drawing<'e> {
         }
     }
 
-    /// Draws what was so for a while, with a label if it fits.
+    /// Draws an interval, with its label if that fits.
     fn fill(&self, row: &mut Row, stretch: &Stretch) {
         if stretch.to < self.from || stretch.from >= self.to {
             return;
@@ -397,7 +399,7 @@ fn time(event: &Value) -> u64 {
     number(&event["t"]).unwrap_or(0)
 }
 
-/// A number, which is text if it is a large one.
+/// Parses a number, which is a string if it is large.
 fn number(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
@@ -410,11 +412,11 @@ fn word<'v>(event: &'v Value, name: &str) -> &'v str {
     event[name].as_str().unwrap_or_default()
 }
 
-/// The width of the names.
+/// The width of the lane names.
 const GUTTER: usize = 16;
 const MOST_LEASES: usize = 4;
 const MOST_LINES: usize = 3;
-/// Faults that are of no single member.
+/// Faults that belong to no single member.
 const LINKS: [&str; 5] = ["partition", "block", "delay", "noise", "heal"];
 const LEGEND: &str = "\
 P primary, L leader that is not promoted, . follower, # down, ~ a fault,

@@ -1,4 +1,4 @@
-//! What is written down of a run.
+//! The records of a run: report, trace, events, timeline and coverage.
 
 #[doc(hidden)]
 pub mod coverage;

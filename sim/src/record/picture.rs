@@ -1,5 +1,5 @@
-//! The picture of a run: one file with the events and all that draws them, which opens from disk and makes
-//! no network requests.
+//! A run's timeline as a self-contained HTML file, which opens from disk and makes no network
+//! requests.
 
 use std::io::Write;
 
@@ -10,13 +10,13 @@ use flate2::write::GzEncoder;
 
 mod pack;
 
-/// A page of an events file. It is the same for the same events.
+/// Renders an events file as an HTML page. Equal events give equal pages.
 #[must_use]
 pub fn picture(events: &str) -> String {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     packed.write_all(&pack::pack(events)).expect("memory takes everything");
     let packed = packed.finish().expect("memory takes everything");
-    // What is put in holds no placeholder: the data is base64, the rest is ours.
+    // No substituted text contains a placeholder: the data is base64, and the rest is static.
     PAGE.replace("@@STYLE@@", STYLE)
         .replace("@@SCRIPT@@", &SCRIPTS.concat())
         .replace("@@DATA@@", &STANDARD.encode(packed))

@@ -1,5 +1,5 @@
-//! Reach: which faults struck a member while it was doing what, in which role; and which situations the inputs
-//! of members met. By both a campaign knows whether a run brought anything new.
+//! Fault and state coverage: which faults hit a member in which role and activity, and which inputs
+//! arrived in which state. A campaign uses both to tell whether a run reached anything new.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,27 +10,27 @@ use strum::VariantArray;
 use crate::judge::{Doing, Role, Situation};
 use crate::scenario::FaultKind;
 
-/// What runs have reached.
+/// The fault and state coverage of one or more runs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reach {
-    /// How often each fault struck a member in each situation.
+    /// How often each fault hit a member in each situation.
     pub struck: BTreeMap<Cell, u64>,
-    /// Which inputs came in which state of a member, as numbers that only tell them apart.
+    /// The combinations of input and member state, as opaque numbers.
     pub states: BTreeSet<u32>,
 }
 
-/// A fault, and what the member that it struck was doing.
+/// A fault kind, and the situation of the member that it hit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Cell(pub FaultKind, pub Situation);
 
 impl Cell {
-    /// All that can be reached.
+    /// All reachable cells.
     pub fn all() -> impl Iterator<Item = Self> {
         let cells = |kind| Situation::all().map(move |situation| Self(kind, situation));
         FaultKind::VARIANTS.iter().copied().flat_map(cells).filter(|cell| cell.why_not().is_none())
     }
 
-    /// Why it cannot be reached, if it cannot.
+    /// Why the cell is unreachable, if it is.
     #[must_use]
     pub fn why_not(self) -> Option<&'static str> {
         let Self(kind, situation) = self;
@@ -117,14 +117,14 @@ impl fmt::Display for Cell {
 }
 
 impl Reach {
-    /// A fault strikes members in these situations.
+    /// Records a fault that hits members in these situations.
     pub(super) fn strikes(&mut self, kind: FaultKind, members: &[Situation]) {
         for situation in members {
             *self.struck.entry(Cell(kind, *situation)).or_default() += 1;
         }
     }
 
-    /// A member has handled an input, and knows what `more` says of its surroundings.
+    /// Records an input that a member has handled. `more` has flags about the member's environment.
     pub(super) fn meets(&mut self, input: u32, member: &Member, more: [bool; 5]) {
         let lessor = member.lessor();
         let own = [

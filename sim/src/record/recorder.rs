@@ -1,4 +1,4 @@
-//! Writes an event down as a line of the trace, as part of its hash, or both.
+//! Adds each event to the trace's lines, to its hash, or to both.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
@@ -24,13 +24,13 @@ use crate::scenario::{Fault, Herd};
 #[derive(Debug)]
 pub struct Recorder {
     trace: Trace,
-    /// What is shown besides what always is.
+    /// Selects events beyond the default ones.
     focus: Focus,
-    /// The herds, whose events are aggregated.
+    /// The client groups, whose events are aggregated.
     herds: Vec<Herd>,
     /// Whether to skip the text of frequent events.
     pub(crate) hash_only: bool,
-    /// The text of the next message that is heard, if its bytes were decoded.
+    /// The text of the next received message, if its bytes were decoded.
     pub(crate) decoded: Option<String>,
 }
 
@@ -38,7 +38,7 @@ pub struct Recorder {
 pub type WithRole = (MemberId, char);
 
 impl Recorder {
-    /// For a run with these herds.
+    /// Creates a recorder for a run with these client groups.
     #[must_use]
     pub fn new(herds: &[Herd]) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl Recorder {
         }
     }
 
-    /// Has it show more than what is always shown.
+    /// Adds the selected events to the trace.
     pub fn look_at(&mut self, focus: &Focus) {
         self.focus.clone_from(focus);
     }
@@ -60,7 +60,7 @@ impl Recorder {
         self.focus.all || self.focus.text.is_some() || self.focus.members.contains(&to)
     }
 
-    /// What it has written.
+    /// The trace so far.
     #[must_use]
     pub fn trace(&self) -> &Trace {
         &self.trace
@@ -71,7 +71,7 @@ impl Recorder {
         self.trace.finish(now);
     }
 
-    /// Writes an event down. The oracle has seen it.
+    /// Records an event. Call it after the oracle has seen the event.
     pub fn observe(&mut self, event: &Event<'_>, member: Option<WithRole>, oracle: &Oracle) {
         let at = event.now;
         match &event.kind {
@@ -233,7 +233,7 @@ impl Recorder {
             Kind::Guard { lease, news, outcome: Some(outcome) } => {
                 self.guard(event, *lease, *news, outcome);
             }
-            // Without its line in the file, which a comment moves.
+            // Omits the line number, so that editing a comment does not change the trace.
             Kind::Expected { found, met, .. } => {
                 let verdict = if *met { "as expected" } else { "NOT as expected" };
                 self.record(at, None, "expect", format!("{found}: {verdict}"));
@@ -276,7 +276,8 @@ impl Recorder {
         }
     }
 
-    /// A client gets no answer from a member, for this reason; the label is for lessees of herds.
+    /// Records why a client gets no response from a member. `label` is for the counts of client
+    /// groups.
     fn waits_in_vain(
         &mut self,
         event: &Event<'_>,
@@ -360,7 +361,7 @@ impl Recorder {
         self.record(at, member, "role", words);
     }
 
-    /// An input that is only hashed.
+    /// Records an input that is shown only in focus.
     fn hidden_input(
         &mut self,
         at: Duration,
@@ -370,7 +371,7 @@ impl Recorder {
     ) {
         self.trace.absorb(at, member, "input", input);
         if let MemberInput::Request { request: Request::Promote | Request::Demote, .. } = input {
-            // It bears on every lease, so that each lease's view shows it.
+            // It affects every lease, so each lease's view shows it.
             let primary = member.is_some_and(|(member, _)| oracle.is_primary(member));
             let already = if primary { "it is primary" } else { "it is not primary" };
             let leases = self.focus.leases.clone();
@@ -414,7 +415,7 @@ impl Recorder {
         }
     }
 
-    /// An output that is only hashed.
+    /// Records an output that is shown only in focus.
     fn output(&mut self, at: Duration, member: Option<WithRole>, output: &Output, oracle: &Oracle) {
         self.trace.absorb(at, member, "output", output);
         let asked = match output {
@@ -458,7 +459,7 @@ impl Recorder {
                 return;
             }
         }
-        // Of a long transaction only what is looked for.
+        // Of a long transaction, show only the changes in focus.
         let leases = || transaction.changes.iter().filter_map(text::lease_of_change).collect();
         self.record_in_focus(at, member, "commit", leases, |focus| {
             let concerns = |change: &&Change| {
@@ -487,7 +488,7 @@ impl Recorder {
         }
     }
 
-    /// A line about the request of a step.
+    /// Records a line about a step's request.
     fn step(&mut self, at: Duration, by: Asker<'_>, event: &impl Serialize, words: impl Display) {
         let words = fmt::from_fn(|f| match by {
             Asker::Step { lessee: Some(lessee), .. } => write!(f, "{lessee}: {words}"),
@@ -526,8 +527,8 @@ impl Recorder {
         self.record_in_focus(event.now, None, "lessees", leases, |_| words.to_string());
     }
 
-    /// Shows what is not shown anyway, if the user looks for one of these leases, for this member, or for
-    /// some text in the line.
+    /// Shows an otherwise hidden event if the focus has one of these leases, this member, or text
+    /// that the line contains.
     fn record_in_focus(
         &mut self,
         at: Duration,
@@ -568,12 +569,12 @@ impl Recorder {
     }
 }
 
-/// Whom a request is for, if that is known.
+/// Names a request's member, if it is known.
 fn of_member(member: Option<MemberId>) -> String {
     member.map_or(String::new(), |member| format!(" [of member {member}]"))
 }
 
-/// Whom a fault concerns, for people.
+/// Names a fault's members.
 fn of_members(fault: &Fault) -> String {
     let mut fault = fault.clone();
     let members: Vec<_> = fault.members_mut().iter().map(ToString::to_string).collect();

@@ -1,4 +1,4 @@
-//! What came of a replay, for people and for machines.
+//! The result of a replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,65 +13,66 @@ use crate::record::reach::Reach;
 use crate::record::source_path::portable;
 use crate::record::trace::{Focus, Line, Trace, shortened};
 
-/// How a replay went.
+/// The result of one replay: violations, statistics and the trace.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The name of the scenario: the stem of its file.
     pub name: String,
-    /// The seed that it was replayed from.
+    /// The seed of the replay.
     pub seed: u64,
-    /// Whether its faults may meet nothing.
+    /// Whether faults without effect are allowed.
     pub may_miss: bool,
-    /// When it was stopped, if that was before its end and nothing was wrong until then.
+    /// The time at which the replay was stopped early, if nothing had failed by then.
     pub stopped_at: Option<Duration>,
-    /// Virtual time that passed.
+    /// The elapsed virtual time.
     pub virtual_time: Duration,
-    /// Properties that did not hold.
+    /// The violated properties.
     pub violations: Vec<Violation>,
-    /// When a member did otherwise than its specification says for the first time: often the cause of a
-    /// violation that is seen later.
+    /// The first deviation of a member from its specification, which often causes a later
+    /// violation.
     pub deviation: Option<Violation>,
-    /// What the scenario expected and did not get.
+    /// The unmet expectations.
     pub unmet: Vec<Unmet>,
-    /// Faults that the scenario orders and that had no effect, each with its line.
+    /// The scenario's faults that had no effect, each with its line.
     pub without_effect: Vec<String>,
-    /// How often each kind of fault was ordered, and how often it had an effect.
+    /// How often each kind of fault was injected, and how often it had an effect.
     pub faults: BTreeMap<&'static str, FaultCount>,
-    /// How many requests of lessees were answered with success.
+    /// The number of client requests that succeeded.
     pub acknowledged: u64,
-    /// Its events as data, if that was asked for: docs/EVENTS.md.
+    /// The events file (docs/EVENTS.md), if it was requested.
     pub events: Option<String>,
     /// How often each of [`MARKS`] was reached.
     pub marks: [u64; MARKS.len()],
-    /// What else was reached.
+    /// The fault and state coverage.
     pub reach: Reach,
-    /// The properties, faults and marks that need what the host does not show: they were not judged.
+    /// The properties, faults and marks that were not checked, because the host does not expose
+    /// what they need.
     pub hidden: BTreeSet<&'static str>,
-    /// The panic that ended it, if one did.
+    /// The panic that ended the run, if any.
     pub panic: Option<Panic>,
-    /// How often each property was judged.
+    /// How often each property was checked.
     pub judged: Judgements,
-    /// Everything that happened.
+    /// The run's trace.
     pub trace: Trace,
 }
 
-/// Something that a scenario expected and did not get.
+/// An unmet expectation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unmet {
-    /// On which line.
+    /// Its line in the scenario file.
     pub line: usize,
-    /// When that was seen.
+    /// The virtual time at which it was checked.
     pub at: Duration,
-    /// The lease that it is about.
+    /// The lease that it concerns.
     pub lease: Option<LeaseId>,
-    /// What came instead, with the line.
+    /// A message with the actual result and the line.
     pub words: String,
 }
 
-/// How often a kind of fault was ordered, and how often it had an effect.
+/// How often a kind of fault was injected, and how often it had an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct FaultCount {
-    /// How often it was ordered.
+    /// How often it was injected.
     pub ordered: u64,
     /// How often it had an effect.
     pub effective: u64,
@@ -80,20 +81,20 @@ pub struct FaultCount {
 /// A panic, of the code under test or of the testbed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Panic {
-    /// What it said.
+    /// The panic message.
     pub message: String,
-    /// In which file.
+    /// The source file.
     pub file: String,
-    /// On which line.
+    /// The source line.
     pub line: u32,
 }
 
 impl Panic {
-    /// Whether the testbed is to blame rather than what it tests. Assertions of the core about itself,
-    /// which the oracle calls, are the core's.
+    /// Whether the testbed panicked, rather than the code under test. The core's own assertions
+    /// count as the core's, even when the oracle calls them.
     #[must_use]
     pub fn is_of_testbed(&self) -> bool {
-        // The path of this file begins with that of the crate, wherever that was built.
+        // This file's path starts with the crate's, wherever it was built.
         let of_crate = file!().trim_end_matches("record/report.rs");
         self.file.starts_with(of_crate) || portable(&self.file).contains("madsim")
     }
@@ -106,22 +107,22 @@ impl fmt::Display for Panic {
     }
 }
 
-/// What a replay proved, by the exit code that it is given.
+/// The outcome of a replay, which determines the exit code.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Verdict {
-    /// All properties held, all expectations were met.
+    /// All properties held, and all expectations were met.
     Clean,
-    /// Nothing was wrong until it was stopped, and nothing is known of the end.
+    /// The replay was stopped early, and nothing had failed by then.
     Stopped,
-    /// Something that the scenario orders had no effect, so it proves less than it says.
+    /// A fault of the scenario had no effect, so the run tests less than it claims.
     Vacuous,
-    /// A liveness property did not hold.
+    /// A liveness property was violated.
     Liveness,
-    /// A safety property did not hold, an expectation was not met, or the code under test panicked.
+    /// A safety property was violated, an expectation was not met, or the code under test panicked.
     Safety,
     /// Two replays of one seed differ.
     Nondeterminism,
-    /// The testbed itself failed, so nothing is proved.
+    /// The testbed itself failed, so the run proves nothing.
     Testbed,
 }
 
@@ -139,7 +140,7 @@ impl Verdict {
         }
     }
 
-    /// The verdict that has this word.
+    /// Parses the result of [`word`](Self::word).
     #[must_use]
     pub fn of_word(word: &str) -> Option<Self> {
         let all = [
@@ -154,7 +155,7 @@ impl Verdict {
         all.into_iter().find(|verdict| verdict.word() == word)
     }
 
-    /// The word for it.
+    /// The verdict's name.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -170,7 +171,7 @@ impl Verdict {
 }
 
 impl Report {
-    /// The gravest thing that was found.
+    /// The most severe verdict that applies.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let unsafe_run = self.violations.iter().any(|violation| !violation.property.is_liveness());
@@ -202,13 +203,13 @@ impl Report {
         violation.or(self.unmet.first().map(|unmet| unmet.at)).unwrap_or(self.virtual_time)
     }
 
-    /// What the scenario orders and what had no effect, where that is allowed.
+    /// The faults that had no effect, if the scenario allows that.
     pub fn misses(&self) -> impl Iterator<Item = &str> {
         self.without_effect.iter().filter(|_| self.may_miss).map(String::as_str)
     }
 
-    /// What to look at more closely in a second replay: the lease that the first violation is about, and
-    /// the member; or the lease of which something else was expected.
+    /// The focus for a second, more detailed replay: the lease and member of the first violation,
+    /// or the lease of an unmet expectation.
     #[must_use]
     pub fn focus(&self) -> Focus {
         let Some(first) = self.violations.first() else {
@@ -216,14 +217,14 @@ impl Report {
             return Focus { leases, ..Focus::default() };
         };
         let leases = first.lease.into_iter().collect();
-        // All that a member is told would hide the lease.
+        // All of a member's inputs would drown out the lease's events.
         let of_member = first.lease.is_none() || first.property.is_of_storage();
         let members = first.member.filter(|_| of_member).into_iter().collect();
         Focus { leases, members, ..Focus::default() }
     }
 
-    /// The last lines of the trace, up to the first violation or the first thing that was not as expected, that bear
-    /// on it: those that name the same lease, and whatever happened to members, links and the log.
+    /// The last trace lines before the first violation or unmet expectation that are relevant to
+    /// it: those that name the same lease, and the events of members, links and the log.
     #[must_use]
     pub fn relevant(&self, most: usize) -> Vec<&Line> {
         let violation = self.violations.first();
@@ -231,7 +232,7 @@ impl Report {
         let first = violation.map(|first| (first.at, first.lease)).or(unmet);
         let until = first.map_or(Duration::MAX, |(at, _)| at + Duration::from_millis(1));
         let lease = first.and_then(|(_, lease)| lease);
-        // Of disks only if what is wrong may be a matter of theirs.
+        // Disk events matter only for storage properties.
         let of_disk = violation.is_some_and(|first| first.property.is_of_storage());
         let bears = |line: &&Line| {
             let concerned = match line.kind {
@@ -241,7 +242,7 @@ impl Report {
             line.at <= until && concerned
         };
         let mut lines: Vec<_> = self.trace.lines().iter().filter(bears).collect();
-        // What is missed at the end went wrong when something was last heard of the lease.
+        // A violation that is found at the end of the run began at the lease's last event.
         let names = |line: &&Line| lease.is_some_and(|lease| line.names(lease));
         if let Some(last) = lines.iter().rposition(names) {
             lines.truncate(last + 1 + BEHIND);
@@ -249,8 +250,8 @@ impl Report {
         lines[lines.len().saturating_sub(most)..].to_vec()
     }
 
-    /// The lines of the trace that led to the first violation, by the causes that the events name; those that
-    /// are [relevant](Self::relevant) by their words, if the events name none.
+    /// The trace lines that led to the first violation, following the causes in `events`. Falls
+    /// back to the [relevant](Self::relevant) lines if the events name no causes.
     #[must_use]
     pub fn causes(&self, events: &str, most: usize) -> Vec<&Line> {
         let causes = events::causes(events);
@@ -267,9 +268,9 @@ impl Report {
         lines[lines.len().saturating_sub(most)..].to_vec()
     }
 
-    /// Each thing that is wrong, as a sentence.
+    /// One sentence for each failure.
     pub fn findings(&self) -> impl Iterator<Item = String> {
-        // One of the code under test is among the violations.
+        // A panic of the code under test is already among the violations.
         let panic = self.panic.iter().filter(|panic| panic.is_of_testbed()).map(Panic::to_string);
         let violations = self.violations.iter().map(ToString::to_string);
         let came_first = |deviation: &&Violation| {
@@ -284,7 +285,7 @@ impl Report {
     }
 }
 
-/// A sentence that one can read, whatever keys it names.
+/// Truncates long words, such as keys, to keep a sentence readable.
 fn with_short_words(sentence: &str) -> String {
     let words = sentence.split(' ').map(|word| shortened(word, LONGEST_WORD));
     words.collect::<Vec<_>>().join(" ")
@@ -296,7 +297,7 @@ pub(crate) const LIVENESS_MARKER: Property = Property::L6;
 /// In characters.
 const LONGEST_WORD: usize = 100;
 
-/// So many lines are shown behind the last that names the lease.
+/// The number of lines shown after the last one that names the lease.
 const BEHIND: usize = 4;
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ pub(crate) fn portable(file: &str) -> String {
         _ => None,
     });
     known.unwrap_or_else(|| {
-        // A path or vendored dependency: keep the folder of the package, or else only the file name.
+        // A path or vendored dependency: keep the package's directory, or else only the file name.
         let src = parts.iter().rposition(|part| *part == "src");
         let package = src.map_or(parts.len() - 1, |src| src.saturating_sub(1));
         parts[if is_external { package } else { 0 }..].join("/")

@@ -1,4 +1,4 @@
-//! What a run did, one aligned line an event, and a hash of all of it.
+//! A run's trace: one aligned line per shown event, and a hash of all events.
 //!
 //! The hash is the 128-bit XXH3 of every event with its time in nanoseconds. Events that are not shown are hashed as
 //! postcard, which is much cheaper than text. Nothing depends on an address, the wall clock, a path or a thread.
@@ -17,58 +17,58 @@ pub struct Trace {
     lines: Vec<Line>,
     hasher: Hasher,
     events: u64,
-    /// What happened too often for a line each since `second`, by member and kind.
+    /// The events that were aggregated since `second`, by member and kind.
     gathered: BTreeMap<(u64, &'static str), Gathered>,
     second: u64,
     /// Encoded events that the hasher has not seen yet.
     buffer: Vec<u8>,
 }
 
-/// Events that get one line.
+/// Events that share one line.
 #[derive(Clone, Default)]
 struct Gathered {
-    /// How many there are of each.
+    /// The count for each label.
     counts: BTreeMap<String, u64>,
-    /// When the last of them happened.
+    /// The time of the last event.
     last: Duration,
 }
 
-/// A shown line.
+/// A line of the trace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Line {
     /// Virtual time since the start.
     pub at: Duration,
-    /// On which member, with the letter of its role: **P**rimary, **L**eader that is not promoted yet,
+    /// The member, with the letter of its role: **P**rimary, **L**eader that is not promoted yet,
     /// **F**ollower, or `-` if it is down.
     pub member: Option<(MemberId, char)>,
-    /// The part of the world.
+    /// The event's category, such as `fault`, `role` or `commit`.
     pub kind: &'static str,
-    /// What happened.
+    /// The event's description.
     pub words: String,
 }
 
-/// What is shown besides what always is. It adds lines, and changes no hash.
+/// Selects events to show beyond the default ones. It never changes the hash.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Focus {
-    /// Every event, also those that are only hashed or counted.
+    /// Every event, including those that are otherwise only hashed or counted.
     pub all: bool,
-    /// Every event whose line has this text.
+    /// Every event whose line contains this text.
     pub text: Option<String>,
     /// Every event of these leases.
     pub leases: BTreeSet<LeaseId>,
-    /// Every event of these members, with the operations of their disks.
+    /// Every event of these members, including disk operations.
     pub members: BTreeSet<MemberId>,
 }
 
 impl Focus {
-    /// Whether it adds nothing.
+    /// Whether it selects nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let Self { all, text, leases, members } = self;
         !all && text.is_none() && leases.is_empty() && members.is_empty()
     }
 
-    /// Whether the disk of a member is looked at.
+    /// Whether it may select this member's disk operations.
     #[must_use]
     pub fn sees_disk(&self, member: MemberId) -> bool {
         self.all || self.text.is_some() || self.members.contains(&member)
@@ -76,13 +76,13 @@ impl Focus {
 }
 
 impl Line {
-    /// Whether it differs from this one by its time only.
+    /// Whether the lines differ at most in their time.
     fn says_what(&self, other: &Self) -> bool {
         let Self { at: _, member, kind, words } = self;
         (member, kind, words) == (&other.member, &other.kind, &other.words)
     }
 
-    /// Whether it speaks of this lease.
+    /// Whether the line names this lease.
     #[must_use]
     pub fn names(&self, lease: LeaseId) -> bool {
         let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_digit());
@@ -96,7 +96,7 @@ impl Line {
         is_named || is_listed()
     }
 
-    /// Whether it is about the members, the links or the log, and so bears on all leases.
+    /// Whether the line concerns members, links or the log, and so affects all leases.
     #[must_use]
     pub fn is_general(&self) -> bool {
         ["boot", "fault", "log", "role", "stop"].contains(&self.kind)
@@ -117,7 +117,7 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// Notes an event.
+    /// Hashes and shows an event.
     pub fn record(&mut self, line: Line) {
         self.pass(line.at);
         let Line { at, member, kind, words } = &line;
@@ -125,14 +125,13 @@ impl Trace {
         self.lines.push(line);
     }
 
-    /// Shows an event that was, or will be, hashed by itself.
+    /// Shows an event that the caller hashes separately.
     pub fn show(&mut self, line: Line) {
         self.pass(line.at);
         self.lines.push(line);
     }
 
-    /// Notes an event of a kind that comes in thousands: it is hashed, and counted in one line a
-    /// second under `label`.
+    /// Hashes a frequent event, and counts it under `label` in one line per second.
     pub fn record_aggregated(
         &mut self,
         at: Duration,
@@ -165,7 +164,7 @@ impl Trace {
         }
     }
 
-    /// Notes an event that need not be shown: it is only hashed, as a line with these words.
+    /// Hashes an event as a line with this text, without showing it.
     pub fn record_hash_only(
         &mut self,
         at: Duration,
@@ -176,7 +175,7 @@ impl Trace {
         self.absorb(at, member, kind, &words.to_string());
     }
 
-    /// Ends the run: afterwards [`hash`](Self::hash) covers all of it.
+    /// Ends the trace. Afterwards [`hash`](Self::hash) covers the whole run.
     pub fn finish(&mut self, at: Duration) {
         self.pass(at + Duration::from_secs(1));
     }
@@ -187,7 +186,7 @@ impl Trace {
         &self.lines
     }
 
-    /// How many events there were, shown or not.
+    /// The number of events, shown or not.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.events
@@ -201,7 +200,8 @@ impl Trace {
         format!("{:032x}", hasher.finish_128())
     }
 
-    /// Shows what was gathered, if its second is over: each line where the last event was that it stands for.
+    /// Flushes the aggregated events if their second is over. Each line goes where its last event
+    /// was.
     fn pass(&mut self, at: Duration) {
         if at.as_secs() <= self.second {
             return;
@@ -259,8 +259,7 @@ impl fmt::Display for Trace {
     }
 }
 
-/// Lines as they are shown: of those that say the same one after the other only the first, and how often it
-/// comes again.
+/// Formats lines for display, and collapses consecutive repeats into the first line and a count.
 #[must_use]
 pub fn folded(lines: &[&Line]) -> Vec<String> {
     let mut shown = Vec::new();
@@ -268,7 +267,7 @@ pub fn folded(lines: &[&Line]) -> Vec<String> {
     for run in lines.chunk_by(|a, b| a.says_what(b)) {
         shown.push(short(run[0]));
         match run {
-            // It would take a line as well to say that there is one more.
+            // Reporting a single repeat would take a line too.
             [_, again] => shown.push(short(again)),
             [_, again @ .., last] => {
                 let (more, secs, millis) =
@@ -281,7 +280,7 @@ pub fn folded(lines: &[&Line]) -> Vec<String> {
     shown
 }
 
-/// A text of which at most so many characters are shown. Keys may have thousands.
+/// Truncates text to `longest` characters. Keys may have thousands.
 pub(crate) fn shortened(text: &str, longest: usize) -> String {
     match text.char_indices().nth(longest) {
         Some((end, _)) => format!("{}…({} characters)", &text[..end], text.chars().count()),
@@ -289,7 +288,7 @@ pub(crate) fn shortened(text: &str, longest: usize) -> String {
     }
 }
 
-/// In characters; it fits on a screen.
+/// In characters.
 const LONGEST_LINE: usize = 240;
 
 #[cfg(test)]
@@ -303,7 +302,7 @@ mod tests {
 
     #[test]
     fn the_hash_is_xxh3() {
-        // Of no bytes, as the specification of XXH3 has it.
+        // The hash of empty input, from the XXH3 specification.
         assert_eq!(Trace::default().hash(), "99aa06d3014798d86001c324468d497f");
     }
 

@@ -1,4 +1,4 @@
-//! From a file to a scenario: everything that the types of the file cannot say is checked here.
+//! Converts a parsed file to a scenario, and validates what the file's types cannot express.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -33,7 +33,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         invalid(error.span().map_or(1, |span| line(span.start)), sentence(&error))
     };
     let mistake = |mistake: Mistake| invalid(line(mistake.location.start), mistake.message);
-    // Another schema may have other fields, so that it is looked at before them.
+    // Another schema may have other fields, so check the version first.
     let head: file::Head = toml::from_str(text).map_err(syntax)?;
     let found = *head.schema.get_ref();
     if !(1..=SCHEMA).contains(&found) {
@@ -101,7 +101,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     Ok(scenario)
 }
 
-/// The group has an initial member, some member stays, and none rejoins. Returns the line that violates this.
+/// Checks that the cluster has an initial member, that some member stays, and that none rejoins.
+/// Returns the offending line.
 fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
     let mut left = BTreeSet::new();
     for step in &scenario.steps {
@@ -133,7 +134,7 @@ fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
     Ok(())
 }
 
-/// What is wrong, and where in the text.
+/// An error message and its location in the text.
 pub(super) struct Mistake {
     location: Range<usize>,
     message: String,
@@ -143,14 +144,14 @@ pub(super) fn mistake(location: Range<usize>, message: impl Into<String>) -> Mis
     Mistake { location, message: message.into() }
 }
 
-/// The comment lines at the head.
+/// The comment lines at the top of the file.
 fn story(text: &str) -> String {
     let lines = text.lines().map_while(|line| line.strip_prefix('#'));
     let lines = lines.map(|line| line.strip_prefix(' ').unwrap_or(line).trim_end());
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Knows what a member and a moment of this scenario are.
+/// Validates member numbers and times against the scenario's size and duration.
 pub(super) struct Checker {
     members: u8,
     duration: Duration,
@@ -171,7 +172,7 @@ impl Checker {
         Ok(Self { members, duration })
     }
 
-    /// A step's moment and its action, and where that stands.
+    /// Returns a step's time, its action and the action's location.
     fn step(
         &self,
         step: step::Step,
@@ -276,7 +277,7 @@ impl Checker {
     }
 }
 
-/// A request, of whom, by whom, what it must be answered, and how long that is waited for.
+/// A request, its member, its client, the expected response and the timeout.
 type AskParts =
     (Request, Option<Spanned<i64>>, Option<String>, Option<AnswerKind>, Option<Spanned<Span>>);
 
@@ -307,7 +308,7 @@ pub(super) fn lease(id: &Spanned<i64>) -> Result<LeaseId, Mistake> {
     LeaseId::new(*id.get_ref()).ok_or_else(none)
 }
 
-/// A ttl that a lessor does not refuse, unless a refusal is what is expected.
+/// A TTL that the engine accepts, unless the step expects a rejection.
 fn asked_ttl(ttl: &Spanned<Span>, answer: Option<AnswerKind>) -> Result<Ttl, Mistake> {
     match answer {
         None | Some(AnswerKind::Ok) => grantable(ttl),
@@ -315,7 +316,7 @@ fn asked_ttl(ttl: &Spanned<Span>, answer: Option<AnswerKind>) -> Result<Ttl, Mis
     }
 }
 
-/// A ttl that a lessor does not refuse.
+/// A TTL that the engine accepts.
 fn grantable(ttl: &Spanned<Span>) -> Result<Ttl, Mistake> {
     let granted = Ttl::from(positive("ttl", ttl)?);
     if granted <= Ttl::MAX {
@@ -341,18 +342,18 @@ pub(super) fn items(keys: &[String]) -> Vec<Item> {
     keys.iter().map(|key| key.as_str().into()).collect()
 }
 
-/// How long the log takes unless the file says something else.
+/// The default delays of the modelled log.
 pub const DELAYS: Delays = Delays {
     commit: Duration::from_millis(2),
     apply: Duration::from_millis(1),
     confirm: Duration::from_millis(1),
 };
-/// More members than these no group has.
+/// The maximum cluster size.
 pub(crate) const MOST_MEMBERS: u8 = 7;
 const LONGEST: Duration = Duration::from_secs(30 * 86_400);
 const MOST_LEASES: u32 = 1_000_000;
 
-/// What a member's clock shows at the start: each has an epoch of its own.
+/// A member's initial clock reading. Each member has a different epoch.
 pub(super) fn default_offset(member: MemberId) -> Duration {
     Duration::from_secs(3_600 * member.0)
 }

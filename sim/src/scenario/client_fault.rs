@@ -15,7 +15,8 @@ pub(crate) struct ClientFault {
     pub(crate) on: Option<ClientWindow>,
     /// Only windows of the client that acquired last count.
     pub(crate) holder: Option<bool>,
-    /// How many windows pass first. After a quiet moment, the next would always be the first of a burst.
+    /// How many windows to skip. After an idle period, the next would always be the first of a
+    /// burst.
     pub(crate) skip: Option<u32>,
 }
 
@@ -23,11 +24,11 @@ pub(crate) struct ClientFault {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientAction {
     Pause,
-    /// It restarts when the fault ends.
+    /// The process restarts when the fault ends.
     Kill,
-    /// From the members, not from the resource.
+    /// Partitions the client from the members, but not from the resource.
     CutOff,
-    /// Its next request or resource call, on the way there.
+    /// Delays its next request or resource call in flight.
     Delay,
     /// Cuts it off, and holds its next resource call until just after the first one of its successor.
     Overtake,
@@ -35,7 +36,7 @@ pub(crate) enum ClientAction {
     Stall,
 }
 
-/// A moment after which a client acts on what may no longer hold.
+/// A point after which a client acts on possibly stale information.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientWindow {

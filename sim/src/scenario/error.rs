@@ -1,41 +1,42 @@
-//! Why a file is no scenario: one sentence with the file, the line, the field, and what is allowed.
+//! Errors of loading a scenario. Each message names the file, the line, the field and the allowed
+//! values.
 
 use std::path::{Path, PathBuf};
 use std::str::Utf8Error;
 
 use super::{MOST_BYTES, SCHEMA};
 
-/// Why a file is no scenario that can be replayed.
+/// Why a scenario file cannot be loaded.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{}: cannot read the scenario: {error}", path.display())]
     Io {
         path: PathBuf,
         #[source]
         error: std::io::Error,
     },
-    /// It is a folder, a pipe or a device.
+    /// The path is a directory, a pipe or a device.
     #[error("{}: a scenario must be a regular file", path.display())]
     NoFile { path: PathBuf },
-    /// It is too large.
+    /// The file is larger than [`MOST_BYTES`](super::MOST_BYTES).
     #[error("{}: it has {bytes} bytes, but a scenario may have at most {MOST_BYTES}", path.display())]
     TooLarge {
         path: PathBuf,
-        /// How many bytes it has.
+        /// The file's size.
         bytes: u64,
     },
-    /// It is no TOML, or not what a scenario must be.
+    /// The file is not valid TOML, or not a valid scenario.
     #[error("{}:{line}: {message}", path.display())]
     Invalid {
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong, and what is allowed.
+        /// The problem and the allowed values.
         message: String,
     },
-    /// It was written for another version of the simulator.
+    /// The file has a schema version that this simulator does not support.
     #[error(
         "{}:{line}: the scenario has schema {found}, but this version replays schemas 1 to {SCHEMA}; \
          use the lessor-sim that it was written for",
@@ -45,12 +46,12 @@ pub enum ScenarioError {
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,
-        /// The schema that it has.
+        /// The file's schema version.
         found: u64,
     },
 }
 
-/// What to say of a file that is no text.
+/// The error for a file that is not UTF-8.
 pub(super) fn not_utf8(path: &Path, bytes: &[u8], error: Utf8Error) -> ScenarioError {
     let text = &bytes[..error.valid_up_to()];
     let line = text.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -58,9 +59,9 @@ pub(super) fn not_utf8(path: &Path, bytes: &[u8], error: Utf8Error) -> ScenarioE
     ScenarioError::Invalid { path: path.to_path_buf(), line, message }
 }
 
-/// What to say of an error of the parser, in words of the format and not of Rust.
+/// Restates a parser error in terms of the file format instead of Rust types.
 ///
-/// Its text is all that serde hands out, so it is taken apart; what is unknown here passes.
+/// serde exposes only the message, so this parses it. Unrecognised messages pass through.
 pub(super) fn sentence(error: &toml::de::Error) -> String {
     let message = error.message().replace('\n', " ");
     let keys = keys(error);
@@ -113,7 +114,7 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
     format!("`{field}`{table} is the {found}, but must be {}", wanted(field, expected))
 }
 
-/// The keys that lead to the error. Only the text without a source shows them.
+/// The key path of the error, which the message shows only if it has no source text.
 fn keys(error: &toml::de::Error) -> Vec<String> {
     let mut bare = error.clone();
     bare.set_input(None);
@@ -123,12 +124,12 @@ fn keys(error: &toml::de::Error) -> Vec<String> {
     path.map_or(Vec::new(), |path| path.split('.').map(str::to_owned).collect())
 }
 
-/// What stands in the backquotes after this beginning, and what follows them.
+/// Splits off the backquoted text after `beginning`, and returns it with the remainder.
 fn quoted<'m>(message: &'m str, beginning: &str) -> Option<(&'m str, &'m str)> {
     message.strip_prefix(beginning)?.split_once('`')
 }
 
-/// The names in a text of serde's: "expected one of `a`, `b`".
+/// The names in a serde message such as "expected one of `a`, `b`".
 fn allowed(expected: &str) -> String {
     expected.split('`').skip(1).step_by(2).collect::<Vec<_>>().join(", ")
 }
@@ -140,7 +141,7 @@ fn syntax(message: &str) -> String {
     }
 }
 
-/// What serde calls a type, in words of the format.
+/// Translates serde's name of a type to the file format's.
 fn wanted<'e>(field: &str, expected: &'e str) -> &'e str {
     match (field, expected) {
         ("step", "a sequence") => "a list of tables, each headed [[step]]",
@@ -157,7 +158,7 @@ fn wanted<'e>(field: &str, expected: &'e str) -> &'e str {
     }
 }
 
-/// What a field that must be there may look like.
+/// An example value for a required field.
 fn example(field: &str) -> &'static str {
     match field {
         "duration" => "\"60s\"",

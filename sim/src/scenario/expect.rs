@@ -1,4 +1,4 @@
-//! What a scenario expects: one thing each, and nothing that cannot be met.
+//! Validates `[[expect]]` tables: each must have one subject and be satisfiable.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -89,7 +89,7 @@ impl Checker {
     }
 }
 
-/// What is expected of a lease, if anything is.
+/// The expectation about a lease, if the table has one.
 fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Mistake> {
     let bounds = (&expect.remaining_at_least, &expect.remaining_at_most);
     in_order("remaining", bounds)?;
@@ -116,7 +116,7 @@ fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Mist
             let message = "a lease that is not present has no items and no time left";
             Err(mistake(present.span(), message))
         }
-        // What is expected of a lease says that it is there.
+        // Any other expectation about a lease implies that it is present.
         (_, Some(more)) => Ok(Some(more)),
         (present, None) => {
             Ok(present.as_ref().map(|there| AtMoment::Present(id, *there.get_ref())))
@@ -124,7 +124,7 @@ fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Mist
     }
 }
 
-/// Refuses bounds that nothing can meet.
+/// Rejects a lower bound above the upper bound.
 fn in_order<T: PartialOrd>(
     name: &str,
     (at_least, at_most): (&Option<Spanned<T>>, &Option<Spanned<T>>),
@@ -142,7 +142,7 @@ fn value<T: Copy>(field: &Spanned<T>) -> T {
     *field.get_ref()
 }
 
-/// What the number stands for, or nothing.
+/// Converts a number, or returns `None` for `"none"`.
 fn number<T>(
     number: &Spanned<OrNone>,
     meaning: impl FnOnce(&Spanned<i64>) -> Result<T, Mistake>,
@@ -151,7 +151,7 @@ fn number<T>(
     meaning(&Spanned::new(number.span(), found)).map(Some)
 }
 
-/// What an expectation can be about, and what goes with it.
+/// Each subject of an expectation, and the fields that may accompany it.
 const FORMS: [(&str, &[&str]); 5] = [
     ("lease", &["at", "member", "present", "items", "remaining_at_least", "remaining_at_most"]),
     ("item", &["at", "member", "holder"]),

@@ -1,4 +1,4 @@
-//! How the world can change: each fault with its form in a file, which serde reads and writes.
+//! The primitive faults, with their serde representation in scenario files.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use super::part::PartName;
 use super::settings::{Loss, Unsynced};
 use super::span::{Signed, Span};
 
-/// How the world can change. What has a span ends by itself then; without one it stays until it
-/// is healed.
+/// A primitive fault. One with a span ends after that time; without one it lasts until it is
+/// healed.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, VariantNames, EnumDiscriminants)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -23,59 +23,59 @@ use super::span::{Signed, Span};
     strum(serialize_all = "kebab-case")
 )]
 pub enum Fault {
-    /// This member is elected, if a majority can hear it.
+    /// The member is elected, if it can reach a majority.
     Elect { member: MemberId },
-    /// This member's machine loses its power.
+    /// The member's machine loses power.
     Crash(Crash),
-    /// This member's process ends at once; what it has written stays.
+    /// The member's process is killed. Its writes survive, whether synced or not.
     Kill { member: MemberId },
-    /// This member's machine starts again.
+    /// The member's machine restarts.
     Restart { member: MemberId },
-    /// This member is stopped gracefully.
+    /// The member stops gracefully.
     Stop { member: MemberId },
-    /// This member's process is paused for a while.
+    /// The member's process is paused.
     Pause {
         member: MemberId,
         #[serde(rename = "for")]
         span: Span,
     },
-    /// This member is cut off from the others, not from lessees.
+    /// The member is partitioned from the other members, but not from clients.
     Isolate {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// These members are cut off from all others, and the others from them.
+    /// Some members are partitioned from the others, in both directions.
     Partition {
-        /// Who is on the one side, in order.
+        /// The members on one side, in ascending order.
         #[serde(deserialize_with = "in_order")]
         side: Vec<MemberId>,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Messages in one direction are lost.
+    /// Messages in one direction are dropped.
     Block {
-        /// Who sends them.
+        /// The sender.
         from: MemberId,
         to: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Messages in one direction take longer.
+    /// Messages in one direction are delayed.
     Delay {
-        /// Who sends them.
+        /// The sender.
         from: MemberId,
         to: MemberId,
         by: Span,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Messages between members are lost, or come twice.
+    /// Messages between members are dropped or duplicated at random.
     Noise {
-        /// How many of a million are lost.
+        /// The probability of loss, in parts per million.
         #[serde(default, skip_serializing_if = "is_default")]
         loss_ppm: u32,
-        /// How many of a million come twice.
+        /// The probability of duplication, in parts per million.
         #[serde(default, skip_serializing_if = "is_default")]
         duplicate_ppm: u32,
         #[serde(rename = "for")]
@@ -83,59 +83,59 @@ pub enum Fault {
     },
     /// The leader is deposed.
     Depose {},
-    /// The links of this member, or of every one, work again.
+    /// Repairs the links of one member, or of all members.
     Heal { member: Option<MemberId> },
-    /// Proposals of this member are lost in flight.
+    /// The member's proposals are lost in flight.
     Lose {
         member: MemberId,
         #[serde(rename = "what")]
         loss: Loss,
         count: u32,
     },
-    /// The next proposals of this member come twice in a row, as from a host that tries again.
+    /// The member's next proposals are duplicated, as if its host retried them.
     Repeat { member: MemberId, count: u32 },
-    /// A member's disk takes longer for each commit.
+    /// Each commit on the member's disk takes longer.
     SlowDisk {
         member: MemberId,
         by: Span,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// A member's disk is full.
+    /// The member's disk is full.
     FullDisk {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Syncs of a member's disk fail.
+    /// `fsync` fails on the member's disk.
     FailSync {
         member: MemberId,
         count: u32,
-        /// What becomes of the writes that they were to make durable.
+        /// What happens to the writes that the failed sync covered.
         #[serde(default, skip_serializing_if = "is_default")]
         unsynced: Unsynced,
     },
     /// Bits flip on the disk of a member that is down.
     Rot {
         member: MemberId,
-        /// In how many pages one does.
+        /// The number of pages in which a bit flips.
         pages: u32,
     },
     /// A member that is down gets an empty disk.
     ReplaceDisk { member: MemberId },
-    /// What is on a member's disk is copied, as a backup of a running machine does it.
+    /// Copies the member's disk, like a backup of a running machine.
     CopyDisk { member: MemberId },
-    /// A member's clock steps.
+    /// The member's clock steps forward or back.
     Jump { member: MemberId, by: Signed },
-    /// A member's clock runs at another rate, besides its own.
+    /// The member's clock drifts, in addition to its initial drift.
     Drift {
         member: MemberId,
-        /// How much faster, in millionths; at -1,000,000 it is stopped.
+        /// The drift in parts per million. At -1,000,000 the clock stops.
         ppm: i32,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// A client opens the stream of a member's expired batches, and takes none for a while.
+    /// A client subscribes to the member's expired batches, and reads none for a while.
     Subscribe {
         member: MemberId,
         #[serde(rename = "for")]
@@ -143,82 +143,82 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "is_default")]
         then: Then,
     },
-    /// A member's host has a write transaction of its own open, for which commits wait.
+    /// The member's host holds a write transaction open, which blocks commits.
     HoldStore {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// A member's host does not delete the keys of leases that end. It needs the store `redb-keys`.
+    /// The member's host fails to delete the keys of ended leases. Needs the store `redb-keys`.
     RefuseDeletion {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// A member's engine is dropped in the middle of whatever it does; its machine goes on, and so does
-    /// a commit that is in flight.
+    /// The member's engine is dropped abruptly. Its machine keeps running, and so does a commit in
+    /// flight.
     Abort {
         member: MemberId,
-        /// Whether its host does that through its handle, which lets the engine end by itself.
+        /// Whether the host aborts through the handle, so that the engine ends itself.
         #[serde(default, skip_serializing_if = "is_default")]
         by_handle: bool,
     },
-    /// A member that is down gets back what was copied last.
+    /// A member that is down has its disk rolled back to the last copy.
     PutBack { member: MemberId },
-    /// All members stop, and start again from what was copied last of this one's disk, with a log that
-    /// begins there.
+    /// All members stop, and restart from the last copy of this member's disk, with a new log that
+    /// starts there.
     Restore { member: MemberId },
-    /// Opens a member's store a second time.
+    /// Opens the member's store a second time.
     OpenAgain { member: MemberId },
-    /// Requests of lessees do not come to this member, though they see that it is listening.
+    /// Client requests to the member are lost, though it still accepts connections.
     LoseRequests {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// This member's responses are lost: requests take effect, but the lessees do not know.
+    /// The member's responses are lost: requests take effect, but clients do not learn that.
     LoseAnswers {
         member: MemberId,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// Engines create the same new store at once, on a machine beside the members.
+    /// Several engines create the same store concurrently, on a separate machine.
     CreateAtOnce {
-        /// How many engines.
+        /// The number of engines.
         engines: u8,
-        /// How many stores, one after another.
+        /// The number of stores, which are created in sequence.
         count: u32,
-        /// Whether the machine loses its power meanwhile, and they all begin again.
+        /// Whether the machine loses power meanwhile, after which all engines retry.
         #[serde(default, skip_serializing_if = "is_default")]
         power_fails: bool,
     },
-    /// A member's engine waits for a processor whenever it is woken, as on a machine with too much to do.
+    /// The member's engine waits for the CPU after each wake-up, as on an overloaded machine.
     Starve {
         member: MemberId,
         by: Span,
         #[serde(rename = "for")]
         span: Option<Span>,
     },
-    /// The operator adds this member to the group, so it is not an initial one. It started with the others, and
-    /// waited.
+    /// The operator adds the member to the cluster, so it is not an initial member. It starts with
+    /// the others, and waits.
     Join { member: MemberId },
-    /// The operator removes this member from the group and stops it for good.
+    /// The operator removes the member from the cluster and stops it permanently.
     Leave {
         member: MemberId,
         /// Whether it loses its disk ten seconds before, and returns with an empty one. Peers must ignore it.
         #[serde(default, skip_serializing_if = "is_default")]
         loses_disk: bool,
-        /// Whether that holds what was copied before it was opened the last time. Nothing happens if any peer has not
-        /// heard of it since.
+        /// Whether the new disk instead holds a copy from before the store was last opened. Has no
+        /// effect unless every peer has had contact with the member since.
         #[serde(default, skip_serializing_if = "is_default")]
         gets_copy: bool,
     },
-    /// The log of this member fails, as one whose own store is damaged, and its engine ends.
+    /// The member's log fails, as if its storage were corrupt, and its engine exits.
     FailLog { member: MemberId },
 }
 
 impl FaultKind {
-    /// As it is written in a scenario.
+    /// The kind's name in scenario files.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.into()
@@ -226,14 +226,15 @@ impl FaultKind {
 }
 
 impl Fault {
-    /// Its kind.
+    /// The fault's kind.
     #[must_use]
     pub fn kind(&self) -> FaultKind {
         self.into()
     }
 
-    /// Whether it can happen to members with this log: only the modelled one takes orders, only a group on Raft
-    /// changes, and where a log keeps itself beside the leases, no disk can be exchanged that has only these.
+    /// Whether the fault can be injected on this log. Only the modelled log can be scripted, only a
+    /// Raft cluster changes its membership, and a log that shares the leases' disk rules out
+    /// exchanging the leases alone.
     #[must_use]
     pub fn is_possible_on(&self, log: &PartName) -> bool {
         let orders_the_log = matches!(
@@ -255,31 +256,31 @@ impl Fault {
             || exchanges_a_disk && log.is_beside_the_leases())
     }
 
-    /// How often it happens.
+    /// The number of occurrences.
     #[must_use]
     pub fn times(&self) -> u64 {
         self.clone().count_mut().map_or(1, |count| u64::from(*count))
     }
 
-    /// How long it lasts, if it ends by itself.
+    /// The fault's duration, if it has one.
     #[must_use]
     pub fn span(&self) -> Option<Span> {
         self.clone().span_mut().and_then(|span| *span)
     }
 
-    /// The members that it names.
+    /// The members that the fault names.
     #[must_use]
     pub fn members(&self) -> Vec<MemberId> {
         self.clone().members_mut().into_iter().map(|member| *member).collect()
     }
 
-    /// Whether it is of this kind and names this member.
+    /// Whether the fault is of this kind and names this member.
     #[must_use]
     pub fn is(&self, kind: FaultKind, member: MemberId) -> bool {
         self.kind() == kind && self.members().contains(&member)
     }
 
-    /// The members that it names.
+    /// Mutable references to the members that the fault names.
     pub fn members_mut(&mut self) -> Vec<&mut MemberId> {
         match self {
             Self::Elect { member }
@@ -319,7 +320,7 @@ impl Fault {
         }
     }
 
-    /// How long it lasts, if it is of a kind that may end by itself.
+    /// The fault's duration, if its kind can have one.
     pub fn span_mut(&mut self) -> Option<&mut Option<Span>> {
         match self {
             Self::Starve { span, .. }
@@ -362,7 +363,7 @@ impl Fault {
         }
     }
 
-    /// How often it happens, if it says so.
+    /// The number of occurrences, if its kind has one.
     pub fn count_mut(&mut self) -> Option<&mut u32> {
         if let Self::Lose { count, .. }
         | Self::Repeat { count, .. }
@@ -374,7 +375,7 @@ impl Fault {
         None
     }
 
-    /// What makes no sense of it in a group of so many members.
+    /// Why the fault is invalid in a cluster of this size, if it is.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "of most its members are all there is to check"
@@ -413,7 +414,7 @@ impl Fault {
     }
 }
 
-/// What to say of a member that is not in a group of so many.
+/// The error message for a member number that is out of range.
 pub(crate) fn unknown_member(member: impl std::fmt::Display, members: u8) -> String {
     match members {
         1 => format!("there is no member {member}; the scenario has only member 1"),
@@ -421,13 +422,12 @@ pub(crate) fn unknown_member(member: impl std::fmt::Display, members: u8) -> Str
     }
 }
 
-/// What is wrong with a share in millionths, if anything is.
+/// An error message if a probability in parts per million is out of range.
 pub(super) fn share(name: &str, ppm: u32) -> Option<String> {
     (ppm > MILLION).then(|| format!("`{name}` is {ppm}, but must be 0 to {MILLION}"))
 }
 
-/// What is wrong with a rate less one, in millionths: a clock may stop, and run at most twice as
-/// fast.
+/// An error message if a drift is out of range. A clock may stop, or run up to twice as fast.
 pub(super) fn rate(name: &str, ppm: i32) -> Option<String> {
     let too_far = ppm.unsigned_abs() > MILLION;
     too_far.then(|| format!("`{name}` is {ppm}, but must be -{MILLION} to {MILLION}"))
@@ -441,16 +441,16 @@ pub struct Crash {
     pub member: MemberId,
     #[serde(default, skip_serializing_if = "is_default")]
     pub when: CrashWhen,
-    /// Inside a commit: at which operation of the disk, counted from 1.
+    /// For a crash during a commit, the disk operation at which it happens, counted from 1.
     #[serde(default = "first", skip_serializing_if = "is_first")]
     pub disk_operation: u64,
-    /// What becomes of writes that were not synced.
+    /// What happens to unsynced writes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unsynced: Unsynced,
 }
 
 impl Crash {
-    /// What makes no sense of it.
+    /// Why the parameters are invalid, if they are.
     fn mistake(&self) -> Option<String> {
         match (self.when, self.disk_operation) {
             (CrashWhen::DuringCommit, 0) => Some("disk_operation counts from 1".to_owned()),
@@ -460,28 +460,28 @@ impl Crash {
     }
 }
 
-/// The moment of a power cut.
+/// When a power cut happens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CrashWhen {
     /// At the time of the step.
     #[default]
     Now,
-    /// When the member is about to hand its next proposal to the log.
+    /// Just before the member passes its next proposal to the log.
     BeforePropose,
-    /// When the next commit is about to begin.
+    /// Just before the next commit.
     BeforeCommit,
-    /// Inside the next commit.
+    /// During the next commit.
     DuringCommit,
-    /// When the next commit is durable, before that is reported.
+    /// After the next commit is durable, but before it is acknowledged.
     AfterCommit,
 }
 
-/// What becomes of a subscriber that has taken nothing for a while.
+/// What a stalled subscriber does when the fault ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Then {
-    /// It reads what there is, and goes on.
+    /// It resumes reading.
     #[default]
     Read,
     /// It is dropped.
@@ -501,7 +501,7 @@ fn is_first(operation: &u64) -> bool {
     *operation == first()
 }
 
-/// Each member once, by number.
+/// Sorts and deduplicates members.
 fn in_order<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<MemberId>, D::Error> {
     Ok(BTreeSet::deserialize(deserializer)?.into_iter().collect())
 }

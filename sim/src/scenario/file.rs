@@ -1,4 +1,4 @@
-//! A scenario as it stands in its file: what serde reads, before anything is checked.
+//! The serde types of a scenario file, before validation.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -12,7 +12,7 @@ use super::part::PartName;
 use super::span::Span;
 use super::step::Step;
 
-/// What every schema has.
+/// The fields that all schema versions share.
 #[derive(Deserialize)]
 pub(super) struct Head {
     pub(super) schema: Spanned<u64>,
@@ -90,7 +90,7 @@ pub(super) struct Config {
     pub(super) piece: Option<NonZeroU32>,
 }
 
-/// What a member has of its own.
+/// One member's overrides.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Member {
@@ -147,7 +147,7 @@ pub(super) struct Ending {
     pub(super) core: Vec<Spanned<i64>>,
 }
 
-/// What a lessee or a host can ask for.
+/// A request of a client or a host.
 #[derive(Deserialize, VariantNames)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -293,7 +293,7 @@ pub(super) struct Herd {
     pub(super) drift_ppm: Option<Spanned<i32>>,
 }
 
-/// Everything that can be expected: of a moment, or of a stretch of time.
+/// An expectation about a point in time or an interval.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Expect {
@@ -316,7 +316,7 @@ pub(super) struct Expect {
 }
 
 impl Expect {
-    /// The fields that are there, each with its location.
+    /// The fields that are present, each with its location.
     pub(super) fn given(&self) -> Vec<(&'static str, Range<usize>)> {
         fn location<T>(field: &Option<Spanned<T>>) -> Option<Range<usize>> {
             field.as_ref().map(Spanned::span)

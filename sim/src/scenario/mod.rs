@@ -1,8 +1,8 @@
-//! A scenario: the one input of the simulator. Strict TOML, in which every mistake is met with one
-//! sentence that names the file, the line, and what is allowed.
+//! Scenarios, the simulator's only input. The format is strict TOML, and each error names the file,
+//! the line and the allowed values. docs/SCENARIOS.md is the reference.
 //!
-//! `file` is what serde reads, `check` and `expect` make a scenario of it, `write` makes a file
-//! of one. A fault has its form, its checks and its kind in `fault`.
+//! `file` has the serde types, `check` and `expect` validate them, and `write` serializes a
+//! scenario. `fault` defines and validates the primitive faults.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub use self::settings::{
 pub use self::span::{Signed, Span};
 pub use crate::compat::scenario::{Action, Scenario, Step};
 
-/// The kinds of answers that a step can ask for.
+/// The kinds of response that a step can expect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AnswerKind {
@@ -50,52 +50,52 @@ pub enum AnswerKind {
     Ok,
     /// No such lease, or no lease that holds the item.
     NotFound,
-    /// The id is in use.
+    /// The ID is in use.
     Exists,
-    /// The ttl is too large.
+    /// The TTL is too large.
     TooLarge,
-    /// Refused: an item without a key.
+    /// An item has an empty key.
     EmptyItem,
-    /// Refused: another lease holds an item.
+    /// Another lease holds an item.
     ItemHeld,
-    /// The member does not lead.
+    /// The member is not the primary.
     NotPrimary,
-    /// Outcome unknown, or no member up.
+    /// The outcome is unknown, or no member is up.
     Unknown,
-    /// No answer until the end.
+    /// No response arrives before the run ends.
     None,
 }
 
-/// Many lessees with a lease each.
+/// A client group: many similar clients with one lease each.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Herd {
-    /// What they are called, and how their items begin.
+    /// The group's name, which is also the prefix of its items.
     pub name: String,
     pub leases: u32,
-    /// The id of the first lease; the others follow.
+    /// The first lease's ID. The others are consecutive.
     pub first_lease: LeaseId,
     pub ttl: Ttl,
-    /// When the first one starts.
+    /// When the first client starts.
     pub start: Duration,
-    /// Over which time the others do.
+    /// The interval over which the clients' starts are spread.
     pub over: Duration,
-    /// How often each renews, if it does.
+    /// The renew interval, or `None` if the clients never renew.
     pub renew_every: Option<Duration>,
-    /// When all of them vanish, if they do.
+    /// When all clients disappear, if ever.
     pub until: Option<Duration>,
-    /// How many items each attaches.
+    /// The number of items that each client attaches.
     pub items: u32,
-    /// After how long without an answer one gives up and asks another member; by default
-    /// [`Herd::patience`].
+    /// The request timeout, after which a client tries another member. See [`Herd::patience`] for
+    /// the default.
     pub patience: Option<Duration>,
-    /// Whether each keeps its lease alive by a guard, the product's own, in place of renews.
+    /// Whether each client uses the engine's keep-alive guard instead of sending renews itself.
     pub keep_alive: bool,
-    /// The rate of the guards' clocks, less one, in millionths; by default that of lessees.
+    /// The drift of the guards' clocks in parts per million; by default that of all clients.
     pub drift_ppm: Option<i32>,
 }
 
-/// Something that must be seen. Equality does not look at the line.
+/// An expectation and its location. Equality ignores the line.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, Debug)]
 pub struct Expect {
@@ -104,43 +104,43 @@ pub struct Expect {
     pub what: Expectation,
 }
 
-/// What can be expected.
+/// A condition that a run must meet.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Expectation {
-    /// Something of a moment.
+    /// A condition at a point in time.
     At {
         at: Duration,
-        /// On which member's store; by default on the leader's.
+        /// The member whose store is read; by default the leader.
         member: Option<MemberId>,
         what: AtMoment,
     },
-    /// How many leases expire for the first time in each window of a stretch of time.
+    /// Bounds the number of leases that first expire in each window of an interval.
     Expired {
         from: Duration,
-        /// The end, which is not part of it.
+        /// The end of the interval, exclusive.
         to: Duration,
         /// The length of a window.
         every: Duration,
-        /// At least so many.
+        /// The minimum per window.
         at_least: Option<u32>,
-        /// At most so many.
+        /// The maximum per window.
         at_most: Option<u32>,
     },
 }
 
-/// What can be expected of a moment.
+/// A condition at a point in time.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AtMoment {
-    /// A lease is there, or is not.
+    /// A lease exists, or does not.
     Present(LeaseId, bool),
-    /// A lease has this much left, by the primary's own word.
+    /// Bounds a lease's remaining time, as the primary reports it.
     Remaining {
         lease: LeaseId,
-        /// At least.
+        /// The minimum.
         at_least: Option<Duration>,
-        /// At most.
+        /// The maximum.
         at_most: Option<Duration>,
     },
     /// A lease holds exactly these items.
@@ -149,12 +149,12 @@ pub enum AtMoment {
     Holder(Item, Option<LeaseId>),
     /// This member is primary, or none is.
     Primary(Option<MemberId>),
-    /// There are so many leases.
+    /// The number of leases.
     Leases(usize),
 }
 
 impl Expectation {
-    /// The lease that it is about.
+    /// The lease that the expectation concerns, if any.
     pub(crate) fn lease(&self) -> Option<LeaseId> {
         let Self::At { what, .. } = self else { return None };
         match what {
@@ -166,20 +166,20 @@ impl Expectation {
     }
 }
 
-/// A span of time as a scenario writes it, such as `1.5s`: a number and `ms`, `s`, `m`, `h` or `d`.
+/// Parses a duration such as `1.5s`: a number followed by `ms`, `s`, `m`, `h` or `d`.
 #[must_use]
 pub fn span(text: &str) -> Option<Duration> {
     span::parse(text)
 }
 
-/// How many bytes a file may have: that is some 300,000 steps.
+/// The maximum size of a scenario file, enough for about 300,000 steps.
 pub const MOST_BYTES: u64 = 32 << 20;
 
-/// All of a file, if it is one.
+/// Reads a regular file of at most [`MOST_BYTES`].
 fn read(path: &Path) -> Result<Vec<u8>, ScenarioError> {
     let failed = |error| ScenarioError::Io { path: path.to_path_buf(), error };
     let meta = std::fs::metadata(path).map_err(failed)?;
-    // A pipe or a device may never end, and never begin.
+    // Reading a pipe or a device could block forever.
     if !meta.is_file() {
         return Err(ScenarioError::NoFile { path: path.to_path_buf() });
     }
@@ -198,21 +198,21 @@ impl PartialEq for Expect {
 impl Eq for Expect {}
 
 impl Herd {
-    /// The id of its last lease.
+    /// The ID of the group's last lease.
     #[must_use]
     pub fn last_lease(&self) -> LeaseId {
         let id = self.first_lease.get() + i64::from(self.leases) - 1;
         LeaseId::new(id).expect("a herd's ids were checked")
     }
 
-    /// Whether a lease is one of them.
+    /// Whether the lease belongs to this group.
     #[must_use]
     pub fn has(&self, lease: LeaseId) -> bool {
         (self.first_lease..=self.last_lease()).contains(&lease)
     }
 
-    /// How long each waits for an answer: by default a third of its ttl, so that two other members can be
-    /// asked before the lease ends, but 1 s at least, which the log may take, and at most 5 s.
+    /// The request timeout. The default is a third of the TTL, so that a client can try two more
+    /// members before its lease expires, clamped to between 1 s, which the log may need, and 5 s.
     #[must_use]
     pub fn patience(&self) -> Duration {
         let third = self.ttl.as_duration() / 3;
@@ -221,7 +221,7 @@ impl Herd {
 }
 
 impl AnswerKind {
-    /// The kind of an answer.
+    /// Classifies a response.
     #[must_use]
     pub fn of(answer: &Result<Response, RequestError>) -> Self {
         match answer {
@@ -244,7 +244,7 @@ impl AnswerKind {
         }
     }
 
-    /// As it is written in a scenario.
+    /// The kind's name in scenario files.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {

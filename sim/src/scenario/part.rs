@@ -1,7 +1,7 @@
-//! The parts of a testbed that a scenario names: what runs a member, what it keeps its leases
-//! in, and what orders its log.
+//! Names of testbed parts: the host that runs a member, the store that keeps its leases, and the
+//! log.
 //!
-//! A scenario has names only. Whether there is a part of that name the testbed knows that replays it.
+//! A scenario holds only the names. The testbed that replays it resolves them.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,33 +13,32 @@ use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 pub struct PartName(Cow<'static, str>);
 
 impl PartName {
-    /// The store that is the real redb.
+    /// The store `RedbBackend`.
     pub const REDB: Self = Self(Cow::Borrowed("redb"));
-    /// The same store, with keys of the host beside the items.
+    /// The redb store, with the host's keys beside the items.
     pub const REDB_KEYS: Self = Self(Cow::Borrowed("redb-keys"));
-    /// The store that is a journal, which costs less and crashes alike.
+    /// A journal store, which is cheaper than redb and has the same crash behaviour.
     pub const JOURNAL: Self = Self(Cow::Borrowed("journal"));
     /// The store that a [`Simulation`](crate::Simulation) defines, with the application's own host commands.
     pub(crate) const APPLICATION: Self = Self(Cow::Borrowed("application"));
-    /// The host that is the product's own driver.
+    /// The host that runs the production driver.
     pub const DRIVER: Self = Self(Cow::Borrowed("driver"));
 
-    /// The log that is modelled, which scenarios can order about.
+    /// The modelled log, which scenarios can script.
     pub const MODELLED: Self = Self(Cow::Borrowed("modelled"));
 
     /// The log that `lessor-raft` runs in production.
     pub const RAFT: Self = Self(Cow::Borrowed("raft"));
 
-    /// The log of a member that is alone, as [`lessor::open`] uses it.
+    /// The log of a standalone member, as [`lessor::open`] uses it.
     pub const LOCAL: Self = Self(Cow::Borrowed("local"));
 
-    /// Whether this is a log that keeps itself where the leases are, so that no disk can have one without the
-    /// other.
+    /// Whether this log shares the leases' store, so that a disk cannot hold one without the other.
     pub(crate) fn is_beside_the_leases(&self) -> bool {
         [Self::RAFT, Self::LOCAL].contains(self)
     }
 
-    /// This name; `None` if a part cannot be called so.
+    /// Returns `None` if the name is invalid.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {
         let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';

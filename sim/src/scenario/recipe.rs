@@ -16,17 +16,17 @@ pub(crate) struct Recipe {
     pub(crate) op: Op,
     /// By default the first.
     pub(crate) client: Option<String>,
-    /// Of the lock or election, or the watched key or prefix.
+    /// The name of the lock or election, or the watched key or prefix.
     pub(crate) name: Option<String>,
     /// Pads or truncates the name.
     pub(crate) name_bytes: Option<u16>,
     /// Pads or truncates a candidate's value.
     pub(crate) value_bytes: Option<u16>,
-    /// Of the session that `open` opens, and of the process's later ones.
+    /// The TTL of the session that `open` opens, and of the process's later ones.
     pub(crate) ttl: Option<Span>,
     /// Cancels the call after this time.
     pub(crate) cancel: Option<Span>,
-    /// Cancels the call after so many wake-ups of it and its background tasks.
+    /// Cancels the call after this many wake-ups of it and its background tasks.
     pub(crate) cancel_at: Option<u16>,
     /// How long to hold, observe or watch, at most until the faults end.
     pub(crate) hold: Option<Span>,
@@ -57,7 +57,7 @@ pub(crate) enum Op {
     Stop,
 }
 
-/// How a holder lets go.
+/// How a holder releases its lock or leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Release {

@@ -1,4 +1,4 @@
-//! A scenario as the simulator works on it.
+//! The simulator's internal representation of a scenario.
 
 use std::path::Path;
 use std::time::Duration;
@@ -54,7 +54,8 @@ pub(crate) enum Instruction {
         member: Option<MemberId>,
         client: Option<String>,
         expected: Option<AnswerKind>,
-        /// After this long the client retries at another member. Without one it waits forever.
+        /// After this time the client retries at another member. Without it the client waits
+        /// forever.
         timeout: Option<Duration>,
     },
     /// A primitive fault.
@@ -64,7 +65,7 @@ pub(crate) enum Instruction {
 }
 
 impl Script {
-    /// Expects nothing more but what this line does.
+    /// Drops all expectations except the one on this line.
     pub(crate) fn expect_only(&mut self, line: usize) {
         self.expects.retain(|expect| expect.line == line);
         for step in self.steps.iter_mut().filter(|step| step.line != line) {
@@ -98,17 +99,17 @@ impl Script {
         faults.all(|fault| matches!(fault, Fault::Elect { .. }))
     }
 
-    /// Whether there are commands of the host.
+    /// Whether any step sends a host command.
     pub(crate) fn has_host_commands(&self) -> bool {
         self.steps.iter().any(|step| step.action.is_host_command())
     }
 
-    /// Whether its members carry out commands of the host: only the simulated host knows what they mean.
+    /// Whether the members can apply host commands, which only the simulated host understands.
     pub(crate) fn carries_out_commands(&self) -> bool {
         self.host == PartName::DRIVER && [PartName::REDB, PartName::JOURNAL].contains(&self.store)
     }
 
-    /// Leaves out the steps that need a host with keys, or with commands, if it has none.
+    /// Drops the steps that need host keys or host commands, if the host lacks them.
     pub(crate) fn leave_out_what_its_host_lacks(&mut self) {
         let has_keys = self.store == PartName::REDB_KEYS;
         let has_commands = self.carries_out_commands();
@@ -118,8 +119,8 @@ impl Script {
         });
     }
 
-    /// Whether each member has its log and its leases in one file of redb, as in production. Then the log makes
-    /// both durable.
+    /// Whether each member keeps its log and its leases in one redb file, as in production. The log
+    /// then makes both durable.
     pub(crate) fn log_is_in_store(&self) -> bool {
         self.log_name == PartName::RAFT
             && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
@@ -135,7 +136,7 @@ impl Script {
         self.log_is_in_store() && self.host == PartName::DRIVER
     }
 
-    /// The members that found the group: all that no step adds to it.
+    /// The initial members: all that no step adds later.
     pub(crate) fn founders(&self) -> impl Iterator<Item = MemberId> {
         let faults = || self.steps.iter().filter_map(|step| step.action.fault());
         let joins =
@@ -168,7 +169,7 @@ impl ScriptStep {
         matches!(self.action, Instruction::Fault(Fault::Join { .. }))
     }
 
-    /// Where it stands, for messages: a step that was drawn is in no file.
+    /// The step's location for messages. A generated step has no line.
     pub(crate) fn location(&self) -> String {
         match self.line {
             0 => format!("the step at {}", crate::model::text::moment(self.at)),
@@ -176,7 +177,7 @@ impl ScriptStep {
         }
     }
 
-    /// It, as its file has it.
+    /// The action in TOML.
     pub(crate) fn action_in_words(&self) -> String {
         write::action(&self.action)
     }

@@ -1,4 +1,4 @@
-//! What surrounds the members from the start: the log, disks, links, clocks, and the ending.
+//! A scenario's settings: members, log, disks, network, clocks and the liveness phase.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::model::clock::Clock;
 /// The settings of the members.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Configs {
-    /// Those of each member that has none of its own.
+    /// The settings of members without an override.
     pub all: Config,
-    /// Those of members that are not like the others.
+    /// Overrides for single members.
     pub own: BTreeMap<MemberId, Config>,
 }
 
@@ -25,8 +25,8 @@ impl Configs {
         self.own.get(&member).unwrap_or(&self.all)
     }
 
-    /// Settings with which everything takes as long as with those of any member: what a group can be held to,
-    /// under any leader.
+    /// Combines the slowest value of each setting over all members, which gives time bounds that
+    /// hold under any leader.
     #[must_use]
     pub fn slowest(&self) -> Config {
         let mut slowest = self.all.clone();
@@ -42,7 +42,7 @@ impl Configs {
         slowest
     }
 
-    /// Has every member salt the ids that it picks with this number.
+    /// Sets every member's salt for the lease IDs that it picks.
     pub fn salt_ids(&mut self, salt: u64) {
         for config in self.own.values_mut().chain([&mut self.all]) {
             config.id_salt = Some(salt);
@@ -50,20 +50,20 @@ impl Configs {
     }
 }
 
-/// How the log keeps itself going.
+/// Automatic elections and compaction of the modelled log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Upkeep {
-    /// How long there is no leader, or one without a majority, before another member is elected; by
-    /// default only a step elects.
+    /// How long the cluster may lack a leader with a majority before another member is elected. By
+    /// default only steps elect.
     pub election_timeout: Option<Duration>,
-    /// After how many entries a member compacts its log; by default never.
+    /// The number of entries after which a member compacts its log; by default it never does.
     pub compact_every: Option<u64>,
 }
 
 /// The disks of all members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Disks {
-    /// How long each commit takes, and whatever else is asked of a disk; 1 ms by default.
+    /// The latency of each commit and of other disk access; 1 ms by default.
     pub latency: Duration,
 }
 
@@ -73,44 +73,44 @@ impl Default for Disks {
     }
 }
 
-/// How messages travel, between members as well as between them and lessees.
+/// The network between members, and between members and clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NetworkSettings {
-    /// The least that each takes, besides what the log says.
+    /// The minimum latency of a message, in addition to the log's delays.
     pub latency: Duration,
-    /// How much longer one may take.
+    /// The maximum random extra latency.
     pub jitter: Duration,
-    /// How many of a million between members are lost.
+    /// The probability that a message between members is lost, in parts per million.
     pub loss_ppm: u32,
-    /// How many of a million between members come twice.
+    /// The probability that a message between members is duplicated, in parts per million.
     pub duplicate_ppm: u32,
 }
 
-/// The clocks of members and lessees. All of them run at a rate of their own.
+/// The clocks of members and clients, each of which can drift.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Clocks {
-    /// How far every rate may be from true time, in millionths: what a lessee allows for.
+    /// The maximum drift that clients allow for, in parts per million.
     pub bound_ppm: u32,
-    /// The rate of lessees, less one, in millionths.
+    /// The drift of the clients' clocks, in parts per million.
     pub lessees_ppm: i32,
-    /// Those of members that are not like the others.
+    /// Overrides for single members.
     pub members: Vec<MemberClock>,
 }
 
 impl Clocks {
-    /// What a member's clock shows at the start: by default each has an epoch of its own.
+    /// A member's initial clock reading. By default each member has a different epoch.
     #[must_use]
     pub fn offset(&self, member: MemberId) -> Duration {
         self.of(member).map_or(check::default_offset(member), |clock| clock.offset)
     }
 
-    /// The rate of a member's clock at the start, less one, in millionths.
+    /// A member's initial drift, in parts per million.
     #[must_use]
     pub fn drift_ppm(&self, member: MemberId) -> i32 {
         self.of(member).map_or(0, |clock| clock.drift_ppm)
     }
 
-    /// What the clocks of lessees show.
+    /// The clients' clock reading at virtual time `now`.
     #[must_use]
     pub fn of_lessees(&self, now: Duration) -> Duration {
         let shown = Clock::new(Duration::ZERO, self.lessees_ppm).read(now);
@@ -122,55 +122,55 @@ impl Clocks {
     }
 }
 
-/// A member's clock at the start.
+/// The initial state of a member's clock.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemberClock {
     pub member: MemberId,
-    /// What it shows at the start; by default an hour for each number of the member.
+    /// The initial reading; by default the member's number in hours.
     pub offset: Duration,
-    /// Its rate, less one, in millionths.
+    /// The drift, in parts per million.
     pub drift_ppm: i32,
 }
 
-/// The liveness phase: from here on nothing goes wrong, and every promise must be kept.
+/// The liveness phase: faults end, and the cluster must make progress.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ending {
     pub at: Duration,
-    /// The members that heal, a majority; the others stay as they are, cut off from these. Empty
-    /// means all.
+    /// The majority that heals. The other members keep their faults, and are partitioned from it.
+    /// Empty means all.
     pub core: Vec<MemberId>,
 }
 
-/// How long the log takes at least, besides the network.
+/// The modelled log's minimum delays, in addition to network latency.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Delays {
     /// From a proposal to its commit.
     pub commit: Duration,
-    /// From a commit to its delivery to a member that does not lead.
+    /// From a commit to its delivery to a follower.
     pub apply: Duration,
-    /// From the question whether a member leads to the answer.
+    /// From a ReadIndex request to its response.
     pub confirm: Duration,
 }
 
-/// Which proposals of a member are lost on the way.
+/// Which of a member's proposals are lost in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
-    /// Revokes, so that what has expired must come again.
+    /// Revokes, so that the primary must retry them.
     #[serde(rename = "expired")]
     Revokes,
     /// Checkpoints.
     Checkpoints,
     /// Any proposal.
     Proposals,
-    /// Checkpoints that are taken back, for which a renew waits.
+    /// Checkpoint resets, for which a renew waits.
     Unsets,
 }
 
 impl Loss {
-    /// What is lost, in the plural.
+    /// A plural noun for these proposals.
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
@@ -182,17 +182,16 @@ impl Loss {
     }
 }
 
-/// What becomes of the operations that were not synced when the power is cut.
+/// What a power cut does to unsynced disk operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Unsynced {
-    /// None of them reaches the platter.
+    /// All are lost.
     #[default]
     Drop,
-    /// All of them do.
+    /// All survive.
     Keep,
-    /// Each by itself is kept, dropped or torn, as the seed says. A torn write keeps some of its
-    /// sectors of 512 bytes, but neither none nor all; a change of the length, and a write within
-    /// one sector, is never torn.
+    /// Each is independently kept, dropped or torn, at random. A torn write keeps some but not all
+    /// of its 512-byte sectors. A change of length, or a write within one sector, is never torn.
     Tear,
 }

@@ -1,15 +1,15 @@
-//! Spans of time as a scenario writes them: a number with a unit.
+//! Durations in scenario files: a number with a unit.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A span of time: `"250ms"`, `"1.5s"`, `"10m"`, `"2h"`, `"30d"`.
+/// A duration: `"250ms"`, `"1.5s"`, `"10m"`, `"2h"`, `"30d"`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Span(pub Duration);
 
-/// In whole days or hours if it is some, else in seconds, below one in milliseconds.
+/// Uses days or hours if they divide evenly, milliseconds below a second, and otherwise seconds.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = self.0.as_millis();
@@ -54,12 +54,12 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
-/// A span of time with a direction: `"5s"` ahead, `"-5s"` back.
+/// A signed duration: `"5s"` forward, `"-5s"` back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Signed {
-    /// How far.
+    /// The magnitude.
     pub span: Span,
-    /// Whether it goes back.
+    /// Whether it is negative.
     pub back: bool,
 }
 
@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for Signed {
     }
 }
 
-/// The number of milliseconds must be whole, the number of anything may have decimals.
+/// Any unit may have decimals, but the result must be whole milliseconds.
 pub(super) fn parse(text: &str) -> Option<Duration> {
     let unit = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(unit);
@@ -119,7 +119,7 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
     whole_millis.then(|| whole.checked_add(fraction / scale).map(Duration::from_millis))?
 }
 
-/// What is allowed, for errors.
+/// The allowed syntax, for error messages.
 const FORM: &str =
     "a number and a unit in a string: \"250ms\", \"1.5s\", \"10m\", \"2h\" or \"30d\"";
 

@@ -1,4 +1,4 @@
-//! A step as it stands in its file: a table with `at`, and one action under its name.
+//! Deserializes a step: a table with `at` and one named action.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -17,11 +17,11 @@ use super::{Fault, Injection};
 
 pub(super) struct Step {
     pub(super) at: Spanned<Span>,
-    /// There must be one, which is checked later.
+    /// Validation later requires exactly one.
     pub(super) actions: Vec<(Action, Range<usize>)>,
 }
 
-/// What serde has read of an action.
+/// An action before validation.
 pub(super) enum Action {
     Ask(Ask),
     Fault(Fault),
@@ -70,7 +70,7 @@ impl<'de> Visitor<'de> for StepVisitor {
     }
 }
 
-/// The name of a field, and where it stands.
+/// A field's name and location.
 struct Field {
     name: &'static str,
     location: Range<usize>,
@@ -85,7 +85,7 @@ impl<'de> Deserialize<'de> for Field {
     }
 }
 
-/// Reads the variant of this name from the value of a field.
+/// Deserializes the variant of this name from a field's value.
 struct Named<T>(&'static str, PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>> DeserializeSeed<'de> for Named<T> {
@@ -96,7 +96,7 @@ impl<'de, T: Deserialize<'de>> DeserializeSeed<'de> for Named<T> {
     }
 }
 
-/// The name of a variant, and what holds its fields.
+/// A variant's name and the deserializer of its fields.
 struct Variant<D>(&'static str, D);
 
 impl<'de, D: Deserializer<'de>> EnumAccess<'de> for Variant<D> {

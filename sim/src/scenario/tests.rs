@@ -1,4 +1,4 @@
-//! What is accepted and what is not, and in which words.
+//! Tests of parsing, validation and error messages.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ fn refusal(text: &str) -> String {
     }
 }
 
-/// The refusal of what begins in line 4.
+/// The error for a file in which `body` starts at line 4.
 fn error(body: &str) -> String {
     refusal(&format!("schema = 1\nmembers = 3\nduration = \"60s\"\n{body}"))
 }
@@ -464,7 +464,7 @@ fn a_file_that_is_no_text_or_is_not_there_is_met_with_its_path() {
     assert_eq!(error, expected);
 }
 
-/// A scenario that leaves nothing out.
+/// A scenario that uses every feature.
 fn everything() -> String {
     let mut text = "# All of it,\n#\n#   in one.\nschema = 1\nseed = 18446744073709551615\nmembers = 5\n\
         duration = \"30d\"\nstore = \"journal\"\n[config]\nmin_ttl = \"1ms\"\nrevoke_rate = 1\nretry_interval = \"0s\"\n\

@@ -22,7 +22,7 @@ pub(crate) struct TriggerSpec {
     pub(crate) requests: Vec<Related>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) faults: Vec<Fault>,
-    /// After the burst.
+    /// The delay between the burst and a restart.
     pub(crate) restart_after: Option<Span>,
     /// How often it fires; by default once.
     pub(crate) times: Option<u32>,
@@ -86,7 +86,7 @@ pub(crate) enum RoleFilter {
     Follower,
 }
 
-/// A request about the lease and the items that the member last dealt with.
+/// A request about the lease and the items that the member last handled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Related {

@@ -1,4 +1,4 @@
-//! From a scenario to a file that says the same. What is at its default is left out.
+//! Serializes a scenario to TOML, omitting default values.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
@@ -18,7 +18,7 @@ use super::{
 
 pub(super) fn to_toml(scenario: &Script) -> String {
     let mut text = String::new();
-    // Not by `lines`, which would drop a last line that is empty.
+    // `lines` would drop an empty last line.
     for line in scenario.story.split('\n').filter(|_| !scenario.story.is_empty()) {
         text.push_str(if line.is_empty() { "#" } else { "# " });
         // A story may quote a panic message, and TOML forbids control characters in comments.
@@ -72,7 +72,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
     text
 }
 
-/// A part, unless it is the one that is used by default.
+/// A part's quoted name, unless it is the default.
 fn part(name: &PartName, default: &PartName) -> Option<String> {
     (name != default).then(|| quoted(name.as_str()))
 }
@@ -82,7 +82,7 @@ fn table(text: &mut String, header: &str, fields: &Fields) {
     let _ = write!(text, "\n{header}\n{}", fields.lines());
 }
 
-/// The settings that differ from these.
+/// The settings that differ from `default`.
 fn config(config: &Config, default: &Config) -> Fields {
     Fields::default()
         .span_unless("min_ttl", config.min_ttl.as_duration(), default.min_ttl.as_duration())
@@ -145,7 +145,7 @@ fn step(step: &ScriptStep) -> Fields {
     fields
 }
 
-/// An action, without its moment.
+/// An action, without its time.
 pub(super) fn action(action: &Instruction) -> String {
     match action {
         Instruction::Request {
@@ -201,7 +201,7 @@ fn request(request: &Request) -> Fields {
     }
 }
 
-/// A fault as serde writes it, out of the braces of the table that it is the only field of.
+/// A fault as serde writes it, without the braces of the enclosing table.
 fn fault(fault: &impl Serialize) -> String {
     let mut table = String::new();
     fault

@@ -1,4 +1,4 @@
-//! What the test harness and the environment say about a simulation.
+//! A simulation's options from the test harness and the environment.
 #![expect(clippy::disallowed_methods, reason = "read once, outside the replays")]
 
 use std::env;

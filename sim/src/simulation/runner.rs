@@ -194,7 +194,7 @@ fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
     written.map_err(|error| format!("cannot write {}: {error}", path.display())).map(|()| path)
 }
 
-/// One passing seed in so many runs twice.
+/// One in this many passing seeds runs twice.
 const VERIFIED: u64 = 16;
 /// Faults that wait for a window depend little on the seed, so a candidate gets few others.
 const OTHER_SEEDS: u64 = 2;

@@ -1,8 +1,8 @@
-//! A lease store in an append-only file, under every fault that the simulator of lessor knows.
+//! A lease store in an append-only file, tested under all of the simulator's faults.
 //!
-//! A record is its length, a checksum and a transaction as JSON. What follows the last whole record was
-//! torn by a loss of power and never acknowledged, so the next record is written over it. With the feature
-//! `torn-tail` it is not, as a store that only ever appends might do: the campaign finds that in seconds.
+//! A record consists of a length, a checksum and a transaction as JSON. Anything after the last
+//! complete record was torn by a power cut and never acknowledged, so the next record overwrites
+//! it. The feature `torn-tail` appends after it instead, a bug that a campaign finds in seconds.
 
 use std::io;
 use std::ops::Bound;
@@ -16,10 +16,10 @@ fn main() -> ExitCode {
     lessor_sim::main(Testbed::new().backend("append-only", AppendOnly::open))
 }
 
-/// A file of transactions, each of which is synced before it counts.
+/// A file of transactions, each of which is synced before it is acknowledged.
 struct AppendOnly {
     disk: Mount,
-    /// Where the next record goes.
+    /// The offset of the next record.
     end: u64,
     applied: LogIndex,
 }
@@ -50,7 +50,7 @@ impl Backend for AppendOnly {
             state.commit(transaction)?;
             rest = next;
         }
-        // Only the last record can be torn: one that follows was acknowledged after it.
+        // Only the last record can be torn, since each is synced before the next is written.
         if (1..rest.len()).any(|at| record(&rest[at..]).is_some()) {
             let what = "a whole record follows a broken one".to_owned();
             return Err(BackendError::Damaged { path: "append-only".into(), what });
@@ -78,15 +78,15 @@ impl Backend for AppendOnly {
     }
 }
 
-/// Whoever opens the file next finds it free.
+/// Unlocks the file for the next process.
 impl Drop for AppendOnly {
     fn drop(&mut self) {
-        // A process that was killed holds nothing.
+        // A killed process holds no lock anyway.
         let _ = self.disk.close();
     }
 }
 
-/// The record that these bytes begin with, and what follows it.
+/// Decodes the first record, and returns it with the remaining bytes.
 fn record(bytes: &[u8]) -> Option<(Transaction, &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (sum, rest) = rest.split_first_chunk()?;

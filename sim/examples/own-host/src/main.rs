@@ -1,7 +1,7 @@
-//! A host of your own: a loop around the member of lessor, without its driver.
+//! A custom host: an event loop around lessor's `Member`, without the driver.
 //!
-//! With the feature `hasty` it takes all that is applied for durable when a commit ends, though what was
-//! applied meanwhile is in the next commit only.
+//! The feature `hasty` injects a bug: when a commit ends, it reports all applied entries as
+//! durable, though those applied during the commit are only in the next one.
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending, ready};
@@ -37,7 +37,7 @@ impl Host for PlainLoop {
         let (sender, asked) = mpsc::unbounded_channel();
         seat.serve_with(move |request| {
             let (reply, answer) = oneshot::channel();
-            // A loop that has ended drops the reply, and nobody knows what became of the request.
+            // If the loop has ended, it drops the reply, and the request's outcome is unknown.
             let _ = sender.send((request, reply));
             async { answer.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
         });
@@ -56,7 +56,7 @@ struct Running {
     member: Member,
     log: SimLog,
     tap: Tap,
-    /// Away while it commits.
+    /// `None` during a commit.
     backend: Option<SimBackend>,
     committing: Pin<Box<dyn Future<Output = Committed> + Send>>,
     callers: BTreeMap<Ticket, Reply>,
@@ -67,7 +67,7 @@ struct Running {
 impl Running {
     async fn run(mut self, seat: &Seat) -> Result<(), HostError> {
         let outcome = self.run_until_ended(seat).await;
-        // Whoever starts next must find the store closed, also if the log has failed during a commit.
+        // The next process must find the store closed, even if the log failed during a commit.
         if self.backend.is_none() {
             self.committing.await;
         }
@@ -91,8 +91,8 @@ impl Running {
                 }
             }
             let timer = self.member.poll_timeout().unwrap_or(Instant::MAX);
-            // In this order whatever is there at the same time: requests before the timer, because a renew
-            // may have come before its lease was due.
+            // Requests take priority over the timer, because a renew may have arrived before its
+            // lease was due.
             let input = tokio::select! {
                 biased;
                 ((result, backend), applied) = &mut self.committing => {
@@ -104,7 +104,7 @@ impl Running {
                 }
                 event = self.log.next() => match event?.into_input() {
                     Some(input) => input,
-                    // The modelled log keeps the state for members that are behind.
+                    // The modelled log makes the snapshots for lagging members.
                     None => continue,
                 },
                 Some((request, reply)) = self.asked.recv() => {
@@ -151,7 +151,7 @@ impl Running {
             Output::Answer { ticket, answer } => {
                 self.callers.remove(&ticket).map(|reply| reply.send(answer));
             }
-            // Nobody watches, and nothing waits for a place here.
+            // This host has no subscribers and no request limit.
             Output::Expired(_) | Output::Waits(_) => {}
         }
         Ok(())

@@ -15,7 +15,7 @@ use postcard::ser_flavors::Flavor;
 use postcard::serialize_with_flavor;
 use serde::Serialize;
 
-/// One thing that happens to a group. Leases and members are counted from 0.
+/// One step of the model. Leases and members are counted from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GroupStep {
     /// A request to a member.
@@ -34,36 +34,36 @@ pub enum GroupStep {
     HoldDisks,
     /// Subscribers of expired leases apply backpressure, or release it.
     HoldExpired,
-    /// All clocks show the second before, for a moment.
+    /// All clocks briefly step back by a second.
     StepBack,
     /// This member is partitioned from the log, or catches up by a snapshot.
     Cut(u8),
-    /// This member starts again from what was durable.
+    /// This member restarts from its durable state.
     Crash(u8),
 }
 
-/// What lessees ask for.
+/// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SmallRequest {
-    /// To grant this lease.
+    /// Grants this lease.
     Grant(u8),
-    /// To renew it.
+    /// Renews this lease.
     Renew(u8),
-    /// To revoke it.
+    /// Revokes this lease.
     Revoke(u8),
-    /// The one item of the group moves to this lease.
+    /// Attaches the model's only item to this lease.
     Attach(u8),
-    /// It is detached from this lease.
+    /// Detaches the item from this lease.
     Detach(u8),
-    /// To become the primary, though it is that already.
+    /// Promotes the member, which is already primary.
     Promote,
-    /// To be the primary no longer.
+    /// Demotes the member.
     Demote,
-    /// What there is of this lease.
+    /// Looks up this lease.
     Lookup(u8),
-    /// Which lease holds the item.
+    /// Looks up the lease that holds the item.
     LeaseOf,
-    /// All leases.
+    /// Lists all leases.
     Leases,
 }
 
@@ -116,7 +116,8 @@ impl Subject for Tampered {
     }
 }
 
-/// Everything comes due within a few seconds, the retry later than a lease lasts, and two leases feel the rate.
+/// All timers fire within a few seconds, the retry interval exceeds a TTL, and two leases hit the
+/// rate limit.
 fn config() -> Config {
     Config::default()
         .with_min_ttl(SECOND)
@@ -128,7 +129,7 @@ fn config() -> Config {
 }
 
 impl Group {
-    /// A group whose first member leads: any other would do as well.
+    /// A cluster whose first member leads. By symmetry, any other would do.
     pub(super) fn new(members: u8, leases: u8, tamper: Tamper) -> Result<Self, Deviation> {
         let member = Member::new(&config(), &StateAt::default()).expect("an empty state is valid");
         let mut group = Self {
@@ -326,7 +327,7 @@ impl Group {
         Ok(())
     }
 
-    /// Equal for groups that no further step can tell apart.
+    /// Equal for states that no further step can distinguish.
     pub(super) fn hash(&self) -> u64 {
         let Self { now, harness, links, stalled, leases_named, .. } = self;
         let mut hash = Hash(0).of(&(now, &harness.log, links, stalled, leases_named));
@@ -338,7 +339,7 @@ impl Group {
     }
 }
 
-/// A hash of everything that is written into it. Each step can be undone, so no part of a state is forgotten.
+/// A streaming hash. Each mixing step is invertible, so no part of a state is lost.
 struct Hash(u64);
 
 impl Hash {

@@ -12,7 +12,8 @@ use lessor_raft::{Admin, Config, MemberState, OpenError, Remedy, Security};
 
 use super::{Done, Failure, LONG, must};
 
-/// Backs a member up, restores it, and takes its store out of the group. Without loopback sockets it does nothing.
+/// Backs up a member, restores it, and takes its store out of the cluster. Does nothing without
+/// loopback sockets.
 pub(super) async fn run_member(folder: &Path) -> Done {
     let [store, backup, restored] = ["member", "backup", "restored"].map(|name| folder.join(name));
     let Some((leases, address)) = open_on_free_port(&store).await? else { return Ok(()) };
@@ -64,7 +65,7 @@ async fn open_on_free_port(store: &Path) -> Result<Option<(Handle, String)>, Fai
             return Ok(None);
         };
         match lessor_raft::open(config(ID, store, &address.to_string())).await {
-            // Another process was faster.
+            // Another process took the port first.
             Err(OpenError::Listen { .. }) => {}
             opened => return Ok(Some((opened?, address.to_string()))),
         }

@@ -24,7 +24,8 @@ pub(crate) struct BugsArgs {
     /// Runs only the campaigns, not the tests
     #[arg(long)]
     pub(super) no_tests: bool,
-    /// The folder of the patches and their baseline [default: scenarios/bugs, here or in a parent folder]
+    /// The directory of the patches and their baseline [default: scenarios/bugs, here or in a
+    /// parent directory]
     #[arg(long, value_name = "DIR")]
     pub(super) folder: Option<PathBuf>,
     /// Injects up to N of cargo-mutants' mutants of lessor instead of the known bugs
@@ -53,7 +54,7 @@ pub(crate) struct BugsArgs {
     pub(super) json: Option<PathBuf>,
 }
 
-/// The package of the product's own simulator.
+/// The package of the built-in simulator.
 pub(super) const OURS: &str = "lessor-sim";
 
 pub(crate) const BUGS_HELP: &str = "\

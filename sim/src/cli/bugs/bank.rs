@@ -49,7 +49,7 @@ impl Bank {
         let (shard, shards) = args.shard;
         let mut numbers = (1..=shards).cycle();
         bugs.retain(|_| numbers.next() == Some(shard));
-        // Of its own, so that `just check` does not get into the way of a measurement.
+        // A separate directory, so that `just check` does not block a measurement.
         let folder = if args.check { "target/sim/bugs-check" } else { "target/sim/bugs" };
         let workspace = Workspace::open(workspace, workspace.join(folder));
         Ok(Self { bugs, patches, workspace: workspace.map_err(|what| (what, BAD_INPUT))? })
@@ -77,7 +77,7 @@ fn write_mutants(workspace: &Path, folder: &Path, most: usize) -> Result<(), Str
     let mut list = Command::new("cargo");
     list.args(["mutants", "--list", "--json", "--diff", "--no-config", "--package", "lessor"]);
     list.args(["--package", "lessor-raft"]);
-    // How something reads for a person is not what it promises.
+    // Formatting is not part of the contract.
     list.args([
         "--exclude-re",
         "impl fmt::(Debug|Display) for",
@@ -103,12 +103,12 @@ fn write_mutants(workspace: &Path, folder: &Path, most: usize) -> Result<(), Str
         .map_err(failed)
 }
 
-/// By its number, or by the begin of its name.
+/// Matches a bug's number, or a prefix of its name.
 fn is_named(bug: &Bug, name: &str) -> bool {
     let number = bug.name.split('-').next().unwrap_or_default();
     let is_number = name.parse::<u32>().is_ok_and(|named| number.parse() == Ok(named));
     is_number || (name.len() > number.len() && bug.name.starts_with(name))
 }
 
-/// Where mutants are written to.
+/// The directory for the mutants' patches.
 const MUTANTS: &str = "target/sim/mutants";

@@ -249,5 +249,5 @@ const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What the shrinker replays before and after its time.
+/// Allows for the shrinker's replays before and after its time limit.
 const SHRINK_GRACE: Duration = Duration::from_secs(120);

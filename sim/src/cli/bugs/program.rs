@@ -11,11 +11,11 @@ use process_wrap::std::{CommandWrap, ProcessGroup};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::INTERRUPTED;
 
-/// The file that what a program prints goes to.
+/// The file that captures a program's output.
 pub(super) struct LogFile(pub(super) PathBuf);
 
 impl LogFile {
-    /// Where its standard error goes.
+    /// The file that captures its standard error.
     pub(super) fn errors(&self) -> PathBuf {
         self.0.with_extension("err")
     }

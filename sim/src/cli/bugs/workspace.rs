@@ -101,7 +101,7 @@ impl Workspace {
     /// Applies a patch to the copy.
     fn git_apply(&self, bug: &Bug, how: &[&str]) -> Result<Output, String> {
         let mut apply = Command::new("git");
-        // Else git would take the copy for a part of the repository around it.
+        // Otherwise git would treat the copy as part of the enclosing repository.
         apply.env("GIT_CEILING_DIRECTORIES", &self.folder);
         apply.args(["apply", "--whitespace=nowarn"]).args(how).arg(&bug.path);
         apply.current_dir(&self.tree).output().map_err(|error| format!("git: {error}"))
@@ -134,7 +134,8 @@ impl Workspace {
     }
 }
 
-/// The repository that a folder is in, whose names the patches have; without one, the folder.
+/// The root of the repository that contains a directory, to which patches are relative. Without
+/// one, the directory itself.
 fn repository(folder: &Path) -> PathBuf {
     let mut asked = Command::new("git");
     let asked = asked.args(["rev-parse", "--show-toplevel"]).current_dir(folder).output();
@@ -143,7 +144,7 @@ fn repository(folder: &Path) -> PathBuf {
     found.map_or(folder.to_path_buf(), |path| path.trim_end().into())
 }
 
-/// Makes a folder, and keeps others from using it for as long as the file is open.
+/// Creates a directory, and locks it for as long as the returned file is open.
 fn lock(folder: &Path) -> Result<File, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
     std::fs::create_dir_all(folder).map_err(failed)?;
@@ -158,7 +159,7 @@ fn lock(folder: &Path) -> Result<File, String> {
     }
 }
 
-/// Removes the files below a folder that are not among these.
+/// Removes the files below a directory that are not in `known`.
 fn remove_others(folder: &Path, known: &BTreeSet<PathBuf>) -> std::io::Result<()> {
     for entry in folder.read_dir()? {
         let path = entry?.path();

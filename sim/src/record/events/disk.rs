@@ -1,5 +1,5 @@
-//! Events of disks: each belongs to the commit that it was asked for, and to a part of it. A part
-//! ends with a sync, so of a commit that is cut short it can be seen how far it came.
+//! Disk events. Each belongs to a commit and to a part of it. A part ends with a sync, which shows
+//! how far an interrupted commit got.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use super::form::{Body, Cut};
 use super::{At, EventLog};
 use crate::env::disk::{Noted, OnPlatter};
 
-/// What a member's disk works at.
+/// The work in progress on a member's disk.
 #[derive(Default)]
 pub(super) struct Writing {
     commit: Option<Commit>,
-    /// The operations that are not synced, by their numbers.
+    /// The unsynced operations, by number.
     open: BTreeMap<u64, (u64, Option<Commit>)>,
 }
 
@@ -25,24 +25,24 @@ struct Commit {
     /// Its line, if it has one.
     n: Option<u64>,
     index: LogIndex,
-    /// From 1.
+    /// Counted from 1.
     part: u64,
 }
 
 impl Writing {
-    /// What the disk is asked from here on is for this commit.
+    /// Attributes the following disk operations to this commit.
     pub(super) fn begins(&mut self, tx: u64, n: Option<u64>, index: LogIndex) {
         self.commit = Some(Commit { tx, n, index, part: 1 });
     }
 
-    /// The process has ended. What it had not synced may still be kept or lost.
+    /// Handles the end of the process. Its unsynced writes may still be kept or lost.
     pub(super) fn ends(&mut self) {
         self.commit = None;
     }
 }
 
 impl EventLog {
-    /// A disk has done something.
+    /// Records a disk operation.
     pub(super) fn disk(&mut self, at: &mut At, noted: Noted) {
         let Some(member) = at.member else { return };
         let writing = &mut self.of(member).writing;
@@ -77,7 +77,7 @@ impl EventLog {
         }
     }
 
-    /// A disk, or a commit to it, has failed; in a power cut some writes were lost.
+    /// Records a failed disk operation or commit, or the writes that a power cut lost.
     pub(super) fn disk_failed(&mut self, at: &mut At, op: &str, what: &str, cut: Option<Cut>) {
         let of = at.member.and_then(|member| self.of(member).writing.commit);
         let cause = at.member.and_then(|member| self.of(member).commit);

@@ -1,32 +1,32 @@
-//! The form of each event in a file. docs/EVENTS.md says what the fields mean.
+//! The serde types of the events file. docs/EVENTS.md documents the fields.
 
 use lessor::LeaseId;
 use serde::{Serialize, Serializer};
 
-/// A line: an event with its number, its moment and its cause.
+/// One line: an event with its number, time and cause.
 #[derive(Serialize)]
 pub(super) struct EventLine<'a> {
-    /// Counts the lines from 0, which is the header.
+    /// The line number. The header is line 0.
     pub(super) n: u64,
     /// Nanoseconds of virtual time.
     pub(super) t: u64,
     #[serde(flatten)]
     pub(super) body: Body<'a>,
-    /// The member that it happens on.
+    /// The member on which it happens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) m: Option<u64>,
-    /// The `n` of its cause, always a smaller one.
+    /// The `n` of its cause, which is always smaller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) c: Option<u64>,
-    /// The line of the scenario that says so.
+    /// The scenario line that caused it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) line: Option<usize>,
-    /// Its words in the trace, if it is shown there.
+    /// Its text in the trace, if it is shown there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) w: Option<String>,
 }
 
-/// A number that JSON may not have as one: beyond 2^53 it is a string.
+/// An integer that is serialized as a string beyond 2^53, where JSON readers lose precision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Number(pub(super) i128);
 
@@ -51,7 +51,7 @@ impl From<u64> for Number {
     }
 }
 
-/// What a power cut made of writes that were not synced.
+/// What a power cut did to unsynced writes.
 #[derive(Serialize)]
 pub(super) struct Cut {
     pub(super) kept: u64,
@@ -70,7 +70,7 @@ pub(super) struct Entry<'a> {
     pub(super) effect: &'a str,
 }
 
-/// What happens, by its kind `k`.
+/// An event's fields, tagged by its kind `k`.
 #[derive(Serialize)]
 #[serde(tag = "k", rename_all = "kebab-case")]
 pub(super) enum Body<'a> {
@@ -84,7 +84,7 @@ pub(super) enum Body<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         to: Option<u64>,
         by: &'a str,
-        /// Whether it was made before, of another member or of this one.
+        /// Whether this is a retry, at the same or another member.
         again: bool,
     },
     Told {
@@ -93,20 +93,20 @@ pub(super) enum Body<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<Number>,
         ok: bool,
-        /// What it is told, in words.
+        /// The reason, as text.
         why: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<Number>,
-        /// Until when the lessee may count on the lease.
+        /// Until when the client may rely on the lease.
         #[serde(skip_serializing_if = "Option::is_none")]
         until: Option<Number>,
     },
-    /// A request or an answer is lost in flight.
+    /// A request or a response is lost in flight.
     Lost {
         call: u64,
         what: &'a str,
     },
-    /// A client stops awaiting a response.
+    /// A client times out.
     GaveUp {
         call: u64,
         op: &'a str,
@@ -151,21 +151,21 @@ pub(super) enum Body<'a> {
         op: &'a str,
         leases: Vec<Number>,
     },
-    /// A proposal too: how much time leases have left.
+    /// A proposal of leases' remaining times.
     Checkpoint {
         id: String,
         leases: Vec<Number>,
-        /// For each of them: milliseconds, or its whole ttl.
+        /// For each lease, milliseconds, or `None` for its full TTL.
         left: Vec<Option<u64>>,
     },
     Agreed(Entry<'a>),
     Apply(Entry<'a>),
     Commit {
-        /// Counts the commits of the run.
+        /// The commit's number in the run.
         tx: u64,
         after: u64,
         index: u64,
-        /// Whether it replaces all that was stored.
+        /// Whether it replaces the whole store.
         reset: bool,
         put: Vec<Number>,
         del: Vec<Number>,
@@ -174,10 +174,10 @@ pub(super) enum Body<'a> {
     },
     Due {
         lease: Number,
-        /// When it ends in virtual time, as this member sees it; absent where it only exists.
+        /// The deadline in virtual time, as this member sees it. Absent if the member has none.
         #[serde(skip_serializing_if = "Option::is_none")]
         at: Option<Number>,
-        /// The same on the clock of the member.
+        /// The deadline on the member's clock.
         #[serde(skip_serializing_if = "Option::is_none")]
         own: Option<Number>,
         ttl: Number,
@@ -219,13 +219,13 @@ pub(super) enum Body<'a> {
         id: usize,
         what: &'a str,
         members: Vec<u64>,
-        /// When it ends by itself.
+        /// When the fault's span ends.
         #[serde(skip_serializing_if = "Option::is_none")]
         until: Option<Number>,
-        /// Whether it goes on until something ends it.
+        /// Whether the fault lasts until another event ends it.
         lasts: bool,
     },
-    /// A fault has its effect.
+    /// A fault takes effect.
     Effect {
         what: &'a str,
     },
@@ -236,21 +236,21 @@ pub(super) enum Body<'a> {
     Clock {
         shown: Number,
         ppm: i32,
-        /// By how many nanoseconds it steps ahead, or back if that is negative.
+        /// The clock step in nanoseconds; negative for a step back.
         #[serde(skip_serializing_if = "Option::is_none")]
         step: Option<i64>,
     },
     Disk {
         op: &'a str,
-        /// The same in words.
+        /// The same as text.
         what: String,
         /// The commit that it belongs to.
         #[serde(skip_serializing_if = "Option::is_none")]
         tx: Option<u64>,
-        /// Up to which entry that goes.
+        /// The last log index of that commit.
         #[serde(skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
-        /// Which part of that commit: each ends with a sync.
+        /// The part of that commit. Each part ends with a sync.
         #[serde(skip_serializing_if = "Option::is_none")]
         part: Option<u64>,
         #[serde(flatten)]
@@ -261,7 +261,7 @@ pub(super) enum Body<'a> {
         met: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<Number>,
-        /// If it is not met: the causes that lead to it.
+        /// The causes, if it is not met.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         because: Vec<u64>,
     },
@@ -281,7 +281,7 @@ pub(super) enum Body<'a> {
         index: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
         call: Option<u64>,
-        /// The causes that lead to it, the first one first.
+        /// The causes, earliest first.
         because: Vec<u64>,
     },
     Client {
@@ -291,22 +291,22 @@ pub(super) enum Body<'a> {
         until: Option<Number>,
     },
     Bin {
-        /// The herd whose leases it is about.
+        /// The client group whose leases it concerns.
         #[serde(skip_serializing_if = "Option::is_none")]
         herd: Option<String>,
-        /// How often what happened in this second, such as `told renew ok`.
+        /// This second's event counts by label, such as `told renew ok`.
         counts: &'a std::collections::BTreeMap<String, u64>,
     },
     End {
         verdict: &'a str,
         hash: String,
-        /// The trace's, not the file's.
+        /// The number of events in the trace, not in this file.
         events: u64,
     },
 }
 
 impl Body<'_> {
-    /// The call that it is a part of.
+    /// The call that the event belongs to.
     pub(super) fn call(&self) -> Option<u64> {
         if let Self::In { call, .. } | Self::Out { call, .. } = self {
             *call
@@ -321,7 +321,7 @@ impl Body<'_> {
         }
     }
 
-    /// The entry of the log that it is about, or the last of several.
+    /// The log entry that the event concerns, or the last of several.
     pub(super) fn index(&self) -> Option<u64> {
         if let Self::Agreed(Entry { index, .. })
         | Self::Apply(Entry { index, .. })

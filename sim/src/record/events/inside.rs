@@ -1,4 +1,4 @@
-//! Events of a member: what goes in and out of it, and what it holds.
+//! Events within a member: its inputs, outputs and state.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::judge::Disturbance;
 use crate::model::text;
 
 impl EventLog {
-    /// A member's process has opened its store.
+    /// Records that a member's process has opened its store.
     pub(super) fn opened(&mut self, at: &mut At) {
         let Some(member) = at.member else { return };
         let n = self.push(at, None, Body::Process { what: "opened" });
@@ -23,7 +23,7 @@ impl EventLog {
         inside.process = Some(n);
     }
 
-    /// A member's process has ended, and all that it had in mind.
+    /// Records that a member's process has ended, and with it its volatile state.
     pub(super) fn down(&mut self, at: &mut At) {
         let Some(member) = at.member else { return };
         let inside = self.of(member);
@@ -86,7 +86,7 @@ impl EventLog {
         }
     }
 
-    /// A member is told something that is about no lease.
+    /// Records an input that concerns no lease.
     fn told(
         &mut self,
         at: &mut At,
@@ -175,7 +175,7 @@ impl EventLog {
         let lessor = handled.lessor();
         let (why, cause) = (self.of(member).why, self.of(member).input);
         let changes_all = turned || ["open", "install", "role"].contains(&why);
-        // A renew may take effect when something else comes in.
+        // Another input may complete a pending renew.
         let renewing: BTreeSet<LeaseId> =
             self.of(member).tickets.values().filter_map(|came| came.renews).collect();
         let changed = if self.detail.all && changes_all {
@@ -286,7 +286,7 @@ impl EventLog {
         let Some(Came { n: asked, call, at: came, renews }) = inside.tickets.remove(&ticket) else {
             return self.count(at, None, "out answer".to_owned());
         };
-        // What was handled last let it go, if that came after the request.
+        // The last input released the response, if it came after the request.
         let cause = inside.input.filter(|input| *input > asked).unwrap_or(asked);
         let lease = text::lease_of_answer(answer).map(Number::from);
         let (ticket, ok) = (Some(ticket.0), Some(answer.is_ok()));
@@ -337,7 +337,7 @@ impl EventLog {
                 Change::RangeDelete(delete) => {
                     items.extend(delete.items.iter().map(|item| format!("- {item}")));
                 }
-                // What becomes of its items is written beside it.
+                // The changes to its items are listed separately.
                 Change::Host(..) | Change::HostState(_) => {}
             }
         }

@@ -1,4 +1,4 @@
-//! What is said of leases: what a command does to them, and their deadlines on each member.
+//! Lease details of events: the effects of commands, and each member's deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use lessor::{Command, Entry, Instant, LeaseId, LeaseOrder, Lessor, Ttl};
 
 use crate::model::{Applied, text};
 
-/// What an entry asks for, and of which leases.
+/// An entry's command name and leases.
 pub(super) fn asked(entry: &Entry) -> (&'static str, BTreeSet<LeaseId>) {
     match entry.proposal.as_ref().map(|proposal| &proposal.command) {
         None => ("open-term", BTreeSet::new()),
@@ -14,12 +14,12 @@ pub(super) fn asked(entry: &Entry) -> (&'static str, BTreeSet<LeaseId>) {
     }
 }
 
-/// The term and the sequence of its proposal, if it has one.
+/// The term and the sequence number of an entry's proposal, if it has one.
 pub(super) fn key(entry: &Entry) -> Option<(u64, u64)> {
     entry.proposal.as_ref().map(|proposal| (proposal.term.0, proposal.sequence))
 }
 
-/// What an entry does.
+/// The name of an entry's effect.
 pub(super) fn effect(entry: &Entry, applied: &Applied) -> &'static str {
     let Some(proposal) = &entry.proposal else { return "nothing" };
     if proposal.term != entry.term {
@@ -42,21 +42,21 @@ pub(super) fn effect(entry: &Entry, applied: &Applied) -> &'static str {
     }
 }
 
-/// The deadlines of a member's leases, as they were last written.
+/// The last recorded deadlines of a member's leases.
 #[derive(Default)]
 pub(super) struct Deadlines(BTreeMap<LeaseId, KnownLease>);
 
-/// A lease as a member has it.
+/// A member's view of a lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct KnownLease {
     pub(super) ttl: Ttl,
-    /// When it ends on the member's clock, if the member is primary.
+    /// The deadline on the member's clock, if the member is primary.
     pub(super) due: Option<Instant>,
 }
 
 impl Deadlines {
-    /// What has changed of these leases, or of all that are followed and the first ones: each that changed, and whether
-    /// it is gone.
+    /// Returns each lease that has changed, and whether it is gone. Examines the given leases, or
+    /// else all tracked ones and the member's first ones.
     pub(super) fn changed(
         &mut self,
         lessor: &Lessor,
@@ -83,16 +83,16 @@ impl Deadlines {
         changed
     }
 
-    /// The leases that are followed, if they are not too many.
+    /// The tracked leases, unless there are too many.
     pub(super) fn known(&self) -> impl Iterator<Item = LeaseId> {
         self.0.keys().copied().filter(|_| self.0.len() <= MOST)
     }
 
-    /// They are forgotten: the process has ended, or its state is another one.
+    /// Forgets all leases, because the process has ended or its state was replaced.
     pub(super) fn forget(&mut self) -> Vec<LeaseId> {
         std::mem::take(&mut self.0).into_keys().collect()
     }
 }
 
-/// Of more leases at once deadlines are only followed where inputs name them.
+/// With more leases than this, only those that inputs name are tracked.
 const MOST: usize = 256;

@@ -1,5 +1,5 @@
-//! The events of a run as data: a line of JSON each, with the number of its cause. It is the one stream
-//! of events, written down; it keeps only what ties one event to another.
+//! A run's events as JSON lines, each with the number of its cause. The writer keeps only the state
+//! that links events to their causes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,25 +24,24 @@ mod inside;
 mod leases;
 mod outside;
 
-/// The version of the form of a file.
+/// The version of the file format.
 pub const SCHEMA: &str = "lessor-sim/events@1";
 /// Adds the kind `client`. Files without it keep version 1.
 const SCHEMA_WITH_CLIENTS: &str = "lessor-sim/events@2";
 
-/// What is written event by event; the rest is counted, a line a second.
+/// Selects the events that get a line each. The rest are counted, in one line per second.
 #[derive(Clone, Debug, Default)]
 pub struct Detail {
-    /// Everything.
+    /// All events.
     pub all: bool,
-    /// What concerns these leases of herds, besides all leases of no herd.
+    /// The events of these client groups' leases, in addition to all leases outside client groups.
     pub leases: BTreeSet<LeaseId>,
-    /// All that goes in and out of these members.
+    /// All inputs and outputs of these members.
     pub members: BTreeSet<MemberId>,
 }
 
 impl Detail {
-    /// What is worth it in a run that went so: all of a short one, of a long one what the first violation is
-    /// about.
+    /// Selects all of a short run, and of a long one what the first violation concerns.
     #[must_use]
     pub fn of(report: &Report, herds: &[Herd]) -> Self {
         let focus = report.focus();
@@ -54,7 +53,7 @@ impl Detail {
         }
     }
 
-    /// What the trace must show for it, so that events have words.
+    /// The trace focus that gives the selected events their text.
     #[must_use]
     pub fn focus(&self) -> Focus {
         let Self { all, leases, members } = self.clone();
@@ -62,10 +61,10 @@ impl Detail {
     }
 }
 
-/// A run with at most so many events is written in full.
+/// A run with at most this many events is written in full.
 const SHORT: u64 = 20_000;
 
-/// Writes events down.
+/// Writes the events file.
 pub struct EventLog {
     schema: &'static str,
     detail: Detail,
@@ -73,72 +72,72 @@ pub struct EventLog {
     /// The line of each step in its file.
     steps: Vec<usize>,
     lines: String,
-    /// Of each line so far, from the first one on.
+    /// The links of each line so far, from line 1 on.
     ties: Vec<Tie>,
     written: u64,
-    /// When the last of them happened.
+    /// The time of the last line.
     latest: Duration,
-    /// What is only counted, of this second: by member and herd, then by what it is.
+    /// This second's counts of aggregated events: by member and client group, then by label.
     bins: BTreeMap<(u64, Option<usize>), BTreeMap<String, u64>>,
     second: u64,
     members: BTreeMap<MemberId, Inside>,
     calls: BTreeMap<u64, OpenCall>,
     /// The leases that a guard keeps alive.
     guarded: BTreeSet<LeaseId>,
-    /// What an asker, by the line of its step or its lease, was told last.
+    /// The last response to each client, keyed by its step's line or its lease.
     told: BTreeMap<AskerKey, u64>,
     /// By term and sequence: the line of a proposal.
     proposals: BTreeMap<(u64, u64), u64>,
-    /// By index: the line of an entry when it was agreed, and its effect.
+    /// By index: the line at which an entry was committed, and its effect.
     agreed: BTreeMap<u64, (u64, &'static str)>,
     state: State,
-    /// The messages that were sent, by their numbers.
+    /// The messages that were sent, by number.
     messages: BTreeMap<u64, Sent>,
-    /// The last news of the log.
+    /// The line of the log's last event.
     note: Option<u64>,
-    /// The line of each fault that lasts and has not ended.
+    /// The line of each active fault.
     faults: BTreeMap<usize, u64>,
     /// By the line of a fault: that of its last effect.
     effects: BTreeMap<u64, u64>,
-    /// The line of the last fault of a kind that was ordered of a member, or of none.
+    /// The line of the last injected fault of each kind, by member.
     ordered: BTreeMap<(FaultKind, Option<MemberId>), u64>,
     /// The last lines about each lease, by kind and member.
     about: BTreeMap<LeaseId, BTreeMap<(&'static str, u64), u64>>,
-    /// How many commits members have begun.
+    /// The number of commits that members have begun.
     commits: u64,
-    /// How many violations have been written.
+    /// The number of violations that have been written.
     judged: usize,
-    /// The line of the first deviation from a specification, and what led to it.
+    /// The line of the first deviation from the specification, and its causes.
     deviated: Option<(u64, Vec<u64>)>,
 }
 
-/// What ties a line to others.
+/// A line's links to other lines.
 struct Tie {
-    /// Of a request none: a lessee asks because it was answered before, and so back to the start.
+    /// `None` for a request. Otherwise each would link to the previous response, back to the start.
     cause: Option<u64>,
     call: Option<u64>,
-    /// The entry of the log.
+    /// The log index.
     index: Option<u64>,
 }
 
-/// What is kept of a member.
+/// The state that is tracked for each member.
 #[derive(Default)]
 struct Inside {
     /// The line of the input that is being handled.
     input: Option<u64>,
-    /// The leases that it is about, and why their deadlines may change.
+    /// The leases that the input concerns, and why their deadlines may change.
     touched: BTreeSet<LeaseId>,
     why: &'static str,
     /// Requests in flight to it or awaiting admission.
     door: VecDeque<(u64, Request)>,
-    /// Requests without an answer.
+    /// Pending requests.
     tickets: BTreeMap<Ticket, Came>,
     questions: BTreeMap<Confirmation, u64>,
-    /// The last line that its log may answer at once with messages, and when that was.
+    /// The time and line of the last event to which its log may react at once with messages.
     log_told: Option<(Duration, u64)>,
     /// The last commit.
     commit: Option<u64>,
-    /// The last line about its role, and about its process, disk or clock.
+    /// The last lines about its role, and about its process, disk or clock.
     role: Option<u64>,
     process: Option<u64>,
     disk: Option<u64>,
@@ -146,7 +145,7 @@ struct Inside {
     deadlines: Deadlines,
 }
 
-/// A request that has come to a member.
+/// A request that a member has received.
 #[derive(Clone, Copy)]
 struct Came {
     /// Its line.
@@ -165,13 +164,13 @@ struct Sent {
     came: bool,
 }
 
-/// A call that is open.
+/// A call that awaits its response.
 struct OpenCall {
     /// Its line.
     n: u64,
     asker: AskerKey,
     sent: Duration,
-    /// Its answer, as its member gave it.
+    /// The line of the member's response.
     answer: Option<u64>,
     member: Option<MemberId>,
 }
@@ -182,18 +181,18 @@ enum AskerKey {
     Lessee(Option<LeaseId>),
 }
 
-/// What an event is told with.
+/// The context of an event.
 pub struct Seen<'a> {
-    /// The clock of its member.
+    /// The clock of the event's member.
     pub clock: Option<Clock>,
-    /// The lines of the trace that it has made.
+    /// The trace lines that the event produced.
     pub lines: &'a [Line],
-    /// The oracle, which has judged it.
+    /// The oracle, which has already checked the event.
     pub oracle: &'a Oracle,
 }
 
 impl EventLog {
-    /// For a run of a scenario.
+    /// Creates a writer for one run of a scenario.
     #[must_use]
     pub fn new(scenario: &Scenario, detail: Detail) -> Self {
         Self {
@@ -226,7 +225,7 @@ impl EventLog {
         }
     }
 
-    /// Writes an event down.
+    /// Records an event.
     pub fn observe(&mut self, event: &Event<'_>, seen: &Seen<'_>) {
         self.pass(event.now);
         let mut at = At {
@@ -278,7 +277,7 @@ impl EventLog {
         for violation in &oracle.violations()[self.judged..] {
             let member = violation.member.or(of_event);
             let (last, because) = match &self.deviated {
-                // It is judged at the end of the run.
+                // It is reported at the end of the run.
                 Some(first) if violation.id() == Property::SPEC.id() => first.clone(),
                 _ => (before, self.because(violation.lease, member, Some(before))),
             };
@@ -295,12 +294,12 @@ impl EventLog {
         self.judged = oracle.violations().len();
     }
 
-    /// All of it as a file.
+    /// Returns the text of the file.
     #[must_use]
     pub fn finish(mut self, scenario: &Scenario, report: &Report) -> String {
         self.pass(report.virtual_time + Duration::from_secs(1));
         let (hash, verdict, focus) = (report.trace.hash(), report.verdict(), report.focus());
-        // A member may be told something in the very moment in which the run ends.
+        // A member may get an input at the very time at which the run ends.
         let mut at = At { now: report.virtual_time.max(self.latest), ..At::default() };
         for (id, fault) in std::mem::take(&mut self.faults) {
             self.push(&mut at, Some(fault), Body::Over { id, why: "never" });
@@ -354,7 +353,7 @@ impl EventLog {
         format!("{header}\n{}", self.lines)
     }
 
-    /// Writes a line, and gives its number.
+    /// Writes a line, and returns its number.
     fn push(&mut self, at: &mut At, cause: Option<u64>, body: Body<'_>) -> u64 {
         self.written += 1;
         self.latest = self.latest.max(at.now);
@@ -377,14 +376,14 @@ impl EventLog {
         n
     }
 
-    /// Counts an event that is not written, about a lease if it is about one.
+    /// Counts an event that gets no line, under its lease's client group if it has one.
     fn count(&mut self, at: &At, lease: Option<&LeaseId>, what: String) {
         let member = at.member.map_or(0, |member| member.0);
         let herd = lease.and_then(|id| self.herds.iter().position(|herd| herd.has(*id)));
         *self.bins.entry((member, herd)).or_default().entry(what).or_default() += 1;
     }
 
-    /// Writes what was counted, if its second is over.
+    /// Flushes the counts, if their second is over.
     fn pass(&mut self, now: Duration) {
         if now.as_secs() <= self.second {
             return;
@@ -399,7 +398,7 @@ impl EventLog {
         }
     }
 
-    /// What ties the line with this number to others.
+    /// The links of line `n`.
     fn tie(&self, n: u64) -> Option<&Tie> {
         self.ties.get(usize::try_from(n).ok()?.checked_sub(1)?)
     }
@@ -408,19 +407,19 @@ impl EventLog {
         self.members.entry(member).or_default()
     }
 
-    /// Whether what concerns these leases is written event by event.
+    /// Whether the events of these leases get a line each.
     fn shows(&self, leases: &BTreeSet<LeaseId>) -> bool {
         let of_herd = |id: &LeaseId| self.herds.iter().any(|herd| herd.has(*id));
         let shows = |id: &LeaseId| self.detail.leases.contains(id) || !of_herd(id);
         self.detail.all || leases.is_empty() || leases.iter().any(shows)
     }
 
-    /// Whether all that goes in and out of a member is written.
+    /// Whether all of a member's inputs and outputs get a line.
     fn shows_inside(&self, member: Option<MemberId>) -> bool {
         self.detail.all || member.is_some_and(|member| self.detail.members.contains(&member))
     }
 
-    /// Notes the last line of a kind about some leases.
+    /// Records `n` as the last line of this kind about these leases.
     fn is_about(&mut self, n: u64, kind: &'static str, at: &At, leases: &BTreeSet<LeaseId>) {
         let member = at.member.map_or(0, |member| member.0);
         for lease in leases {
@@ -428,8 +427,8 @@ impl EventLog {
         }
     }
 
-    /// The lines that lead to a violation: what was last heard of its lease, the roles, what happened to its
-    /// member, the last news of the log, the faults that last, and the causes of what was just written.
+    /// The causes of a violation: the last events of its lease, the roles, the last event of its
+    /// member and of the log, the active faults, and the causes of the lines just written.
     fn because(
         &self,
         lease: Option<LeaseId>,
@@ -453,7 +452,7 @@ impl EventLog {
         because.into_iter().collect()
     }
 
-    /// The log has agreed on the next entry.
+    /// Records the next committed entry.
     fn agreed(&mut self, at: &mut At, entry: &Entry) {
         let applied = self.state.apply(entry);
         let effect = leases::effect(entry, &applied);
@@ -471,8 +470,8 @@ impl EventLog {
     }
 }
 
-/// When the events happened that led to the first thing that was judged to be wrong, with the words that the
-/// trace has for each: its causes, as far back as they go, and what they are known to depend on.
+/// The time and trace text of the events that led to the first failure: its transitive causes and
+/// their known dependencies.
 pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
     let of_line = |line: &str| serde_json::from_str::<Value>(line).ok();
     let judged = events.lines().filter(|line| line.contains(JUDGE)).find_map(of_line);
@@ -488,10 +487,10 @@ pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
     events.lines().filter_map(of_line).filter_map(in_words).collect()
 }
 
-/// What only the line of a judgement has.
+/// Appears only in the line of a violation or an unmet expectation.
 const JUDGE: &str = r#""because":["#;
 
-/// Where and when an event is, and the words that the trace has for it.
+/// An event's member, time and trace text.
 #[derive(Default)]
 struct At {
     now: Duration,
@@ -503,18 +502,18 @@ struct At {
     line: Option<usize>,
 }
 
-/// The words of an event's own lines; others stand for many.
+/// The text of an event's own trace lines, without aggregated ones.
 fn shown(lines: &[Line], now: Duration) -> Vec<String> {
     let own = lines.iter().filter(|line| line.at == now);
     own.map(|line| line.words.clone()).collect()
 }
 
-/// The id of a proposal.
+/// The ID of a proposal.
 fn id_of((term, sequence): (u64, u64)) -> String {
     format!("{term}.{sequence}")
 }
 
-/// An entry that asks for this, of these leases, and has this effect.
+/// Builds an entry's record from its command name, leases and effect.
 fn form_of<'a>(
     entry: &Entry,
     op: &'a str,

@@ -1,4 +1,4 @@
-//! Events of all else: lessees, the log, links, machines, faults.
+//! Events outside members: clients, the log, links, machines and faults.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::model::text;
 use crate::scenario::{Fault, FaultKind, Signed};
 
 impl EventLog {
-    /// Something happened. Some of it only judges look at.
+    /// Records an event, unless only checkers need it.
     pub(super) fn happened(&mut self, at: &mut At, kind: &Kind<'_>) {
         match kind {
             Kind::Input(input) => self.input(at, input),
@@ -100,7 +100,7 @@ impl EventLog {
                 self.expected(at, None, found, *met, *lease);
             }
             Kind::Panicked(what) => {
-                // Of what was handled last.
+                // The cause is the event that was handled last.
                 let cause = Some(self.written).filter(|n| *n > 0);
                 self.expected(at, cause, what, false, None);
             }
@@ -160,7 +160,7 @@ impl EventLog {
             GuardNews::Wanted { .. } => "wanted",
             GuardNews::Looks => return,
             GuardNews::Lives { call } => {
-                // The renew by which it has begun was answered.
+                // The guard's first renew has succeeded.
                 if let Some(ttl) = self.state.leases.get(&lease).map(|lease| lease.ttl) {
                     let answer = Ok(Response::Renewed { ttl });
                     self.answered(at, call, &Request::Renew { id: lease }, &answer);
@@ -241,7 +241,7 @@ impl EventLog {
     }
 
     fn heard(&mut self, at: &mut At, packet: &Packet) {
-        // It may come twice.
+        // The message may be duplicated.
         let Some(sent) = self.messages.get_mut(&packet.number) else { return };
         sent.came = true;
         let n = sent.n;
@@ -250,7 +250,7 @@ impl EventLog {
         self.log_is_told(at, Some(n));
     }
 
-    /// What the log of this member sends at this moment, it sends because of this line.
+    /// Records this line as the cause of the messages that the member's log sends at this time.
     pub(super) fn log_is_told(&mut self, at: &At, line: Option<u64>) {
         if let Some(member) = at.member {
             self.of(member).log_told = line.map(|n| (at.now, n));
@@ -262,7 +262,7 @@ impl EventLog {
         self.process_by(at, what, cause);
     }
 
-    /// Something happens to a process or a machine that may have been ordered.
+    /// Records an event of a process or a machine, which an injected fault may have caused.
     fn happens(&mut self, at: &mut At, what: &'static str, by: FaultKind) {
         let before = at.member.and_then(|member| self.of(member).process);
         let cause = self.ordered.get(&(by, at.member)).copied();

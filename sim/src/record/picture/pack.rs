@@ -1,13 +1,12 @@
-//! The lines of an events file, packed for a page. Lines that are alike but for their numbers have
-//! one shape; the numbers of each place in a shape are a column, which keeps how much they change.
-//! `unpack` of model.js is its opposite.
+//! Packs an events file for the page. Lines that differ only in their numbers share a shape, and
+//! each position in a shape is a delta-encoded column. `unpack` in model.js is the inverse.
 
 use std::collections::BTreeMap;
 
-/// Packs lines in which no control character stands, as JSON has them.
+/// Packs JSON lines, which contain no control characters.
 ///
-/// After the length and the text of all shapes come the number of lines, the shape of each, and the
-/// columns of each shape.
+/// The output has the length and text of all shapes, the number of lines, each line's shape, and
+/// each shape's columns.
 pub(super) fn pack(events: &str) -> Vec<u8> {
     let mut shapes = BTreeMap::new();
     let mut columns: Vec<Vec<Column>> = Vec::new();
@@ -34,7 +33,7 @@ pub(super) fn pack(events: &str) -> Vec<u8> {
     packed
 }
 
-/// The numbers of a place.
+/// The numbers at one position of a shape.
 #[derive(Default)]
 struct Column {
     last: i64,
@@ -45,13 +44,13 @@ impl Column {
     fn push(&mut self, number: i64) {
         let change = number - self.last;
         self.last = number;
-        // The sign is the last bit, so that small changes stay small.
+        // Zigzag encoding keeps small deltas small.
         push(&mut self.changes, (change.unsigned_abs() << 1) - u64::from(change < 0));
     }
 }
 
-/// A line with a mark in place of each number, and the numbers. They are whole, have no zeros
-/// before them, and are exact in a page: a longer one is several.
+/// Replaces each number in a line by a placeholder, and returns the numbers. They are integers
+/// without leading zeros. Longer ones are split, so that each is exact in JavaScript.
 fn take_apart(line: &str) -> (String, Vec<i64>) {
     let (mut shape, mut numbers) = (String::new(), Vec::new());
     let mut rest = line;
@@ -67,7 +66,7 @@ fn take_apart(line: &str) -> (String, Vec<i64>) {
     (shape, numbers)
 }
 
-/// Seven bits a byte, the lowest first; all but the last have the eighth.
+/// Appends a LEB128 varint.
 fn push(bytes: &mut Vec<u8>, mut number: u64) {
     while number >= 128 {
         bytes.push(number.to_le_bytes()[0] | 128);
@@ -76,7 +75,7 @@ fn push(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
-/// JSON has it in no text.
+/// Never appears unescaped in JSON.
 const MARK: char = '\u{1}';
-/// Twice a number of so many digits is exact in a page.
+/// Twice a number of this many digits is exact in JavaScript.
 const DIGITS: usize = 15;

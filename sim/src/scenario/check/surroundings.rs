@@ -1,4 +1,5 @@
-//! Makes what surrounds the members, and the herds, of what serde has read.
+//! Validates the tables for settings, log, disks, network, clocks, liveness phase and client
+//! groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub(super) fn network(file: &file::Network) -> Result<NetworkSettings, Mistake> 
     })
 }
 
-/// A share in millionths, none if it is not there.
+/// A probability in parts per million; 0 if absent.
 fn share(name: &str, ppm: Option<&Spanned<u32>>) -> Result<u32, Mistake> {
     let Some(ppm) = ppm else { return Ok(0) };
     match fault::share(name, *ppm.get_ref()) {
@@ -46,7 +47,7 @@ fn share(name: &str, ppm: Option<&Spanned<u32>>) -> Result<u32, Mistake> {
     }
 }
 
-/// The rate of a clock less one, in millionths.
+/// A clock drift in parts per million.
 fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Mistake> {
     match fault::rate(name, *ppm.get_ref()) {
         Some(message) => Err(mistake(ppm.span(), message)),
@@ -54,10 +55,10 @@ fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Mistake> {
     }
 }
 
-/// The settings that a table changes, in place of these.
+/// Applies a table's overrides to `default`.
 fn config(file: &file::Config, default: &Config) -> Config {
     let or = |span: Option<Span>, default| span.map_or(default, |span| span.0);
-    // The salt of ids stays that of the simulated store, which is none.
+    // The ID salt stays that of the simulated store, which has none.
     default
         .clone()
         .with_min_ttl(file.min_ttl.map_or(default.min_ttl, |span| span.0.into()))
@@ -77,7 +78,7 @@ impl Checker {
         all: &file::Config,
         members: &[file::Member],
     ) -> Result<Configs, Mistake> {
-        // Nothing observable depends on the key, but a simulation draws nothing from the system.
+        // Nothing observable depends on the key, but a simulation must not use system randomness.
         let all = config(all, &Config::default().with_hash_key(0));
         let mut own = BTreeMap::new();
         for file::Member { number, config: file } in members {
@@ -90,7 +91,7 @@ impl Checker {
         Ok(Configs { all, own })
     }
 
-    /// The table of the log, which has the settings of the modelled one only if it is that.
+    /// Validates the `[log]` table. Only the modelled log accepts the modelled log's settings.
     pub(super) fn log(&self, file: Option<Spanned<file::Log>>) -> Result<file::Log, Mistake> {
         let Some(file) = file else { return Ok(file::Log::default()) };
         let (location, log) = (file.span(), file.into_inner());
@@ -165,7 +166,8 @@ impl Checker {
         Ok(Ending { at, core })
     }
 
-    /// A herd, of whose leases none is taken yet: by the first of each herd, the last and the name.
+    /// Validates a client group, whose lease IDs must be free. The used ranges map each group's
+    /// first ID to its last ID and name.
     pub(super) fn herd(
         &self,
         herd: file::Herd,
