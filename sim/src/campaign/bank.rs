@@ -78,9 +78,9 @@ impl Bug {
     /// # Errors
     ///
     /// A message that names the invalid file and the problem.
-    pub fn load_all(folder: &Path) -> Result<Vec<Self>, String> {
+    pub fn load_all(directory: &Path) -> Result<Vec<Self>, String> {
         let entries =
-            folder.read_dir().map_err(|error| format!("{}: {error}", folder.display()))?;
+            directory.read_dir().map_err(|error| format!("{}: {error}", directory.display()))?;
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         paths.retain(|path| path.extension().is_some_and(|ending| ending == "patch"));
         paths.sort();
@@ -104,10 +104,10 @@ impl Bug {
     /// # Errors
     ///
     /// A message that names the misplaced hunk.
-    pub fn has_landed(&self, folder: &Path) -> Result<(), String> {
+    pub fn has_landed(&self, directory: &Path) -> Result<(), String> {
         for hunk in &self.hunks {
             let file = hunk.file.display();
-            let text = std::fs::read_to_string(folder.join(&hunk.file));
+            let text = std::fs::read_to_string(directory.join(&hunk.file));
             let text = text.map_err(|error| format!("{file}: cannot read it: {error}"))?;
             let lines: Vec<_> = text.lines().collect();
             let windows = lines.windows(hunk.lines.len()).enumerate();
@@ -313,9 +313,9 @@ diff --git a/a.rs b/a.rs
  }
 ";
 
-    fn bug(folder: &Path, text: &str) -> Result<Bug, String> {
-        let path = folder.join("01-it-forgets.patch");
-        std::fs::write(&path, text).expect("the folder is there");
+    fn bug(directory: &Path, text: &str) -> Result<Bug, String> {
+        let path = directory.join("01-it-forgets.patch");
+        std::fs::write(&path, text).expect("the directory exists");
         Bug::load(&path)
     }
 
@@ -324,11 +324,11 @@ diff --git a/a.rs b/a.rs
     }
 
     #[test]
-    fn a_patch_must_land_in_the_function_that_it_names_and_nowhere_else() {
-        let folder = tempfile::tempdir().expect("there is room");
+    fn patch_matches_named_function() {
+        let directory = tempfile::tempdir().expect("there is room");
         let landed = |text: &str, code: &str| {
-            std::fs::write(folder.path().join("a.rs"), code).expect("the folder is there");
-            bug(folder.path(), text).expect("it is well-formed").has_landed(folder.path())
+            std::fs::write(directory.path().join("a.rs"), code).expect("the directory exists");
+            bug(directory.path(), text).expect("it is well-formed").has_landed(directory.path())
         };
         let right = "fn keep() {}\nfn forget() {\n    forget();\n}\n";
         assert_eq!(landed(PATCH, right), Ok(()));
@@ -338,22 +338,22 @@ diff --git a/a.rs b/a.rs
     }
 
     #[test]
-    fn a_file_that_is_no_bug_is_refused() {
-        let folder = tempfile::tempdir().expect("there is room");
+    fn invalid_bug_file() {
+        let directory = tempfile::tempdir().expect("there is room");
         for (text, wrong) in [
             ("title = \"a\"\n", "no `diff --git`"),
             (&PATCH.replace("origin", "source"), "the head is wrong"),
             (&PATCH.replace("S1", "S99"), "no property is named S99"),
             (&PATCH.replace("@@", "##"), "changes nothing"),
         ] {
-            let refused = bug(folder.path(), text).expect_err("it is no bug");
+            let refused = bug(directory.path(), text).expect_err("it is no bug");
             assert!(refused.contains(wrong), "{refused}");
         }
     }
 
     /// The expected values are precomputed from Wilson's formula.
     #[test]
-    fn the_interval_is_wilsons() {
+    fn wilson_interval() {
         let close = |(low, high): (f64, f64), (l, h): (f64, f64)| {
             assert!((low - l).abs() < 1e-4 && (high - h).abs() < 1e-4, "{low} {high}");
         };
@@ -363,7 +363,7 @@ diff --git a/a.rs b/a.rs
     }
 
     #[test]
-    fn canary_what_becomes_worse_is_noticed() {
+    fn canary_regression_is_detected() {
         let before = figures(300, 2_000);
         assert_eq!(figures(290, 2_000).is_no_worse_than(&before), Ok(()));
         assert_eq!(figures(100, 2_000).is_no_worse_than(&before), Ok(()));

@@ -54,16 +54,16 @@ pub fn exhaust(
     bounds: Bounds,
     jobs: Option<u16>,
     interrupted: &AtomicBool,
-    told: impl FnMut(Depth),
+    on_level: impl FnMut(Depth),
 ) -> Option<Counterexample> {
-    search(bounds, jobs, interrupted, told, |input| input)
+    search(bounds, jobs, interrupted, on_level, |input| input)
 }
 
 fn search(
     Bounds { members, leases, steps }: Bounds,
     jobs: Option<u16>,
     interrupted: &AtomicBool,
-    mut told: impl FnMut(Depth),
+    mut on_level: impl FnMut(Depth),
     tamper: fn(MemberInput) -> MemberInput,
 ) -> Option<Counterexample> {
     let start = match Group::new(members, leases, tamper) {
@@ -78,9 +78,9 @@ fn search(
         let is_last = length == steps;
         let (mut tried, mut next) = (0, Vec::new());
         // In chunks, to bound the memory of unprocessed results.
-        for part in level.chunks(PART) {
+        for part in level.chunks(CHUNK) {
             let tries = pool::map(jobs, part, interrupted, |_, path: &Vec<GroupStep>| {
-                resume_apply(&start, path, !is_last)
+                expand(&start, path, !is_last)
             });
             if interrupted.load(Ordering::Relaxed) {
                 return None;
@@ -98,7 +98,7 @@ fn search(
             }
         }
         let states = (!is_last).then_some(next.len() as u64);
-        told(Depth { steps: length, tried, states });
+        on_level(Depth { steps: length, tried, states });
         level = next;
     }
     None
@@ -106,7 +106,7 @@ fn search(
 
 /// Tries every step that is enabled after a path, and hashes each resulting state that is to be
 /// expanded.
-fn resume_apply(
+fn expand(
     start: &Group,
     path: &[GroupStep],
     hashes: bool,
@@ -120,7 +120,7 @@ fn resume_apply(
         let done = catch_unwind(AssertUnwindSafe(|| group.step(step)));
         let what = match done {
             Ok(Ok(())) => {
-                let leads_on = hashes && group.goes_on_after(step);
+                let leads_on = hashes && group.continues_after(step);
                 return Ok((step, leads_on.then(|| group.hash())));
             }
             Ok(Err(deviation)) => deviation.to_string(),
@@ -132,7 +132,7 @@ fn resume_apply(
 }
 
 /// The number of states that are expanded before their results are processed.
-const PART: usize = 10_000;
+const CHUNK: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
@@ -141,24 +141,24 @@ mod tests {
     fn search(steps: u8, tamper: fn(MemberInput) -> MemberInput) -> (u64, Option<Counterexample>) {
         let bounds = Bounds { members: 2, leases: 1, steps };
         let mut tried = 0;
-        let told = |level: Depth| tried += level.tried;
-        let found = super::search(bounds, Some(1), &AtomicBool::default(), told, tamper);
+        let on_level = |level: Depth| tried += level.tried;
+        let found = super::search(bounds, Some(1), &AtomicBool::default(), on_level, tamper);
         (tried, found)
     }
 
     #[test]
-    fn all_orders_of_four_steps_are_as_specified() {
+    fn depth_four_is_clean() {
         let (tried, found) = search(4, |input| input);
         assert_eq!(found, None);
         assert!(tried > 1_000, "{tried}");
     }
 
     #[test]
-    fn canary_the_shortest_way_to_a_planted_bug_is_found() {
+    fn canary_shortest_counterexample() {
         // A member that misses its timers lets no lease expire.
         let deaf = |input| if input == MemberInput::Timeout { MemberInput::GoOn } else { input };
         let (_, found) = search(4, deaf);
-        let found = found.expect("the bug is planted");
+        let found = found.expect("the bug is injected");
         let grant = GroupStep::Ask(0, SmallRequest::Grant(0));
         assert_eq!(found.steps, [grant, GroupStep::Second], "{}", found.what);
     }

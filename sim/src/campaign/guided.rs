@@ -71,7 +71,7 @@ impl Corpus {
         for _ in 0..=draw(4) {
             change(&mut scenario, other, &mut draw);
         }
-        scenario.leave_out_what_its_host_lacks();
+        scenario.drop_unsupported_steps();
         scenario.steps.sort_by_key(|step| step.at);
         scenario.name = format!("guided-{seed}");
         scenario.story = format!("Changed from {}, which reached something new.", scenario.seed);

@@ -32,68 +32,74 @@ mod cluster;
 ///
 /// A description of the failure.
 pub fn try_machine() -> Result<(), String> {
-    let (tell, told) = mpsc::channel();
-    thread::spawn(move || tell.send(work().map_err(|error| error.to_string())));
-    recv_within(&told, PATIENCE).unwrap_or_else(|| Err("it panics, or does not end".to_owned()))
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || sender.send(work().map_err(|error| error.to_string())));
+    recv_within(&receiver, TIMEOUT).unwrap_or_else(|| Err("it panics, or does not end".to_owned()))
 }
 
 type Failure = Box<dyn Error + Send + Sync>;
 type Done = Result<(), Failure>;
 
 fn work() -> Done {
-    let folder = tempfile::tempdir()?;
-    keep_a_store(folder.path())?;
+    let directory = tempfile::tempdir()?;
+    check_store(directory.path())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(run_engines(folder.path()))?;
-    runtime.block_on(cluster::run_member(folder.path()))?;
+    runtime.block_on(run_engines(directory.path()))?;
+    runtime.block_on(cluster::run_member(directory.path()))?;
     // Also drops its tasks, which own the recorder.
     drop(runtime);
-    let files = FlightRecorder::files(folder.path().join(FLIGHT))?;
-    must(files.len() == 2, "two engines that were recorded leave another number of recordings")?;
+    let files = FlightRecorder::files(directory.path().join(FLIGHT))?;
+    ensure(files.len() == 2, "two engines that were recorded leave another number of recordings")?;
     for file in files {
-        must(is_whole_recording(&fs::read(file)?), "the recording of an engine is not whole")?;
+        ensure(is_whole_recording(&fs::read(file)?), "the recording of an engine is not whole")?;
     }
     Ok(())
 }
 
 /// Creates and opens a store, and replaces its file while it is open.
-fn keep_a_store(folder: &Path) -> Done {
-    let (path, copy) = (folder.join("leases.redb"), folder.join("copy"));
+fn check_store(directory: &Path) -> Done {
+    let (path, copy) = (directory.join("leases.redb"), directory.join("copy"));
     let [first, second] = [1, 2].map(|id| LeaseId::new(id).expect("it is not zero"));
-    let refused = RedbBackend::open(folder.join("none/leases.redb")).map(drop);
+    let refused = RedbBackend::open(directory.join("none/leases.redb")).map(drop);
     let says = |error: BackendError| error.to_string().contains("create it first");
-    must(refused.is_err_and(says), "nobody is told to make the folder of a store first")?;
-    let left_over = folder.join("leases.redb.new.1.0");
+    ensure(refused.is_err_and(says), "nobody is told to make the folder of a store first")?;
+    let left_over = directory.join("leases.redb.new.1.0");
     fs::write(&left_over, "")?;
     let mut store = RedbBackend::open(&path)?;
-    must(!left_over.exists(), "what an interrupted creation has left stays beside a new store")?;
+    ensure(!left_over.exists(), "what an interrupted creation has left stays beside a new store")?;
     let again = RedbBackend::open(&path);
-    must(matches!(again, Err(BackendError::Locked { .. })), "a store can be opened twice at once")?;
+    ensure(
+        matches!(again, Err(BackendError::Locked { .. })),
+        "a store can be opened twice at once",
+    )?;
     let next = grant(&mut store, first)?;
     store.commit(next)?;
     fs::copy(&path, &copy)?;
     let next = grant(&mut store, second)?;
     fs::rename(&copy, &path)?;
     let refused = store.commit(next);
-    must(matches!(refused, Err(BackendError::Replaced { .. })), "a lost store takes a commit")?;
+    ensure(matches!(refused, Err(BackendError::Replaced { .. })), "a lost store takes a commit")?;
     drop(store);
     let mut store = RedbBackend::open(&path)?;
-    must(store.load()?.snapshot.leases.len() == 1, "what was committed is not in the store")?;
+    ensure(store.load()?.snapshot.leases.len() == 1, "what was committed is not in the store")?;
     let next = grant(&mut store, second)?;
     fs::remove_file(&path)?;
     let refused = store.commit(next);
-    must(matches!(refused, Err(BackendError::Replaced { .. })), "a removed store takes a commit")?;
-    let refused = RedbBackend::open(folder).map(drop);
+    ensure(
+        matches!(refused, Err(BackendError::Replaced { .. })),
+        "a removed store takes a commit",
+    )?;
+    let refused = RedbBackend::open(directory).map(drop);
     let says = |error: BackendError| error.to_string().contains("it is a directory");
-    must(refused.is_err_and(says), "a folder is taken for a store")
+    ensure(refused.is_err_and(says), "a folder is taken for a store")
 }
 
 /// Grants two leases. One expires, and the other survives a restart.
-async fn run_engines(folder: &Path) -> Done {
-    let path = folder.join("engine.redb");
+async fn run_engines(directory: &Path) -> Done {
+    let path = directory.join("engine.redb");
     let config = Config::default().with_min_ttl(SHORT);
     let record = async || {
-        let recorder = FlightRecorder::create(folder.join(FLIGHT))?;
+        let recorder = FlightRecorder::create(directory.join(FLIGHT))?;
         let store = RedbBackend::open(&path)?;
         lessor::open_observed(store, config.clone(), recorder).await.map_err(Failure::from)
     };
@@ -105,40 +111,40 @@ async fn run_engines(folder: &Path) -> Done {
     let lost = leases.grant(None, SHORT).await?.id;
     let batch = poll_fn(|cx| Pin::new(&mut expired).poll_next(cx)).await;
     let has_lost = batch.is_some_and(|batch| batch.is_ok_and(|batch| batch.leases == [lost]));
-    must(has_lost && began.elapsed() >= SHORT, "a lease does not expire when it has to")?;
+    ensure(has_lost && began.elapsed() >= SHORT, "a lease does not expire when it has to")?;
     let refused = leases.renew(lost).await.map_err(|error| error.refusal());
-    must(
+    ensure(
         refused == Err(Some(lessor::Error::LeaseNotFound)),
         "a lease that has expired is renewed",
     )?;
     let left = leases.time_to_live(kept).await?;
-    must(left > LONG / 2 && left <= LONG, "a lease has another time to live than it was given")?;
+    ensure(left > LONG / 2 && left <= LONG, "a lease has another time to live than it was given")?;
     drop(leases.keep_alive(kept).await?);
     // An idle engine's records must reach the file. The smoke test's timeout ends the wait.
-    while !has_record_of(folder, kept) {
+    while !has_record_of(directory, kept) {
         tokio::time::sleep(SHORT).await;
     }
     leases.stop().await?;
     record().await?.stop().await?;
     let leases = lessor::open(&path, config).await?;
-    must(leases.lease_of("key").await? == Some(kept), "a lease is gone after a restart")?;
+    ensure(leases.lease_of("key").await? == Some(kept), "a lease is gone after a restart")?;
     let new = leases.grant(None, LONG).await?.id;
-    must(new != kept && new != lost, "an id comes again after a restart")?;
+    ensure(new != kept && new != lost, "an id comes again after a restart")?;
     Ok(leases.stop().await?)
 }
 
 /// Whether a recording on the disk has a renew of this lease.
-fn has_record_of(folder: &Path, id: LeaseId) -> bool {
+fn has_record_of(directory: &Path, id: LeaseId) -> bool {
     let is_renew = |record: Record| {
         matches!(record, Record::Input { input: MemberInput::Request { request, .. }, .. }
             if request == Request::Renew { id })
     };
-    let files = FlightRecorder::files(folder.join(FLIGHT)).into_iter().flatten();
+    let files = FlightRecorder::files(directory.join(FLIGHT)).into_iter().flatten();
     let mut files = files.filter_map(|file| fs::read(file).ok());
     files.any(|file| Reader::new(&file).is_ok_and(|mut records| records.any(is_renew)))
 }
 
-fn must(holds: bool, otherwise: &str) -> Done {
+fn ensure(holds: bool, otherwise: &str) -> Done {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
@@ -146,14 +152,14 @@ const FLIGHT: &str = "flight";
 const SHORT: Duration = Duration::from_millis(20);
 const LONG: Duration = Duration::from_secs(600);
 /// The test normally takes a fraction of a second.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn an_engine_works_on_this_machine() {
+    fn smoke_test_passes() {
         assert_eq!(try_machine(), Ok(()));
     }
 }

@@ -59,27 +59,28 @@ mod tests {
         "diff": "--- a/src/b.rs\n+++ replace B::keep with ()\n@@ -1,3 +1,3 @@\n fn keep() {\n-    remember();\n+    ()\n }\n"}"#;
 
     #[test]
-    fn a_mutant_becomes_a_bug_that_lands_in_its_function() {
+    fn mutant_patches_its_function() {
         let list = format!("[{MUTANT}, {MUTANT}, {MUTANT}, {MUTANT}]");
         let patches = patches(&list, 2).expect("the list is right");
         let names: Vec<_> = patches.iter().map(|(name, _)| &**name).collect();
         assert_eq!(names, ["0001-keep.patch", "0003-keep.patch"]);
-        let folder = tempfile::tempdir().expect("there is room");
-        let path = folder.path().join(names[0]);
+        let directory = tempfile::tempdir().expect("there is room");
+        let path = directory.path().join(names[0]);
         std::fs::write(&path, &patches[0].1).expect("there is room");
         let bug = Bug::load(&path).expect("it is a bug");
         assert_eq!(bug.head.title, "replace B::keep with ()");
-        std::fs::create_dir_all(folder.path().join("a/src")).expect("there is room");
+        std::fs::create_dir_all(directory.path().join("a/src")).expect("there is room");
         let landed = |code| {
-            std::fs::write(folder.path().join("a/src/b.rs"), code).expect("the folder is there");
-            bug.has_landed(folder.path())
+            std::fs::write(directory.path().join("a/src/b.rs"), code)
+                .expect("the directory exists");
+            bug.has_landed(directory.path())
         };
         assert_eq!(landed("fn keep() {\n    ()\n}\n"), Ok(()));
         assert!(landed("fn keep() {\n    remember();\n}\n").is_err());
     }
 
     #[test]
-    fn a_list_that_is_none_is_refused() {
+    fn invalid_mutant_list() {
         assert!(patches("error: no such command", 2).is_err());
         assert!(patches(r#"[{"file": "a.rs", "function": null, "diff": ""}]"#, 2).is_err());
     }

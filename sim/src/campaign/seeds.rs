@@ -226,7 +226,7 @@ pub fn fuzz(
     let corpus = || corpus.lock().unwrap_or_else(PoisonError::into_inner);
     let too_many = || {
         let failures = failures.lock().unwrap_or_else(PoisonError::into_inner).len();
-        !plan.keep_going && failures >= MOST_FAILURES
+        !plan.keep_going && failures >= MAX_FAILURES
     };
     let enough = || {
         interrupted.load(Ordering::Relaxed)
@@ -457,7 +457,7 @@ impl Tally {
         let shards = &self.shards;
         let missing: Vec<_> = (1..=self.campaign.of)
             .filter(|shard| !shards.contains(shard))
-            .take(MOST_NAMED)
+            .take(MAX_LISTED)
             .collect();
         if missing.is_empty() {
             (self.campaign.of, self.shards) = (1, vec![1]);
@@ -531,9 +531,9 @@ pub const SCHEMA: u64 = 2;
 /// The number of seeds that the generator's hash covers.
 const SAMPLE: u64 = 16;
 /// The maximum number of missing shards to list.
-const MOST_NAMED: usize = 8;
+const MAX_LISTED: usize = 8;
 /// A campaign ends after this many different failures.
-const MOST_FAILURES: usize = 10;
+const MAX_FAILURES: usize = 10;
 /// One in this many seeds is replayed in a fresh process.
 const VERIFIED: u64 = 20;
 /// A campaign of at least this many seeds must exercise every property and fault that is not rare.
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_joined_in_any_order_are_the_whole() {
+    fn merge_in_any_order() {
         let shard = |shard, seeds: [Outcome; 2]| {
             let campaign = CampaignId { of: 2, ..CampaignId::default() };
             Tally { campaign, shards: vec![shard], ..tally(seeds) }
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seeds_of_a_shard_end_with_the_last_one_there_is() {
+    fn shard_stops_at_last_seed() {
         let seeds = |start, seeds, (shard, of)| {
             let campaign = CampaignId { start, seeds, of, ..CampaignId::default() };
             (0..9).map_while(|number| campaign.seed(shard, number)).collect::<Vec<_>>()
@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_campaign_that_never_met_something_is_vacuous() {
+    fn canary_vacuous_campaign() {
         let seeds = || (0..100).map(|seed| outcome(seed, ""));
         assert_eq!(tally(seeds()).verdict(), Verdict::Clean);
         let mut blind = tally(seeds());
@@ -638,7 +638,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_in_a_dependency_is_reported_alike_on_all_machines() {
+    fn dependency_panic_is_portable() {
         let scenario =
             Scenario::parse("x.toml", "schema = 1\nduration = \"1s\"").expect("it is valid");
         let reports = ["/home/ann", "/Users/ben/madsim"].map(|home| {

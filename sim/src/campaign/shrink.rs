@@ -146,7 +146,7 @@ impl<'a> Search<'a> {
         let mut cut = self.best.clone();
         cut.steps.retain(|step| step.at <= failed_at || step.is_join());
         cut.herds.retain(|herd| herd.start <= failed_at);
-        // A herd that is still starting keeps its pace.
+        // A client group that is still starting keeps its pace.
         let last =
             cut.herds.iter().map(|herd| herd.start + herd.over).fold(failed_at, Duration::max);
         let end = Duration::from_secs(last.as_secs() + 1).min(cut.duration);
@@ -709,7 +709,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_a_failure_does_not_need_is_taken_away() {
+    fn removes_irrelevant_steps() {
         let seed = (0..).find(|seed| {
             let scenario = generate(*seed);
             grants(&scenario) > 5 && crashes(&scenario) > 1 && scenario.members > 1
@@ -730,7 +730,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_needs_luck_is_followed_to_another_seed() {
+    fn retries_with_other_seeds() {
         let scenario = generate(3);
         let fails = |candidate: &Scenario, _: &_| {
             candidate.steps.len() == scenario.steps.len() || candidate.seed == 7
@@ -743,7 +743,7 @@ mod tests {
         leases = 96\nfirst_lease = 1000\nttl = \"9s\"\nstart = \"1s\"\nover = \"48s\"\n";
 
     #[test]
-    fn of_a_herd_the_one_lease_that_matters_is_left() {
+    fn herd_shrinks_to_one_lease() {
         let scenario = Scenario::parse("herd.toml", HERD).expect("it is one");
         let lease = LeaseId::new(1_077);
         let fails = |candidate: &Scenario, _: &_| {
@@ -760,7 +760,7 @@ mod tests {
 
     /// The deadline cancels a candidate that never ends.
     #[test]
-    fn a_search_ends_when_its_time_is_over_whatever_is_under_way() {
+    fn deadline_cancels_running_candidate() {
         let scenario = generate(3);
         let never = |_: &Scenario, give_up: &Arc<AtomicBool>| {
             while !give_up.load(Ordering::Relaxed) {
@@ -774,7 +774,7 @@ mod tests {
     }
 
     #[test]
-    fn candidates_are_built_once_per_pass_and_not_after_the_deadline() {
+    fn candidates_built_once_per_pass() {
         let (over, built) = (Arc::default(), std::cell::Cell::new(0));
         let mut search =
             Search::new(&Script::from(&generate(3)), Some(1), &over, &|_, _| false, &|_| {});

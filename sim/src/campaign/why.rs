@@ -41,9 +41,9 @@ const FIRST: u32 = 16;
 /// The number of points in the first pass.
 const MOMENTS: usize = 40;
 /// The number of points that each refinement adds within the steepest rise.
-const CLOSER: u32 = 8;
+const POINTS_PER_REFINEMENT: u32 = 8;
 /// The number of refinements.
-const LOOKS: u32 = 3;
+const REFINEMENTS: u32 = 3;
 /// How long a future runs past the time of the failure, unless the failure was found at the end.
 const BEHIND: Duration = Duration::from_secs(10);
 
@@ -95,13 +95,14 @@ pub fn why(
     };
     let mut moments = look(&moments(scenario, failed_at));
     moments.sort_by_key(|moment| moment.at);
-    for _ in 0..LOOKS {
+    for _ in 0..REFINEMENTS {
         let Some((before, after)) = steepest(&moments) else { break };
-        let step = (after.at - before.at) / (CLOSER + 1);
+        let step = (after.at - before.at) / (POINTS_PER_REFINEMENT + 1);
         if step < Duration::from_millis(1) {
             break;
         }
-        let closer: Vec<_> = (1..=CLOSER).map(|number| before.at + step * number).collect();
+        let closer: Vec<_> =
+            (1..=POINTS_PER_REFINEMENT).map(|number| before.at + step * number).collect();
         moments.extend(look(&closer));
         moments.sort_by_key(|moment| moment.at);
     }
@@ -157,13 +158,13 @@ fn future(scenario: &Script, at: Duration, seed: u64) -> Script {
     future.steps.retain(|step| step.at <= at || expects(step) || step.is_join());
     future.herds.retain(|herd| herd.start <= at);
     let drawn = generate_sparse(seed).steps.into_iter().filter(|step| step.at > at);
-    future.steps.extend(drawn.filter_map(|step| of_group(step, scenario)));
-    future.leave_out_what_its_host_lacks();
+    future.steps.extend(drawn.filter_map(|step| fit_to_cluster(step, scenario)));
+    future.drop_unsupported_steps();
     future.on_log(scenario.log_name.clone())
 }
 
 /// Adapts a step to a smaller cluster, if it is valid there.
-fn of_group(mut step: ScriptStep, scenario: &Script) -> Option<ScriptStep> {
+fn fit_to_cluster(mut step: ScriptStep, scenario: &Script) -> Option<ScriptStep> {
     step.action.fold_members(scenario.members.into());
     (step.action.fits(scenario.members) && step.at < scenario.duration).then_some(step)
 }
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_steepest_rise_is_the_first_of_several() {
+    fn steepest_prefers_earliest() {
         let moment =
             |secs, failed| Moment { at: Duration::from_secs(secs), futures: FUTURES, failed };
         let moments = [moment(0, 1), moment(1, 5), moment(2, 5), moment(3, 60), moment(4, 64)];
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_those_of_the_steps_and_others_up_to_the_failure() {
+    fn moments_include_step_times() {
         let scenario = crate::generate::for_cluster(17);
         let until = Duration::from_secs(40);
         let moments = moments(&scenario, until);
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_large_rise_to_a_majority_is_decisive() {
+    fn decisive_needs_large_rise() {
         for (before, after, expected) in
             [(0, 4, false), (0, 49, false), (90, 100, false), (25, 50, true), (0, 98, true)]
         {
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_future_has_the_founders_of_its_run() {
+    fn future_keeps_initial_members() {
         let text = "schema = 1\nmembers = 3\nduration = \"5m\"\n[log]\nname = \"raft\"\n\
             [[step]]\nat = \"9s\"\njoin = { member = 3 }\n";
         let scenario = Script::from_toml("join.toml", text).expect("it is valid");

@@ -14,7 +14,7 @@ use self::bank::{BASELINE, Bank};
 use self::measure::Runner;
 use self::schemata::Schemata;
 use super::Tool;
-use super::output::{BAD_INPUT, REGRESSED, Target, complain, count, print};
+use super::output::{BAD_INPUT, REGRESSED, Target, count, print, print_error};
 use crate::campaign::bank::{Baseline, Bug, Figures};
 
 mod args;
@@ -33,7 +33,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     let bank = match Bank::open(args) {
         Ok(bank) => bank,
         Err((what, code)) => {
-            complain(&what);
+            print_error(&what);
             return code;
         }
     };
@@ -45,7 +45,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
                 0
             }
             Err(what) => {
-                complain(&what);
+                print_error(&what);
                 BAD_INPUT
             }
         };
@@ -54,14 +54,14 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     let baseline = match baseline {
         Ok(baseline) => baseline,
         Err(what) => {
-            complain(&what);
+            print_error(&what);
             return BAD_INPUT;
         }
     };
-    complain(&format!("injecting {}", count(bank.bugs.len(), "bug", "bugs")));
+    print_error(&format!("injecting {}", count(bank.bugs.len(), "bug", "bugs")));
     let mut stale = false;
     let mut reject = |number: usize, what: &str| {
-        complain(&format!("{}: {what}", bank.bugs[number].path.display()));
+        print_error(&format!("{}: {what}", bank.bugs[number].path.display()));
         stale = true;
     };
     let (mut schemata, mut combined, mut separate) = (Schemata::default(), Vec::new(), Vec::new());
@@ -84,7 +84,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
         && let Err(what) = bank.workspace.inject_all(&schemata).and_then(|()| runner.build())
     {
         if combined.is_empty() {
-            complain(&format!("the unchanged workspace fails: {what}"));
+            print_error(&format!("the unchanged workspace fails: {what}"));
             return REGRESSED;
         }
         let unviable = bank.workspace.unviable(&schemata);
@@ -100,10 +100,10 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     }
     if has_control {
         match runner.control(&bank.bugs) {
-            Ok(figures) if !figures.is_found() => complain(&format!("control run: {figures}")),
+            Ok(figures) if !figures.is_found() => print_error(&format!("control run: {figures}")),
             failed => {
                 let what = failed.map_or_else(|what| what, |figures| found_by(&figures).join(", "));
-                complain(&format!("the unchanged workspace fails: {what}"));
+                print_error(&format!("the unchanged workspace fails: {what}"));
                 return REGRESSED;
             }
         }
@@ -116,7 +116,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
             if separate.contains(&number) { bank.workspace.inject(bug).map(drop) } else { Ok(()) };
         match injected.and_then(|()| runner.measure(number, bug, before)) {
             Ok(figures) => {
-                complain(&format!(
+                print_error(&format!(
                     "{}/{} {}: {figures}",
                     measured.len() + 1,
                     bank.bugs.len(),
@@ -130,7 +130,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
         if args.bless
             && let Err(what) = bank.bless(&measured)
         {
-            complain(&what);
+            print_error(&what);
             return BAD_INPUT;
         }
     }
@@ -158,7 +158,7 @@ fn regressions(baseline: &Baseline, measured: &BTreeMap<String, Figures>) -> usi
         };
         worse.err().map(|what| format!("{name}: {what}"))
     });
-    worse.inspect(|what| complain(what)).count()
+    worse.inspect(|what| print_error(what)).count()
 }
 
 /// What detected a bug, and how often: the most frequent properties, then kinds of tests.

@@ -14,8 +14,8 @@ use crate::record::picture::picture;
 use crate::record::report::Report;
 
 use super::Tool;
-use super::input::{as_seed, draw_or_load};
-use super::output::{BAD_INPUT, complain};
+use super::input::{as_seed, generate_or_load};
+use super::output::{BAD_INPUT, print_error};
 use crate::model::shell::quote_path;
 
 #[derive(Args)]
@@ -51,12 +51,12 @@ pub(super) struct About {
 
 /// Replays a scenario, writes the bundle, and returns the exit code, which is 0 for any verdict.
 pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
-    let scenario = match draw_or_load(tool, &args.what) {
+    let scenario = match generate_or_load(tool, &args.what) {
         Ok(scenario) => scenario,
         Err(code) => return code,
     };
     let path = args.output.clone().unwrap_or_else(|| format!("{}.zip", scenario.name).into());
-    complain(&format!(
+    print_error(&format!(
         "replaying {}, seed {}, for {}",
         scenario.name,
         scenario.seed,
@@ -77,7 +77,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     let written = pack(&text, &report, &events, &about)
         .and_then(|bytes| fs::write(&path, bytes).map_err(|error| error.to_string()));
     if let Err(error) = written {
-        complain(&format!("{}: cannot write the bundle: {error}", path.display()));
+        print_error(&format!("{}: cannot write the bundle: {error}", path.display()));
         return BAD_INPUT;
     }
     super::output::print(&format!(
@@ -172,7 +172,7 @@ pub(super) fn read(path: &Path) -> Result<(About, String), String> {
             |error: &dyn std::fmt::Display| wrong(format!("{name} cannot be read: {error}"));
         let file = archive.by_name(name).map_err(|error| missing(&error))?;
         let mut text = String::new();
-        file.take(MOST_BYTES).read_to_string(&mut text).map_err(|error| missing(&error))?;
+        file.take(MAX_BYTES).read_to_string(&mut text).map_err(|error| missing(&error))?;
         Ok::<_, String>(text)
     };
     let (about, scenario) = (entry(ABOUT)?, entry(SCENARIO)?);
@@ -188,7 +188,7 @@ pub(super) fn read(path: &Path) -> Result<(About, String), String> {
 fn commit() -> Option<String> {
     let program = std::env::current_exe().ok()?;
     if !is_of(&program, &fs::read_to_string(program.with_extension("d")).ok()?) {
-        complain("the sources have changed since this was built, so the bundle names no commit");
+        print_error("the sources have changed since this was built, so the bundle names no commit");
         return None;
     }
     let mut git = Command::new("git");
@@ -214,7 +214,7 @@ const SCHEMA: &str = "lessor-sim/bundle@1";
 const ABOUT: &str = "about.json";
 const SCENARIO: &str = "scenario.toml";
 /// Far above the size of any scenario.
-const MOST_BYTES: u64 = 16 << 20;
+const MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) const BUNDLE_HELP: &str = "\
 Examples:
@@ -232,14 +232,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_not_of_sources_that_changed_after_it_was_built() {
-        let folder = tempfile::tempdir().expect("a directory");
+    fn detects_changed_sources() {
+        let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, changed: u64| {
-            let file = fs::File::create(folder.path().join(name)).expect("a new file");
+            let file = fs::File::create(directory.path().join(name)).expect("a new file");
             let changed = SystemTime::UNIX_EPOCH + Duration::from_secs(changed);
             file.set_modified(changed).expect("the time can be set");
         };
-        let (program, source) = (folder.path().join("program"), folder.path().join("of\\ it.rs"));
+        let (program, source) =
+            (directory.path().join("program"), directory.path().join("of\\ it.rs"));
         let sources = format!("{}: {}\n", program.display(), source.display());
         write("program", 20);
         assert!(!is_of(&program, &sources), "a source is gone");

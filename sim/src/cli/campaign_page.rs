@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write as _};
 use std::path::{Component, Path, PathBuf};
 
 use super::Tool;
-use super::fuzz::{KEPT, PICTURE, folder, name_of, verdict_in_words};
+use super::fuzz::{KEPT, TIMELINE, directory, name_of, verdict_line};
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::judge::Situation;
 use crate::record::reach::Cell;
@@ -15,7 +15,7 @@ use strum::VariantArray as _;
 /// Renders the page. Links to the failures' timelines are relative to `path`.
 pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
     let verdict = tally.verdict().word();
-    let line = verdict_in_words(tally);
+    let line = verdict_line(tally);
     let line = line.trim().split_once(": ").map_or(line.as_str(), |(_, rest)| rest);
     let class = if verdict == "clean" { "good" } else { "bad" };
     let mut page = format!(
@@ -65,7 +65,7 @@ fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
             if number >= KEPT {
                 return outcome.seed.to_string();
             }
-            let picture = from(path, &folder(outcome).join(PICTURE)).display().to_string();
+            let picture = from(path, &directory(outcome).join(TIMELINE)).display().to_string();
             format!("<a href=\"{}\">{}</a>", escaped(&picture), outcome.seed)
         };
         let seeds: Vec<_> = outcomes.iter().enumerate().take(LISTED).map(link).collect();
@@ -176,11 +176,11 @@ fn log(count: u64) -> u64 {
 
 /// A path relative to the page.
 fn from(page: &Path, path: &Path) -> PathBuf {
-    let folder = page.parent().unwrap_or(Path::new(""));
-    if page.is_absolute() || folder.components().any(|of| matches!(of, Component::ParentDir)) {
+    let directory = page.parent().unwrap_or(Path::new(""));
+    if page.is_absolute() || directory.components().any(|of| matches!(of, Component::ParentDir)) {
         return std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     }
-    let up = folder.components().filter(|of| matches!(of, Component::Normal(_)));
+    let up = directory.components().filter(|of| matches!(of, Component::Normal(_)));
     up.map(|_| "..").collect::<PathBuf>().join(path)
 }
 
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_has_the_failures_with_commands_and_pictures_and_asks_nobody() {
+    fn page_lists_failures_offline() {
         let mut tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
         let page = campaign_page(&tool, &tally(), Path::new("reports/today/page.html"));
         for part in [
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_in_another_folder_finds_the_pictures() {
+    fn timeline_links_are_relative() {
         let picture = Path::new("target/x.html");
         assert_eq!(from(Path::new("page.html"), picture), picture);
         assert_eq!(from(Path::new("a/b/page.html"), picture), Path::new("../../target/x.html"));

@@ -15,7 +15,7 @@ use super::diff::first_difference;
 use super::fuzz;
 use super::input::seed;
 use super::interrupt::Interrupt;
-use super::output::{INTERRUPTED, complain, count, painted, print};
+use super::output::{INTERRUPTED, count, painted, print, print_error};
 use super::progress::Progress;
 
 #[derive(Args)]
@@ -39,7 +39,7 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
         match args.against.iter().find(|other| !other.is_file()) {
             None => Ok(program),
             Some(other) => {
-                complain(&format!("{}: no such program to compare with", other.display()));
+                print_error(&format!("{}: no such program to compare with", other.display()));
                 Err(super::output::BAD_INPUT)
             }
         }
@@ -50,7 +50,7 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
     };
     let (last, ways) = (args.start + (args.seeds - 1), 5 + args.against.len() as u64);
     let interrupt = Interrupt::listen("stopping after the current seed");
-    complain(&format!("replaying seeds {} to {last}, each in {ways} ways", args.start));
+    print_error(&format!("replaying seeds {} to {last}, each in {ways} ways", args.start));
     let work = Work {
         plan: Plan {
             start: args.start,
@@ -71,7 +71,7 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
     let mut text = String::new();
     let mut failed = false;
     let mut axis = |name: &str, differ: Vec<String>| {
-        if work.interrupt.is_asked() {
+        if work.interrupt.is_requested() {
             return;
         }
         let verdict = if differ.is_empty() { Verdict::Clean } else { Verdict::Nondeterminism };
@@ -83,7 +83,8 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
             let _ = writeln!(text, "  {line}");
         }
         if let Some(first) = differ.first() {
-            work.progress.tell(&format!("nondeterminism: not the same trace {name}: {first}"));
+            work.progress
+                .print_above(&format!("nondeterminism: not the same trace {name}: {first}"));
         }
     };
     axis("with one job and with one per core", work.with_all_cores(&base));
@@ -93,11 +94,11 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
     for other in &args.against {
         axis(&format!("in the build {}", other.display()), work.compare(&base, other, &[]));
     }
-    let interrupted = work.interrupt.is_asked();
+    let interrupted = work.interrupt.is_requested();
     drop(work);
     print(&text);
     if interrupted {
-        complain("interrupted: only the listed comparisons were finished");
+        print_error("interrupted: only the listed comparisons were finished");
         return INTERRUPTED;
     }
     let verdict = if failed { Verdict::Nondeterminism } else { Verdict::Clean };
@@ -133,7 +134,7 @@ impl Work {
     }
 
     fn on_fresh_threads(&self, base: &[(u64, String)]) -> Vec<String> {
-        let seeds = base.iter().take_while(|_| !self.interrupt.is_asked());
+        let seeds = base.iter().take_while(|_| !self.interrupt.is_requested());
         let differ = seeds.filter_map(|(seed, hash)| {
             let other = self.plan.testbed.replay(&self.plan.testbed.scenario(*seed)).trace.hash();
             self.progress.done();
@@ -144,7 +145,7 @@ impl Work {
 
     /// The seeds whose trace differs in another process, each with the first differing event.
     fn compare(&self, base: &[(u64, String)], program: &Path, more: &[&str]) -> Vec<String> {
-        let seeds = base.iter().take_while(|_| !self.interrupt.is_asked());
+        let seeds = base.iter().take_while(|_| !self.interrupt.is_requested());
         let differ = seeds.filter_map(|(seed, hash)| {
             let there = elsewhere(&self.plan.testbed, program, *seed, more);
             self.progress.done();
@@ -152,7 +153,7 @@ impl Work {
                 Err(what) => Some(format!("seed {seed}: {what}")),
                 Ok(there) if there.hash == *hash => None,
                 Ok(there) => {
-                    let first = where_they_part(&self.plan.testbed, program, *seed, more, &there);
+                    let first = first_divergence(&self.plan.testbed, program, *seed, more, &there);
                     Some(format!("seed {seed}: {hash} and {}, {first}", there.hash))
                 }
             }
@@ -163,7 +164,7 @@ impl Work {
 
 /// The first event at which another process diverges from this one. Compares all events if both
 /// support `--all`.
-fn where_they_part(
+fn first_divergence(
     testbed: &Testbed,
     program: &Path,
     seed: u64,

@@ -10,8 +10,8 @@ use crate::record::trace::{Focus, Line};
 use crate::scenario::Scenario;
 
 use super::Tool;
-use super::input::draw_or_load;
-use super::output::{DIFFERENT, complain, print};
+use super::input::generate_or_load;
+use super::output::{DIFFERENT, print, print_error};
 
 #[derive(Args)]
 pub(crate) struct DiffArgs {
@@ -28,11 +28,12 @@ pub(crate) struct DiffArgs {
 
 /// Shows the first event at which two runs diverge, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
-    let (one, other) = match (draw_or_load(tool, &args.one), draw_or_load(tool, &args.other)) {
-        (Ok(one), Ok(other)) => (one, other),
-        (Err(code), _) | (_, Err(code)) => return code,
-    };
-    complain(&format!("replaying {} and {}", one.name, other.name));
+    let (one, other) =
+        match (generate_or_load(tool, &args.one), generate_or_load(tool, &args.other)) {
+            (Ok(one), Ok(other)) => (one, other),
+            (Err(code), _) | (_, Err(code)) => return code,
+        };
+    print_error(&format!("replaying {} and {}", one.name, other.name));
     let (first, second) = (tool.testbed.replay(&one).trace, tool.testbed.replay(&other).trace);
     if first.hash() == second.hash() {
         print(&format!("the same: hash {} over {} events\n", first.hash(), first.events()));
@@ -45,7 +46,7 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
     for line in &here[parted.saturating_sub(args.context)..parted] {
         let _ = writeln!(text, "  {line}");
     }
-    let (here, there) = in_words(here.get(parted), there.get(parted));
+    let (here, there) = describe(here.get(parted), there.get(parted));
     let _ = writeln!(text, "- {here}\n+ {there}");
     let (one, other) = (args.one.display(), args.other.display());
     let _ = writeln!(text, "- is {one}, + is {other}; they differ after {parted} equal lines");
@@ -54,7 +55,7 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
 }
 
 /// Formats two differing lines with enough precision to show the difference.
-fn in_words(here: Option<&Line>, there: Option<&Line>) -> (String, String) {
+fn describe(here: Option<&Line>, there: Option<&Line>) -> (String, String) {
     let words = |line: Option<&Line>, with_nanos: bool| match line {
         None => "no further event with text".to_owned(),
         Some(line) if with_nanos => format!("{line} [at {} ns]", line.at.as_nanos()),

@@ -11,7 +11,7 @@ use crate::campaign::exhaust::{Bounds, Counterexample, Depth, exhaust};
 use crate::record::report::Verdict;
 
 use super::interrupt::Interrupt;
-use super::output::{INTERRUPTED, Target, complain, count, print};
+use super::output::{INTERRUPTED, Target, count, print, print_error};
 
 #[derive(Args)]
 pub(crate) struct ExhaustArgs {
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     };
     let ExhaustArgs { members, leases, steps, jobs, .. } = *args;
     let interrupt = Interrupt::listen("stopping without a result for this depth");
-    complain(&format!(
+    print_error(&format!(
         "checking every schedule of up to {} with {} and {}",
         count(steps.into(), "step", "steps"),
         count(members.into(), "member", "members"),
@@ -48,17 +48,17 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     ));
     let start = Instant::now();
     let mut levels = Vec::new();
-    let told = |level: Depth| {
+    let on_level = |level: Depth| {
         let steps = count(level.steps.into(), "step", "steps");
         let states = level.states.map_or(String::new(), |states| format!(", {states} new states"));
-        complain(&format!("{steps}: {} schedules{states}", level.tried));
+        print_error(&format!("{steps}: {} schedules{states}", level.tried));
         levels.push(level);
     };
-    let found = exhaust(Bounds { members, leases, steps }, jobs, &interrupt.flag(), told);
+    let found = exhaust(Bounds { members, leases, steps }, jobs, &interrupt.flag(), on_level);
     let seconds = start.elapsed().as_secs_f64();
     let code = match &found {
         Some(_) => Verdict::Safety.code(),
-        None if interrupt.is_asked() => INTERRUPTED,
+        None if interrupt.is_requested() => INTERRUPTED,
         None => 0,
     };
     let tried: u64 = levels.iter().map(|level| level.tried).sum();
@@ -81,7 +81,7 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     let code = target.write_json(code, &document);
     if prints {
         print(&match &found {
-            Some(found) => in_words(found),
+            Some(found) => describe(found),
             None if code == INTERRUPTED => {
                 format!("interrupted: no deviation in {tried} schedules\n")
             }
@@ -94,7 +94,7 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
     code
 }
 
-fn in_words(Counterexample { steps, what }: &Counterexample) -> String {
+fn describe(Counterexample { steps, what }: &Counterexample) -> String {
     let steps = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}\n"));
     format!("{}safety: specification (SPEC): {what}\n", steps.collect::<String>())
 }

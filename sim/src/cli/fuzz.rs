@@ -26,8 +26,8 @@ use super::campaign_page::campaign_page;
 use super::input::{seed, shard, time};
 use super::interrupt::Interrupt;
 use super::output::{
-    BAD_INPUT, INTERRUPTED, LAST_LINES, NOTHING_RAN, Target, complain, count, next_steps, painted,
-    print, to_paste,
+    BAD_INPUT, INTERRUPTED, LAST_LINES, NOTHING_RAN, Target, count, next_steps, painted, print,
+    print_error, to_paste,
 };
 use super::progress::Progress;
 use super::{Called, Tool};
@@ -78,10 +78,10 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
         Err(code) => return code,
     };
     let interrupt = Interrupt::listen("waiting for the seeds in progress");
-    complain(&in_words(&plan));
+    print_error(&describe(&plan));
     let machine = try_machine().err();
     if let Some(what) = &machine {
-        complain(&format!("{}: {}", painted(Verdict::Safety), on_this_machine(what)));
+        print_error(&format!("{}: {}", painted(Verdict::Safety), smoke_test_failure(what)));
     }
     let total = plan.seeds.map(|seeds| seeds.div_ceil(plan.shard.1));
     let progress = Progress::begin("seeds", total, &interrupt);
@@ -106,22 +106,24 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
             save(tool, outcome, scenario);
         }
         if *before == 1 {
-            progress.tell(&news(&tool.called, outcome));
+            progress.print_above(&failure_message(&tool.called, outcome));
         }
     });
     drop(progress);
     tally.machine = machine;
-    if tally.seeds.is_empty() && !interrupt.is_asked() {
-        complain("no seed was replayed; give more --seeds, more --time, or another --shard");
+    if tally.seeds.is_empty() && !interrupt.is_requested() {
+        print_error("no seed was replayed; give more --seeds, more --time, or another --shard");
         // `merge` needs the result of an empty shard too.
         return show(tool, &tally, target, NOTHING_RAN);
     }
     for outcomes in tally.failures().into_values() {
-        for outcome in outcomes.into_iter().take(KEPT).filter(|outcome| !folder(outcome).exists()) {
+        for outcome in
+            outcomes.into_iter().take(KEPT).filter(|outcome| !directory(outcome).exists())
+        {
             save(tool, outcome, &tally.scenario(&tool.testbed, outcome.seed));
         }
     }
-    let code = if interrupt.is_asked() { INTERRUPTED } else { tally.verdict().code() };
+    let code = if interrupt.is_requested() { INTERRUPTED } else { tally.verdict().code() };
     let code = match &args.html {
         None => code,
         Some(path) => html.write(code, &campaign_page(tool, &tally, path)),
@@ -156,20 +158,23 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
 /// Saves the scenario and ends the process, since nothing else ends the thread that hangs.
 fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
     let (seed, secs) = (scenario.seed, HANG_TIMEOUT.as_secs());
-    complain(&format!(
+    print_error(&format!(
         "{}: seed {seed}: {HANGS_AT} {}: no event for {secs} s of real time, so the campaign ends without a summary",
         painted(Verdict::Liveness),
         text::moment(at),
     ));
-    let folder = Path::new(FAILURES).join(format!("hang/seed-{seed}"));
-    let file = folder.join(SCENARIO);
-    match std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(&file, scenario.to_toml()))
+    let directory = Path::new(FAILURES).join(format!("hang/seed-{seed}"));
+    let file = directory.join(SCENARIO);
+    match std::fs::create_dir_all(&directory)
+        .and_then(|()| std::fs::write(&file, scenario.to_toml()))
     {
-        Ok(()) => complain(&format!(
+        Ok(()) => print_error(&format!(
             "  look for a loop or a deadlock with a debugger on: {command} replay {}",
             quote_path(file)
         )),
-        Err(error) => complain(&format!("{}: cannot save the failure: {error}", folder.display())),
+        Err(error) => {
+            print_error(&format!("{}: cannot save the failure: {error}", directory.display()))
+        }
     }
     std::process::exit(Verdict::Liveness.code().into())
 }
@@ -180,14 +185,14 @@ pub(crate) fn in_range(start: u64, seeds: u64) -> Result<u64, u8> {
         return Ok(seeds);
     }
     let left = u128::from(u64::MAX) - u128::from(start) + 1;
-    complain(&format!(
+    print_error(&format!(
         "--seeds {seeds} is too many: from {start} to 2^64 - 1 there are only {left}"
     ));
     Err(BAD_INPUT)
 }
 
 /// Describes the campaign that is about to run.
-fn in_words(plan: &Plan) -> String {
+fn describe(plan: &Plan) -> String {
     let (shard, shards) = plan.shard;
     let of = if shards == 1 { String::new() } else { format!("shard {shard} of {shards} of ") };
     let which = match plan.seeds.map(|seeds| plan.start.saturating_add(seeds - 1)) {
@@ -201,12 +206,12 @@ fn in_words(plan: &Plan) -> String {
 }
 
 /// Describes a failure of the smoke test.
-fn on_this_machine(what: &str) -> String {
+fn smoke_test_failure(what: &str) -> String {
     format!("the smoke test on real files and threads failed: {what}")
 }
 
 /// The message that is printed as soon as a seed fails.
-fn news(called: &Called, outcome: &Outcome) -> String {
+fn failure_message(called: &Called, outcome: &Outcome) -> String {
     let Outcome { seed, verdict, fingerprint, .. } = outcome;
     // A finding begins with its property.
     let finding = outcome.findings.first().unwrap_or(fingerprint);
@@ -215,15 +220,15 @@ fn news(called: &Called, outcome: &Outcome) -> String {
          reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
         called.command,
         name_of(called, outcome),
-        folder(outcome).display(),
-        folder(outcome).join(PICTURE).display(),
+        directory(outcome).display(),
+        directory(outcome).join(TIMELINE).display(),
     )
 }
 
 /// The argument that replays an outcome: its seed, or the saved file of a mutated scenario.
 pub(super) fn name_of(called: &Called, outcome: &Outcome) -> String {
     if outcome.guided {
-        quote_path(folder(outcome).join(SCENARIO))
+        quote_path(directory(outcome).join(SCENARIO))
     } else {
         called.seed(outcome.seed)
     }
@@ -232,7 +237,7 @@ pub(super) fn name_of(called: &Called, outcome: &Outcome) -> String {
 /// This program's path, for starting a fresh process.
 pub(crate) fn this_program() -> Result<PathBuf, u8> {
     std::env::current_exe().map_err(|error| {
-        complain(&format!(
+        print_error(&format!(
             "cannot find this program's file, needed to replay seeds in fresh processes: {error}"
         ));
         Verdict::Testbed.code()
@@ -250,26 +255,26 @@ pub(super) fn show(tool: &Tool, tally: &Tally, target: Target, code: u8) -> u8 {
 }
 
 /// The directory in which a failure is saved.
-pub(super) fn folder(outcome: &Outcome) -> PathBuf {
+pub(super) fn directory(outcome: &Outcome) -> PathBuf {
     Path::new(FAILURES).join(&outcome.fingerprint).join(format!("seed-{}", outcome.seed))
 }
 
 /// Saves what is needed to inspect a failure, and to replay it after the generator has changed.
 fn save(tool: &Tool, outcome: &Outcome, scenario: &Scenario) {
-    let folder = folder(outcome);
+    let directory = directory(outcome);
     let report = tool.testbed.replay_closely(scenario);
-    keep(&folder, scenario, &report, &tool.testbed.events(scenario, &report));
+    keep(&directory, scenario, &report, &tool.testbed.events(scenario, &report));
 }
 
 /// Writes a failed run's scenario, trace and timeline to a directory. Returns whether that
 /// succeeded.
-pub(super) fn keep(folder: &Path, scenario: &Scenario, report: &Report, events: &str) -> bool {
-    let written = std::fs::create_dir_all(folder)
-        .and_then(|()| std::fs::write(folder.join(SCENARIO), scenario.to_toml()))
-        .and_then(|()| std::fs::write(folder.join("trace.txt"), report.trace.to_string()))
-        .and_then(|()| std::fs::write(folder.join(PICTURE), picture(events)));
+pub(super) fn keep(directory: &Path, scenario: &Scenario, report: &Report, events: &str) -> bool {
+    let written = std::fs::create_dir_all(directory)
+        .and_then(|()| std::fs::write(directory.join(SCENARIO), scenario.to_toml()))
+        .and_then(|()| std::fs::write(directory.join("trace.txt"), report.trace.to_string()))
+        .and_then(|()| std::fs::write(directory.join(TIMELINE), picture(events)));
     if let Err(error) = &written {
-        complain(&format!("{}: cannot save the failure: {error}", folder.display()));
+        print_error(&format!("{}: cannot save the failure: {error}", directory.display()));
     }
     written.is_ok()
 }
@@ -301,7 +306,7 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         let (command, name) = (&tool.called.command, name_of(&tool.called, first));
         let kept = format!("{FAILURES}/{fingerprint}/seed-{}", first.seed);
         let scenario = quote_path(format!("{kept}/{SCENARIO}"));
-        let _ = writeln!(text, "  # timeline: {kept}/{PICTURE}");
+        let _ = writeln!(text, "  # timeline: {kept}/{TIMELINE}");
         text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
         if tool.verbose && !first.guided {
             let again = format!("{command} replay {scenario}");
@@ -312,7 +317,7 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
     for what in tally.vacuous() {
         let _ = writeln!(text, "{}: {what}", painted(Verdict::Vacuous));
     }
-    text + &verdict_in_words(tally)
+    text + &verdict_line(tally)
 }
 
 /// Check counts, fault counters, coverage and speed.
@@ -350,7 +355,7 @@ fn statistics(tally: &Tally) -> String {
         marks.len(),
         rarest.join(", ")
     );
-    let _ = writeln!(text, "{}", reach_in_words(tally));
+    let _ = writeln!(text, "{}", describe_reach(tally));
     let _ = writeln!(text, "slowest seeds: {}", slowest.join(", "));
     let virtual_s = tally.seeds.iter().map(|outcome| outcome.virtual_ms).sum::<u64>() / 1_000;
     let busy: u64 = tally.seeds.iter().map(|outcome| outcome.wall_us).sum();
@@ -365,7 +370,7 @@ fn statistics(tally: &Tally) -> String {
 }
 
 /// Describes which faults hit members in which situations, and which never did.
-fn reach_in_words(tally: &Tally) -> String {
+fn describe_reach(tally: &Tally) -> String {
     let reached = |cell: &Cell| tally.reach.contains_key(&cell.to_string());
     let (all, never) = (Cell::all().count(), Cell::all().filter(|cell| !reached(cell)));
     let never: Vec<_> = never.map(|cell| cell.to_string()).collect();
@@ -386,7 +391,7 @@ fn reach_in_words(tally: &Tally) -> String {
 }
 
 /// The campaign's verdict in one line.
-pub(super) fn verdict_in_words(tally: &Tally) -> String {
+pub(super) fn verdict_line(tally: &Tally) -> String {
     let seeds = tally.seeds.len();
     let clean = tally.seeds.iter().filter(|outcome| outcome.fingerprint.is_empty()).count();
     // The rule of three gives a 95 % bound, which says nothing for up to three seeds.
@@ -403,7 +408,7 @@ pub(super) fn verdict_in_words(tally: &Tally) -> String {
         Ended::Failures => "; stopped after ten different failures (continue with --keep-going)",
         Ended::Interrupted => "; interrupted",
     };
-    let machine = tally.machine.iter().map(|what| format!("; {}", on_this_machine(what)));
+    let machine = tally.machine.iter().map(|what| format!("; {}", smoke_test_failure(what)));
     let machine: String = machine.collect();
     format!(
         "{}: {}: {clean} clean, {} failed{kinds}{bound}; liveness checked in {}; requests acknowledged: {}; \
@@ -428,7 +433,7 @@ const FAILURES: &str = "target/sim/failures";
 /// The file name of a saved failure's scenario.
 pub(super) const SCENARIO: &str = "scenario.toml";
 /// The file name of a saved failure's timeline.
-pub(super) const PICTURE: &str = "timeline.html";
+pub(super) const TIMELINE: &str = "timeline.html";
 
 pub(crate) const FUZZ_HELP: &str = "\
 Examples:
@@ -463,10 +468,9 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_counts_seeds_and_kinds_of_failure() {
+    fn verdict_counts_failures() {
         let clean = |seeds| (0..seeds).map(|seed| outcome(seed, Verdict::Clean, "")).collect();
-        let words =
-            |seeds| anstream::adapter::strip_str(&verdict_in_words(&tally(seeds))).to_string();
+        let words = |seeds| anstream::adapter::strip_str(&verdict_line(&tally(seeds))).to_string();
         assert!(words(clean(1)).starts_with("clean: 1 seed: 1 clean, 0 failed; "));
         assert!(words(clean(3)).starts_with("clean: 3 seeds: 3 clean, 0 failed; "));
         assert!(words(clean(4)).starts_with("clean: 4 seeds: 4 clean, 0 failed (p < 0.7500); "));
@@ -477,11 +481,11 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_fails_on_this_machine_fails_the_campaign() {
+    fn smoke_failure_fails_campaign() {
         let seeds = vec![outcome(0, Verdict::Clean, "")];
         let tally = Tally { machine: Some("no room".to_owned()), ..tally(seeds) };
         assert_eq!(tally.verdict(), Verdict::Safety);
-        let words = anstream::adapter::strip_str(&verdict_in_words(&tally)).to_string();
+        let words = anstream::adapter::strip_str(&verdict_line(&tally)).to_string();
         assert!(words.starts_with("safety: 1 seed: 1 clean"), "{words}");
         assert!(words.contains("no room"));
     }

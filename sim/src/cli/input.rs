@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(crate) use crate::model::shell::seed;
 use crate::scenario::{Scenario, ScenarioError};
 
-use super::output::{BAD_INPUT, CANNOT_JUDGE, NOTHING_RAN, complain};
+use super::output::{BAD_INPUT, CANNOT_CHECK, NOTHING_RAN, print_error};
 use super::{Tool, bundle};
 
 /// Parses a shard such as 1/4.
@@ -21,20 +21,22 @@ pub(crate) fn shard(text: &str) -> Result<(u64, u64), String> {
 }
 
 /// The nearest directory `scenarios`, here or above.
-pub(crate) fn default_folder() -> Option<PathBuf> {
+pub(crate) fn default_directory() -> Option<PathBuf> {
     let here = std::env::current_dir().unwrap_or_default();
-    let folder =
-        here.ancestors().map(|folder| folder.join("scenarios")).find(|folder| folder.is_dir())?;
-    Some(folder.strip_prefix(&here).map(Path::to_path_buf).unwrap_or(folder))
+    let directory = here
+        .ancestors()
+        .map(|directory| directory.join("scenarios"))
+        .find(|directory| directory.is_dir())?;
+    Some(directory.strip_prefix(&here).map(Path::to_path_buf).unwrap_or(directory))
 }
 
 /// The scenario files among and below these paths, in order; by default those of the directory
 /// `scenarios` here or above.
 pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
-    let roots = match (paths, default_folder()) {
-        ([], Some(folder)) => vec![folder],
+    let roots = match (paths, default_directory()) {
+        ([], Some(directory)) => vec![directory],
         ([], None) => {
-            complain(
+            print_error(
                 "no directory `scenarios` here or in a parent directory; name a scenario file or a directory",
             );
             return Err(NOTHING_RAN);
@@ -46,13 +48,13 @@ pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
         if let Err((path, error)) = search.gather(root) {
             let what = broken_link(&path)
                 .unwrap_or_else(|| format!("{error}; name a scenario file or a directory"));
-            complain(&format!("{}: {what}", path.display()));
+            print_error(&format!("{}: {what}", path.display()));
             return Err(BAD_INPUT);
         }
     }
     if search.found.is_empty() {
         let roots: Vec<_> = roots.iter().map(|root| root.display().to_string()).collect();
-        complain(&format!("no scenario (*.toml) in {}", roots.join(", ")));
+        print_error(&format!("no scenario (*.toml) in {}", roots.join(", ")));
         return Err(NOTHING_RAN);
     }
     Ok(search.found)
@@ -103,12 +105,12 @@ fn broken_link(path: &Path) -> Option<String> {
 }
 
 /// The scenario of a seed or of a file.
-pub(crate) fn draw_or_load(tool: &Tool, what: &Path) -> Result<Scenario, u8> {
+pub(crate) fn generate_or_load(tool: &Tool, what: &Path) -> Result<Scenario, u8> {
     let text = what.to_str().unwrap_or_default();
     match seed(text) {
         Ok(seed) => Ok(tool.testbed.scenario(seed)),
         Err(wrong) if is_like_a_seed(text) && !what.exists() => {
-            complain(&format!("{text}: {wrong}; there is no file of that name either"));
+            print_error(&format!("{text}: {wrong}; there is no file of that name either"));
             Err(BAD_INPUT)
         }
         Err(_) => load(tool, what),
@@ -119,7 +121,7 @@ pub(crate) fn draw_or_load(tool: &Tool, what: &Path) -> Result<Scenario, u8> {
 pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
     let scenario = if bundle::is_one(path) {
         let (about, text) = bundle::read(path).map_err(|what| {
-            complain(&what);
+            print_error(&what);
             BAD_INPUT
         })?;
         Scenario::parse(format!("{}.toml", about.name), &text)
@@ -128,7 +130,7 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
     };
     let scenario = scenario.map_err(|error| refuse(&error))?;
     tool.testbed.validate(&scenario).map_err(|unknown| {
-        complain(&format!("{}: {unknown}", path.display()));
+        print_error(&format!("{}: {unknown}", path.display()));
         BAD_INPUT
     })?;
     Ok(scenario)
@@ -136,8 +138,8 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
 
 /// Prints why a file cannot be loaded, and returns the exit code.
 fn refuse(error: &ScenarioError) -> u8 {
-    complain(&error.to_string());
-    if matches!(error, ScenarioError::OtherSchema { .. }) { CANNOT_JUDGE } else { BAD_INPUT }
+    print_error(&error.to_string());
+    if matches!(error, ScenarioError::OtherSchema { .. }) { CANNOT_CHECK } else { BAD_INPUT }
 }
 
 /// The seed that an argument names, if it is not a path.
@@ -168,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_read_in_one_way_wherever_it_is_given() {
+    fn parse_time() {
         for (text, millis) in
             [("5", 5_000), ("5s", 5_000), ("12.5s", 12_500), ("0.25", 250), ("10m", 600_000)]
         {
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_is_a_plain_number_in_one_of_two_notations() {
+    fn parse_seed() {
         assert_eq!(seed("18446744073709551615"), Ok(u64::MAX));
         assert_eq!(seed("0xff"), Ok(255));
         for text in ["0XFF", "1_000", "2^64", "18446744073709551616", "+5", "0x+5", "-1", "0x", ""]

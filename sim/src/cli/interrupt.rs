@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::output::{INTERRUPTED, complain};
+use super::output::{INTERRUPTED, print_error};
 
 /// Whether a stop was requested, and what is in progress.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interrupt {
-    asked: Arc<AtomicBool>,
+    requested: Arc<AtomicBool>,
     /// The replays in progress, by number.
     running: Arc<Mutex<BTreeMap<usize, String>>>,
 }
@@ -19,27 +19,27 @@ impl Interrupt {
     /// Installs the Ctrl-C handler. `then` describes the effect of the first Ctrl-C.
     pub(crate) fn listen(then: &'static str) -> Self {
         let interrupt = Self::default();
-        let told = interrupt.clone();
+        let handler = interrupt.clone();
         // Without a handler an interrupt just ends the process, which is harmless too.
         let _ = ctrlc::set_handler(move || {
-            if told.asked.swap(true, Ordering::Relaxed) {
-                complain("interrupted again: stopping now, without a summary");
+            if handler.requested.swap(true, Ordering::Relaxed) {
+                print_error("interrupted again: stopping now, without a summary");
                 std::process::exit(INTERRUPTED.into());
             }
-            let running = told.in_words();
-            complain(&format!("interrupted: {then}{running}; press Ctrl-C again to stop now"));
+            let running = handler.describe();
+            print_error(&format!("interrupted: {then}{running}; press Ctrl-C again to stop now"));
         });
         interrupt
     }
 
     /// Whether a stop was requested.
-    pub(crate) fn is_asked(&self) -> bool {
-        self.asked.load(Ordering::Relaxed)
+    pub(crate) fn is_requested(&self) -> bool {
+        self.requested.load(Ordering::Relaxed)
     }
 
     /// The cancellation flag.
     pub(crate) fn flag(&self) -> Arc<AtomicBool> {
-        self.asked.clone()
+        self.requested.clone()
     }
 
     /// Records that a replay has started.
@@ -53,7 +53,7 @@ impl Interrupt {
     }
 
     /// Lists the replays in progress, as a suffix for a message. Empty if there are none.
-    pub(crate) fn in_words(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let running = self.running();
         let names: Vec<_> = running.values().take(SHOWN).cloned().collect();
         if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }

@@ -8,7 +8,7 @@ use crate::campaign::seeds::{Ended, MergeError, SCHEMA, Tally, generator};
 
 use super::Tool;
 use super::fuzz::show;
-use super::output::{BAD_INPUT, INTERRUPTED, Target, complain};
+use super::output::{BAD_INPUT, INTERRUPTED, Target, print_error};
 
 #[derive(Args)]
 pub(crate) struct MergeArgs {
@@ -27,16 +27,16 @@ pub(crate) fn run(tool: &Tool, args: &MergeArgs) -> u8 {
         Err(code) => return code,
     };
     match join(&args.files) {
-        Ok(whole) => {
-            let interrupted = whole.ended == Ended::Interrupted;
+        Ok(merged) => {
+            let interrupted = merged.ended == Ended::Interrupted;
             if interrupted {
-                complain("a shard was interrupted, so the campaign is incomplete");
+                print_error("a shard was interrupted, so the campaign is incomplete");
             }
-            let code = if interrupted { INTERRUPTED } else { whole.verdict().code() };
-            show(&on_log_of(tool, &whole), &whole, target, code)
+            let code = if interrupted { INTERRUPTED } else { merged.verdict().code() };
+            show(&on_log_of(tool, &merged), &merged, target, code)
         }
         Err(what) => {
-            complain(&what);
+            print_error(&what);
             BAD_INPUT
         }
     }
@@ -53,15 +53,15 @@ fn on_log_of(tool: &Tool, tally: &Tally) -> Tool {
 
 /// Merges these files, or explains why they are not one complete campaign.
 fn join(files: &[PathBuf]) -> Result<Tally, String> {
-    let mut whole: Option<Tally> = None;
+    let mut merged: Option<Tally> = None;
     for file in files {
         let tally = load(file).map_err(|what| format!("{}: {what}", file.display()))?;
-        let Some(whole) = &mut whole else {
-            whole = Some(tally);
+        let Some(merged) = &mut merged else {
+            merged = Some(tally);
             continue;
         };
-        let of = whole.campaign.of;
-        whole.merge(tally).map_err(|error| {
+        let of = merged.campaign.of;
+        merged.merge(tally).map_err(|error| {
             let what = match error {
                 MergeError::OtherCampaign(what) => {
                     format!("not from the same campaign as {}: {what}", files[0].display())
@@ -76,10 +76,10 @@ fn join(files: &[PathBuf]) -> Result<Tally, String> {
             format!("{}: {what}", file.display())
         })?;
     }
-    let mut whole = whole.ok_or("no file is named")?;
-    let (all, missing) = (whole.campaign.of, whole.missing());
+    let mut merged = merged.ok_or("no file is named")?;
+    let (all, missing) = (merged.campaign.of, merged.missing());
     if missing.is_empty() {
-        return Ok(whole);
+        return Ok(merged);
     }
     let names: Vec<_> = missing.iter().map(ToString::to_string).collect();
     let missing = names.join(", ");

@@ -163,7 +163,7 @@ impl Tool {
     /// Selects this log for generated scenarios.
     fn with_log(mut self, name: &str) -> Result<Self, u8> {
         self.testbed = self.testbed.with_log(name).map_err(|known| {
-            output::complain(&format!("there is no log \"{name}\"; choose one of: {known}"));
+            output::print_error(&format!("there is no log \"{name}\"; choose one of: {known}"));
             output::BAD_INPUT
         })?;
         self.called.arguments = self.testbed.arguments().to_vec();
@@ -227,7 +227,7 @@ fn run(tool: Tool) -> u8 {
         Some(Verb::Replay(args)) => replay::run(tool, &args),
         Some(Verb::Fuzz(args)) => fuzz::run(tool, &args),
         Some(Verb::Exhaust(_)) if chooses_log => {
-            output::complain("exhaust has a log of its own; leave out --log");
+            output::print_error("exhaust has a log of its own; leave out --log");
             output::BAD_INPUT
         }
         Some(Verb::Exhaust(args)) => exhaust::run(&args),
@@ -249,7 +249,7 @@ fn help(text: &clap::Error) -> u8 {
     let code = u8::try_from(text.exit_code()).unwrap_or(output::BAD_INPUT);
     match printed {
         Err(error) if code == 0 && error.kind() != std::io::ErrorKind::BrokenPipe => {
-            output::complain(&format!("cannot write to standard output: {error}"));
+            output::print_error(&format!("cannot write to standard output: {error}"));
             output::BAD_INPUT
         }
         Ok(()) | Err(_) => code,

@@ -26,14 +26,14 @@ pub(crate) fn print(text: &str) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
         Err(error) => {
             if !CUT_SHORT.swap(true, Ordering::Relaxed) {
-                complain(&format!("cannot write to standard output: {error}"));
+                print_error(&format!("cannot write to standard output: {error}"));
             }
         }
     }
 }
 
 /// Writes an error message to standard error.
-pub(crate) fn complain(text: &str) {
+pub(crate) fn print_error(text: &str) {
     // Nowhere left to report to.
     let _ = writeln!(anstream::stderr(), "lessor-sim: {text}");
 }
@@ -80,15 +80,16 @@ impl Target {
             None => Ok(Self::Nowhere),
             Some(path) if path == Path::new("-") => Ok(Self::Stdout),
             Some(path) => Self::open_file(path).map_err(|error| {
-                complain(&format!("{}: cannot write to it: {error}", path.display()));
+                print_error(&format!("{}: cannot write to it: {error}", path.display()));
                 BAD_INPUT
             }),
         }
     }
 
     fn open_file(path: &Path) -> io::Result<Self> {
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            fs::create_dir_all(folder)?;
+        if let Some(directory) = path.parent().filter(|directory| !directory.as_os_str().is_empty())
+        {
+            fs::create_dir_all(directory)?;
         }
         let path = path.to_path_buf();
         match OpenOptions::new().write(true).create_new(true).open(&path) {
@@ -133,7 +134,7 @@ impl Target {
                 }
                 Err(error) => {
                     let path = path.display();
-                    complain(&format!(
+                    print_error(&format!(
                         "{path}: cannot write the result: {error}; printing it instead"
                     ));
                     print(text);
@@ -199,7 +200,7 @@ pub(crate) const BAD_INPUT: u8 = 2;
 pub(crate) const NOTHING_RAN: u8 = 4;
 /// A known bug is found much less often than before, or not at all.
 pub(crate) const REGRESSED: u8 = 6;
-pub(crate) const CANNOT_JUDGE: u8 = 125;
+pub(crate) const CANNOT_CHECK: u8 = 125;
 pub(crate) const INTERRUPTED: u8 = 130;
 /// How many lines of its trace a failed scenario shows in the summary.
 pub(crate) const LAST_LINES: usize = 30;

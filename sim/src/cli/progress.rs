@@ -1,7 +1,7 @@
 //! Progress reports: a bar on a terminal, and otherwise a periodic line.
 #![expect(
     clippy::disallowed_methods,
-    reason = "somebody waits in real time; nothing of it gets into a trace"
+    reason = "progress uses the wall clock, which never affects a trace"
 )]
 
 use std::io::IsTerminal as _;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::interrupt::Interrupt;
-use super::output::complain;
+use super::output::print_error;
 
 /// Reports progress to standard error.
 pub(crate) struct Progress {
@@ -21,7 +21,7 @@ pub(crate) struct Progress {
     message: Arc<Mutex<String>>,
     /// Dropping it ends the reporting thread.
     over: Option<Sender<()>>,
-    teller: Option<JoinHandle<()>>,
+    reporter: Option<JoinHandle<()>>,
 }
 
 impl Progress {
@@ -29,7 +29,7 @@ impl Progress {
     pub(crate) fn begin(noun: &'static str, total: Option<u64>, interrupt: &Interrupt) -> Self {
         let (bar, message) = (bar(noun, total), Arc::new(Mutex::new(String::new())));
         let (over, is_over) = channel();
-        let teller = bar.is_hidden().then(|| {
+        let reporter = bar.is_hidden().then(|| {
             let (bar, message, interrupt) = (bar.clone(), message.clone(), interrupt.clone());
             std::thread::spawn(move || {
                 let start = Instant::now();
@@ -38,12 +38,12 @@ impl Progress {
                     let message = message.lock().unwrap_or_else(PoisonError::into_inner).clone();
                     let of = total.map_or(String::new(), |total| format!(" of {total}"));
                     let done = bar.position();
-                    let running = interrupt.in_words();
-                    complain(&format!("{done}{of} {noun} in {secs} s{message}{running}"));
+                    let running = interrupt.describe();
+                    print_error(&format!("{done}{of} {noun} in {secs} s{message}{running}"));
                 }
             })
         });
-        Self { bar, message, over: Some(over), teller }
+        Self { bar, message, over: Some(over), reporter }
     }
 
     /// Counts one finished item.
@@ -59,10 +59,10 @@ impl Progress {
     }
 
     /// Prints permanent lines, above the bar if there is one.
-    pub(crate) fn tell(&self, lines: &str) {
+    pub(crate) fn print_above(&self, lines: &str) {
         self.bar.suspend(|| {
             for line in lines.lines() {
-                complain(line);
+                print_error(line);
             }
         });
     }
@@ -72,9 +72,9 @@ impl Drop for Progress {
     fn drop(&mut self) {
         drop(self.over.take());
         self.bar.finish_and_clear();
-        if let Some(teller) = self.teller.take() {
+        if let Some(reporter) = self.reporter.take() {
             // The thread cannot fail.
-            let _ = teller.join();
+            let _ = reporter.join();
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::host::{Options, replay_recording};
 use crate::world::Recording;
 
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, complain};
+use super::output::{BAD_INPUT, print_error};
 use super::progress::Progress;
 use super::replay::{ReplayArgs, Targets, check_members, closer, focus};
 
@@ -23,16 +23,16 @@ pub(super) fn is_one(path: &Path) -> bool {
 
 /// Replays a recording, and returns the exit code.
 pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
-    refuse_what_is_for_scenarios(args)?;
+    reject_scenario_options(args)?;
     check_members(args, 1)?;
     let targets = Targets::open(args)?;
     let path = args.what.display();
     let refused = |what: String| {
-        complain(&what);
+        print_error(&what);
         BAD_INPUT
     };
     let recording = load(&args.what).map_err(refused)?;
-    complain(&format!("replaying the recording {path}"));
+    print_error(&format!("replaying the recording {path}"));
     let running = Interrupt::default();
     running.begin(0, path.to_string());
     let progress = Progress::begin("replays", Some(1), &running);
@@ -53,7 +53,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
 }
 
 /// A recording has no seed, and a fixed end.
-fn refuse_what_is_for_scenarios(args: &ReplayArgs) -> Result<(), u8> {
+fn reject_scenario_options(args: &ReplayArgs) -> Result<(), u8> {
     let given = [
         ("--seed", args.seed.is_some()),
         ("--scenario", args.scenario),
@@ -64,7 +64,9 @@ fn refuse_what_is_for_scenarios(args: &ReplayArgs) -> Result<(), u8> {
         None => Ok(()),
         Some((flag, _)) => {
             let path = args.what.display();
-            complain(&format!("{flag} is for scenarios, but {path} is a recording; leave it out"));
+            print_error(&format!(
+                "{flag} is for scenarios, but {path} is a recording; leave it out"
+            ));
             Err(BAD_INPUT)
         }
     }

@@ -19,11 +19,11 @@ use crate::record::report::{Report, Verdict};
 use crate::record::trace::{Focus, Line, folded};
 use crate::scenario::Herd;
 
-use super::input::{draw_or_load, seed, time};
+use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::log::{self, Level};
 use super::output::{
-    BAD_INPUT, Target, complain, liveness_caveat, next_steps, painted, print, to_paste,
+    BAD_INPUT, Target, liveness_caveat, next_steps, painted, print, print_error, to_paste,
 };
 use super::pager::print_paged;
 use super::progress::Progress;
@@ -110,7 +110,7 @@ pub(crate) fn run(tool: &Tool, args: &ReplayArgs) -> u8 {
 }
 
 fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
-    let mut scenario = draw_or_load(tool, &args.what)?;
+    let mut scenario = generate_or_load(tool, &args.what)?;
     scenario.seed = args.seed.unwrap_or(scenario.seed);
     if args.scenario {
         print(&scenario.to_toml());
@@ -119,7 +119,7 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     check_members(args, scenario.members)?;
     let targets = Targets::open(args)?;
     let (name, members, secs) = (&scenario.name, scenario.members, scenario.duration.as_secs());
-    complain(&format!(
+    print_error(&format!(
         "replaying {name}, seed {}: {members} members, {secs} virtual s",
         scenario.seed
     ));
@@ -178,7 +178,7 @@ pub(super) fn check_members(args: &ReplayArgs, members: u8) -> Result<(), u8> {
     match args.member.iter().find(|member| **member > members.into()) {
         None => Ok(()),
         Some(member) => {
-            complain(&format!("--member {member}: there are only members 1 to {members}"));
+            print_error(&format!("--member {member}: there are only members 1 to {members}"));
             Err(BAD_INPUT)
         }
     }
@@ -221,9 +221,9 @@ impl Targets {
         detail.leases.extend(&args.lease);
         detail.members.extend(args.member.iter().copied().map(MemberId));
         if args.detail == DetailArg::Full {
-            let (name, events, most) = (&first.name, first.trace.events(), MOST_EVENTS);
+            let (name, events, most) = (&first.name, first.trace.events(), MAX_EVENTS);
             if events > most {
-                complain(&format!(
+                print_error(&format!(
                     "--detail full: {name} has {events} events, but at most {most} can be written; choose \
                      leases with --lease, or members with --member"
                 ));
@@ -262,7 +262,7 @@ impl Targets {
 }
 
 /// The maximum number of events that are written individually.
-const MOST_EVENTS: u64 = 1_000_000;
+const MAX_EVENTS: u64 = 1_000_000;
 
 /// The focus that the arguments select.
 pub(super) fn focus(args: &ReplayArgs) -> Focus {

@@ -14,11 +14,11 @@ use crate::record::report::Verdict;
 use crate::scenario::Scenario;
 
 use super::Tool;
-use super::fuzz::{PICTURE, SCENARIO, keep};
-use super::input::{as_seed, default_folder, draw_or_load, find};
+use super::fuzz::{SCENARIO, TIMELINE, keep};
+use super::input::{as_seed, default_directory, find, generate_or_load};
 use super::interrupt::Interrupt;
 use super::output::{
-    INTERRUPTED, LAST_LINES, Target, complain, count, next_steps, painted, print, to_paste,
+    INTERRUPTED, LAST_LINES, Target, count, next_steps, painted, print, print_error, to_paste,
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
@@ -39,10 +39,10 @@ pub(crate) struct RunArgs {
 
 /// What runs without a command: as [`run`], but falls back to generated scenarios outside a checkout.
 pub(crate) fn run_default(tool: &Tool, args: &RunArgs) -> u8 {
-    if !args.paths.is_empty() || default_folder().is_some() {
+    if !args.paths.is_empty() || default_directory().is_some() {
         return run(tool, args);
     }
-    complain(&format!(
+    print_error(&format!(
         "no directory `scenarios` here or in a parent directory, so using seeds 0 to {}; for more, run `{} fuzz`",
         DEFAULT_SEEDS - 1,
         tool.called.command,
@@ -70,7 +70,7 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
     let jobs = args.jobs.map_or_else(cores, usize::from).min(paths.len());
     let some = count(paths.len(), "scenario", "scenarios");
     let interrupt = Interrupt::listen("waiting for the replays in progress");
-    complain(&format!("replaying {some}, each twice, {jobs} at a time"));
+    print_error(&format!("replaying {some}, each twice, {jobs} at a time"));
     let scenarios = match load_all(tool, paths, &interrupt) {
         Ok(scenarios) => scenarios,
         Err(code) => return code,
@@ -81,14 +81,14 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         interrupt.end(position);
         progress.done();
         if replayed.verdict() != Verdict::Clean {
-            progress.tell(&news(tool, replayed));
+            progress.print_above(&failure_message(tool, replayed));
         }
     };
     let Batch { replayed, wall } =
         replay_all(&tool.testbed, &scenarios, args.jobs, &interrupt.flag(), begun, done);
     drop(progress);
     let verdict = replayed.iter().map(Replayed::verdict).max().unwrap_or(Verdict::Clean);
-    let code = if interrupt.is_asked() { INTERRUPTED } else { verdict.code() };
+    let code = if interrupt.is_requested() { INTERRUPTED } else { verdict.code() };
     let records: Vec<_> = replayed.iter().map(record).collect();
     let document = json!({
         "schema": 1,
@@ -101,10 +101,10 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
     if summarized {
         print(&summary(tool, &scenarios, &replayed, wall));
     }
-    if interrupt.is_asked() {
+    if interrupt.is_requested() {
         let left = scenarios.len() - replayed.len();
         let left = count(left, "scenario was", "scenarios were");
-        complain(&format!("interrupted: {left} not replayed"));
+        print_error(&format!("interrupted: {left} not replayed"));
     }
     code
 }
@@ -118,10 +118,10 @@ fn load_all(
     let progress = Progress::begin("files read", Some(paths.len() as u64), interrupt);
     let (mut scenarios, mut code) = (Vec::new(), 0);
     for path in paths {
-        if interrupt.is_asked() {
+        if interrupt.is_requested() {
             return Err(INTERRUPTED);
         }
-        match draw_or_load(tool, path) {
+        match generate_or_load(tool, path) {
             Ok(scenario) => scenarios.push((path.clone(), scenario)),
             Err(wrong) => code = code.max(wrong),
         }
@@ -131,7 +131,7 @@ fn load_all(
 }
 
 /// The message that is printed as soon as a scenario fails.
-fn news(tool: &Tool, replayed: &Replayed) -> String {
+fn failure_message(tool: &Tool, replayed: &Replayed) -> String {
     let (name, verdict) = (&replayed.report.name, replayed.verdict().word());
     let finding = replayed.findings().next().unwrap_or_default();
     format!("{verdict}: {name}: {finding}\n  reproduce with: {}", command(tool, replayed))
@@ -193,10 +193,10 @@ fn summary(
             for line in folded(&report.causes(&events, LAST_LINES)) {
                 let _ = writeln!(text, "  | {line}");
             }
-            let folder = Path::new(KEPT).join(&report.name);
-            if keep(&folder, scenario, &report, &events) {
-                kept = quote_path(folder.join(SCENARIO));
-                picture = format!("  # timeline: {}\n", folder.join(PICTURE).display());
+            let directory = Path::new(KEPT).join(&report.name);
+            if keep(&directory, scenario, &report, &events) {
+                kept = quote_path(directory.join(SCENARIO));
+                picture = format!("  # timeline: {}\n", directory.join(TIMELINE).display());
             }
         }
         let (again, steps) = (command(tool, one), next_steps(tool, &path, &kept));

@@ -12,10 +12,11 @@ use crate::record::picture::picture;
 use crate::scenario::{Scenario, Script};
 
 use super::Tool;
-use super::input::{draw_or_load, time};
+use super::input::{generate_or_load, time};
 use super::interrupt::Interrupt;
 use super::output::{
-    BAD_INPUT, INTERRUPTED, Target, complain, count, painted, print, steps_after_shrink, to_paste,
+    BAD_INPUT, INTERRUPTED, Target, count, painted, print, print_error, steps_after_shrink,
+    to_paste,
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
@@ -38,7 +39,7 @@ pub(crate) struct ShrinkArgs {
 
 /// Shrinks a failure, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
-    let mut scenario = match draw_or_load(tool, &args.what) {
+    let mut scenario = match generate_or_load(tool, &args.what) {
         Ok(scenario) => scenario,
         Err(code) => return code,
     };
@@ -51,7 +52,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     };
     let size = size(&scenario);
     let interrupt = Interrupt::listen("stopping with the shortest scenario found");
-    complain(&format!(
+    print_error(&format!(
         "shrinking {}, {size}, for at most {} s",
         scenario.name,
         args.time.as_secs_f64()
@@ -62,7 +63,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     if goal.is_empty() {
         let (what, word) = (args.what.display(), first.verdict().word());
         drop(progress);
-        complain(&format!("{what}: the scenario is {word}, so there is no failure to shrink"));
+        print_error(&format!("{what}: the scenario is {word}, so there is no failure to shrink"));
         return BAD_INPUT;
     }
     let default = format!("scenarios/found/{}-{}.toml", goal.to_lowercase(), scenario.name);
@@ -86,7 +87,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     });
     drop(progress);
     let code = finish(tool, &scenario, &goal, shrunk, &output, target, &interrupt);
-    if interrupt.is_asked() { INTERRUPTED } else { code }
+    if interrupt.is_requested() { INTERRUPTED } else { code }
 }
 
 /// Verifies, writes and prints the result, and returns the exit code.
@@ -104,7 +105,7 @@ fn finish(
     found.may_miss = true;
     let again = tool.testbed.replay(&found);
     if fingerprint(&again) != goal {
-        complain(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
+        print_error(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
         return crate::record::report::Verdict::Nondeterminism.code();
     }
     let finding = again.findings().next().unwrap_or_default();
@@ -117,9 +118,9 @@ fn finish(
     let looks = output.with_extension("html");
     let drawn = picture(&tool.testbed.events(&found, &again));
     if let Err(error) = std::fs::write(&looks, drawn) {
-        complain(&format!("{}: cannot save the timeline: {error}", looks.display()));
+        print_error(&format!("{}: cannot save the timeline: {error}", looks.display()));
     }
-    let how = match (shrunk.complete, interrupt.is_asked()) {
+    let how = match (shrunk.complete, interrupt.is_requested()) {
         (true, _) => "nothing more can be removed",
         (false, true) => "interrupted",
         (false, false) => "time is up",

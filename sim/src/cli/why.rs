@@ -18,9 +18,9 @@ use crate::record::report::Report;
 use crate::record::trace::Line;
 
 use super::Tool;
-use super::input::{draw_or_load, time};
+use super::input::{generate_or_load, time};
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, INTERRUPTED, Target, complain, painted, print};
+use super::output::{BAD_INPUT, INTERRUPTED, Target, painted, print, print_error};
 use super::progress::Progress;
 
 #[derive(Args)]
@@ -44,7 +44,7 @@ pub(crate) struct WhyArgs {
 
 /// Finds when a failure was decided, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
-    let scenario = match draw_or_load(tool, &args.what) {
+    let scenario = match generate_or_load(tool, &args.what) {
         Ok(scenario) => scenario,
         Err(code) => return code,
     };
@@ -57,7 +57,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         Err(code) => return code,
     };
     let interrupt = Interrupt::listen("stopping with the points measured so far");
-    complain(&format!(
+    print_error(&format!(
         "looking for the event that decided {}, for at most {} s",
         scenario.name,
         args.time.as_secs_f64()
@@ -66,7 +66,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
         let (what, word) = (args.what.display(), first.verdict().word());
-        complain(&format!("{what}: the scenario is {word}, so there is no failure to explain"));
+        print_error(&format!("{what}: the scenario is {word}, so there is no failure to explain"));
         return BAD_INPUT;
     }
     let progress = Progress::begin("points", None, &interrupt);
@@ -77,12 +77,12 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         (moments, !cancelled.load(Ordering::Relaxed))
     });
     drop(progress);
-    if !complete && !interrupt.is_asked() {
-        complain(
+    if !complete && !interrupt.is_requested() {
+        print_error(
             "time is up, so the curve is incomplete; shrink the scenario first, or raise --time",
         );
     }
-    let code = if interrupt.is_asked() { INTERRUPTED } else { first.verdict().code() };
+    let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
     let closely = tool.testbed.replay_closely(&scenario);
     let decided = decisive(&moments);
     let events = tool.testbed.events(&scenario, &closely);
@@ -115,14 +115,14 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = target.write_json(code, &document);
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
-        let curve = in_words(&tool.label(&goal), &moments, decided, &lines);
+        let curve = describe(&tool.label(&goal), &moments, decided, &lines);
         print(&format!("{curve}\n{}: {finding}\n", painted(first.verdict())));
     }
     code
 }
 
 /// Describes the curve, and the events where it rises.
-fn in_words(
+fn describe(
     goal: &str,
     moments: &[Moment],
     decided: Option<(Moment, Moment)>,

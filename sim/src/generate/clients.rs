@@ -49,8 +49,8 @@ pub(crate) fn for_application(empty: &Script, seed: u64, clients: &[String]) -> 
     for _ in 0..draw.below(5) {
         let kind = draw
             .pick(&[Crash, Kill, Stop, Pause, SlowDisk, Isolate, Partition, Block, Delay, Noise]);
-        if empty.members > 1 || !kind.is_of_links() {
-            kind.strike(draw, &limits, &mut scenario.steps);
+        if empty.members > 1 || !kind.is_link_fault() {
+            kind.inject(draw, &limits, &mut scenario.steps);
         }
     }
     scenario.steps.sort_by_key(|step| step.at);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_draws_from_a_stream_of_its_own() {
+    fn streams_are_independent() {
         let mut one = Draw::stream(7, "sizes");
         let first = one.0.next_u64();
         let mut other = Draw::stream(7, "herds");

@@ -9,7 +9,7 @@ use lessor::{LeaseId, MemberId, Request, Ttl};
 use strum::VariantArray;
 
 use super::draw::Draw;
-use super::{ask, step};
+use super::{step, to_leader};
 use crate::scenario::{
     Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Instruction, Loss, Script, ScriptStep,
     Signed, Span, Then, Unsynced,
@@ -64,7 +64,7 @@ impl FaultKind {
     }
 
     /// Adds one fault and its follow-up steps.
-    pub(super) fn strike(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+    pub(super) fn inject(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
         let at = draw.moment(limits.until);
         let member = draw.member(limits.members);
         let lasts = draw.span_ms(200, if limits.until.as_secs() < 25 { 8_000 } else { 20_000 });
@@ -101,7 +101,7 @@ impl FaultKind {
                 let fault = Fault::Starve { member, by: Span(draw.span_ms(1, 300)), span };
                 if draw.chance(50) {
                     steps.extend(
-                        of_others(&fault, limits).map(|of| step(at, Instruction::Fault(of))),
+                        on_other_members(&fault, limits).map(|of| step(at, Instruction::Fault(of))),
                     );
                 }
                 fault
@@ -159,7 +159,9 @@ impl FaultKind {
                 let span = Some(Span(draw.span(8, 40)));
                 let then = if draw.chance(50) { Then::Leave } else { Then::Read };
                 let fault = Fault::Subscribe { member, span, then };
-                steps.extend(of_others(&fault, limits).map(|of| step(at, Instruction::Fault(of))));
+                steps.extend(
+                    on_other_members(&fault, limits).map(|of| step(at, Instruction::Fault(of))),
+                );
                 fault
             }
             Self::HoldStore => {
@@ -204,14 +206,14 @@ impl FaultKind {
                 Fault::Drift { member, ppm, span }
             }
         };
-        let nobody = matches!(&fault, Fault::Partition { side, .. } if side.is_empty());
-        if !nobody {
+        let is_empty_partition = matches!(&fault, Fault::Partition { side, .. } if side.is_empty());
+        if !is_empty_partition {
             steps.push(step(at, Instruction::Fault(fault)));
         }
     }
 
     /// Whether the fault needs at least two members.
-    pub(super) fn is_of_links(self) -> bool {
+    pub(super) fn is_link_fault(self) -> bool {
         matches!(
             self,
             Self::Isolate
@@ -234,7 +236,7 @@ pub(super) struct Limits {
 }
 
 /// Copies a fault to each member that it does not name.
-fn of_others(fault: &Fault, limits: &Limits) -> impl Iterator<Item = Fault> {
+fn on_other_members(fault: &Fault, limits: &Limits) -> impl Iterator<Item = Fault> {
     let others = (1..=u64::from(limits.members)).map(MemberId);
     others.filter(|other| !fault.members().contains(other)).map(|other| {
         let mut fault = fault.clone();
@@ -244,7 +246,7 @@ fn of_others(fault: &Fault, limits: &Limits) -> impl Iterator<Item = Fault> {
 }
 
 /// Adds joins and leaves. Member 1 does neither.
-pub(super) fn change_group(
+pub(super) fn change_membership(
     draw: &mut Draw,
     members: u8,
     until: Duration,
@@ -363,7 +365,7 @@ pub(super) fn elections(
 
 /// Adds faults on a member that is elected but not yet promoted, or is stopping. Random timing
 /// rarely hits these windows.
-pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+pub(super) fn during_transitions(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     let passes = |step: &ScriptStep| match &step.action {
         Instruction::Fault(Fault::Elect { member } | Fault::Stop { member }) => {
             Some((step.at, *member))
@@ -372,7 +374,7 @@ pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Scrip
     };
     for (at, member) in steps.iter().filter_map(passes).collect::<Vec<_>>() {
         let mut drawn = Vec::new();
-        draw.pick(&IN_PASSING).strike(draw, limits, &mut drawn);
+        draw.pick(&TRANSITION_FAULTS).inject(draw, limits, &mut drawn);
         let (at, first) = (at + draw.span_ms(1, 200), drawn.iter().map(|step| step.at).min());
         for ScriptStep { at: then, mut action, line } in drawn {
             if let Instruction::Fault(fault) = &mut action {
@@ -387,7 +389,7 @@ pub(super) fn in_passing(draw: &mut Draw, limits: &Limits, steps: &mut Vec<Scrip
 }
 
 /// Faults that target a single member.
-const IN_PASSING: [FaultKind; 11] = [
+const TRANSITION_FAULTS: [FaultKind; 11] = [
     FaultKind::Crash,
     FaultKind::Kill,
     FaultKind::Pause,
@@ -404,7 +406,7 @@ const IN_PASSING: [FaultKind; 11] = [
 /// Promotes a primary repeatedly.
 pub(super) fn promotions(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     for _ in 0..60 {
-        steps.push(step(draw.moment(limits.until), ask(Request::Promote)));
+        steps.push(step(draw.moment(limits.until), to_leader(Request::Promote)));
     }
 }
 
@@ -431,14 +433,14 @@ pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Script) 
     let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
     let mut add = |after, action| scenario.steps.push(step(at + after, action));
     let (owner, lasts) = (LeaseId::new(700_000), Some(Span(Duration::from_secs(20))));
-    add(Duration::ZERO, ask(Request::Grant { id: owner, ttl: Ttl::from_secs(60) }));
+    add(Duration::ZERO, to_leader(Request::Grant { id: owner, ttl: Ttl::from_secs(60) }));
     let by = Span(draw.span_ms(50, 300));
     let attached = Duration::from_secs(1);
     add(attached, Instruction::Fault(Fault::Starve { member, by, span: lasts }));
     let items = (10..70).map(|item| format!("overtaken/{item}").as_str().into()).collect();
-    add(attached, ask(Request::Attach { id: owner.expect("it is not 0"), items }));
+    add(attached, to_leader(Request::Attach { id: owner.expect("it is not 0"), items }));
     let cut_off = at + attached + draw.span_ms(100, 2_000);
-    miss_the_log(draw, scenario, member, cut_off, 700_001);
+    lag_behind_compaction(draw, scenario, member, cut_off, 700_001);
 }
 
 const UNSYNCED: [Unsynced; 4] = [Unsynced::Drop, Unsynced::Keep, Unsynced::Tear, Unsynced::Tear];
@@ -481,13 +483,13 @@ pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut 
     let at = first + ttl + draw.span_ms(500, 8_000);
     let grant = Request::Grant { id: Some(heir), ttl: Ttl::from_secs(300) };
     let attach = Request::Attach { id: heir, items };
-    scenario.steps.push(step(at, ask(grant)));
-    scenario.steps.push(step(at + Duration::from_secs(1), ask(attach)));
+    scenario.steps.push(step(at, to_leader(grant)));
+    scenario.steps.push(step(at + Duration::from_secs(1), to_leader(attach)));
     if members > 1 && draw.chance(25) {
         // A member that still owes deletions misses so much of the log that it gets a snapshot.
         let member = draw.member(scenario.members);
         let at = first + ttl + draw.span_ms(500, 4_000);
-        miss_the_log(draw, scenario, member, at, 710_000);
+        lag_behind_compaction(draw, scenario, member, at, 710_000);
     }
 }
 
@@ -501,7 +503,7 @@ const OWNERS: &str = "owners";
 
 /// Partitions a member for some seconds, with enough grants that the others compact the entries
 /// that it misses.
-pub(super) fn miss_the_log(
+pub(super) fn lag_behind_compaction(
     draw: &mut Draw,
     scenario: &mut Script,
     member: MemberId,
@@ -514,7 +516,7 @@ pub(super) fn miss_the_log(
     scenario.steps.push(step(at, Instruction::Fault(cut_off)));
     for id in first_lease..first_lease + 30 {
         let grant = Request::Grant { id: LeaseId::new(id), ttl: Ttl::from_secs(60) };
-        scenario.steps.push(step(at + draw.span_ms(0, 3_000), ask(grant)));
+        scenario.steps.push(step(at + draw.span_ms(0, 3_000), to_leader(grant)));
     }
 }
 

@@ -17,15 +17,15 @@ use crate::scenario::{
     NetworkSettings, PartName, Scenario, Script, ScriptStep, Span, Upkeep,
 };
 
-mod alone;
 mod clients;
 pub(crate) mod draw;
 mod faults;
-mod lessees;
 mod operations;
 mod recipes;
+mod standalone;
 mod succession;
 mod triggers;
+mod workload;
 
 pub(crate) use self::clients::{add_recipes, for_application};
 pub(crate) use self::operations::{is_raft_seed, on_raft};
@@ -48,11 +48,14 @@ pub(crate) fn for_cluster(seed: u64) -> Script {
     let scenario = draw_scenario(seed, false, DENSE_PERCENT);
     let mut draw = Draw::stream(seed, "local");
     let is_local = scenario.members == 1 && draw.chance(50);
-    if is_local { alone::on_local_log(&mut draw, scenario) } else { scenario }
+    if is_local { standalone::on_local_log(&mut draw, scenario) } else { scenario }
 }
 
 pub(crate) fn for_standalone(seed: u64) -> Script {
-    alone::on_local_log(&mut Draw::stream(seed, "local"), draw_scenario(seed, true, DENSE_PERCENT))
+    standalone::on_local_log(
+        &mut Draw::stream(seed, "local"),
+        draw_scenario(seed, true, DENSE_PERCENT),
+    )
 }
 
 /// A long scenario, in which little happens in any one second.
@@ -62,24 +65,24 @@ pub(crate) fn generate_sparse(seed: u64) -> Script {
 
 const DENSE_PERCENT: u32 = 95;
 
-fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
+fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
     let stream = |name| Draw::stream(seed, name);
     let mut sizes = stream("sizes");
     let members = sizes.weighted(&[(24, 1), (14, 2), (50, 3), (4, 4), (7, 5), (1, 7)]);
-    let members = if alone { 1 } else { members };
+    let members = if standalone { 1 } else { members };
     // The same faults in less time overlap more often, and few leases get the strictest checks.
     let is_dense = sizes.chance(dense_percent);
-    let unrest = if is_dense { sizes.span(6, 20) } else { sizes.span(10, 60) };
+    let fault_phase = if is_dense { sizes.span(6, 20) } else { sizes.span(10, 60) };
     // The audit follows at once in most seeds. A few idle first, so that slow timers fire and a log can re-elect.
     let (shortest, longest) = sizes.weighted(&[(90, (1, 1)), (7, (5, 15)), (3, (45, 70))]);
     let rest = sizes.span(shortest, longest);
-    let ending = ending(&mut stream("ending"), members, unrest);
+    let ending = ending(&mut stream("ending"), members, fault_phase);
     let upkeep = upkeep(&mut stream("upkeep"));
     let mut scenario = Script {
         name: format!("seed-{seed}"),
         story: format!(
             "Drawn from seed {seed}. Faults strike until {} s, then {} heal.",
-            unrest.as_secs(),
+            fault_phase.as_secs(),
             if ending.core.is_empty() { "all members" } else { "most members" },
         ),
         seed,
@@ -88,7 +91,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
         commits_twice: stream("commits-twice").chance(25),
         forwards: members > 1 && stream("forwards").chance(20),
         members,
-        duration: unrest + rest,
+        duration: fault_phase + rest,
         // redb costs as much as everything else together.
         store: if members <= 3 && stream("store").chance(20) {
             PartName::REDB
@@ -108,7 +111,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
         clocks: clocks(&mut stream("clocks"), members),
         ending: Some(ending),
         steps: Vec::new(),
-        herds: lessees::herds(&mut stream("herds"), unrest),
+        herds: workload::herds(&mut stream("herds"), fault_phase),
         expects: Vec::new(),
     };
     for herd in scenario.herds.iter_mut().filter(|_| is_dense) {
@@ -124,36 +127,36 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
     let mut keys = stream("keys");
     if scenario.store == PartName::REDB && keys.chance(40) {
         scenario.store = PartName::REDB_KEYS;
-        faults::refuse_deletions(&mut keys, unrest, &mut scenario);
+        faults::refuse_deletions(&mut keys, fault_phase, &mut scenario);
     }
     if scenario.store != PartName::REDB_KEYS {
-        lessees::host_commands(&mut stream("host-commands"), unrest, &mut scenario);
+        workload::host_commands(&mut stream("host-commands"), fault_phase, &mut scenario);
     }
     let steps = &mut scenario.steps;
-    steps.extend(lessees::one_by_one(&mut stream("lessees"), members, unrest));
-    steps.extend(lessees::without_ids(&mut stream("without-ids"), unrest));
-    steps.extend(lessees::pages(&mut stream("pages"), unrest));
-    steps.extend(lessees::moves(&mut stream("moves"), unrest));
-    steps.extend(lessees::large_lease(&mut stream("large-lease"), unrest));
-    steps.extend(lessees::ties(&mut stream("ties"), unrest));
+    steps.extend(workload::single_requests(&mut stream("lessees"), members, fault_phase));
+    steps.extend(workload::without_ids(&mut stream("without-ids"), fault_phase));
+    steps.extend(workload::pages(&mut stream("pages"), fault_phase));
+    steps.extend(workload::moves(&mut stream("moves"), fault_phase));
+    steps.extend(workload::large_lease(&mut stream("large-lease"), fault_phase));
+    steps.extend(workload::ties(&mut stream("ties"), fault_phase));
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
-    let (mut swarm, limits) = (stream("swarm"), Limits { members, until: unrest, operations });
+    let (mut swarm, limits) = (stream("swarm"), Limits { members, until: fault_phase, operations });
     let calm = swarm.chance(5);
     for kind in FaultKind::drawn() {
         let (drawn, most) = (swarm.chance(kind.share()), swarm.weighted(&[(5, 1), (3, 3), (2, 8)]));
         let mut draw = stream(kind.name());
         for _ in 0..=draw.below(most) {
-            if drawn && !calm && (members > 1 || !kind.is_of_links()) {
-                kind.strike(&mut draw, &limits, steps);
+            if drawn && !calm && (members > 1 || !kind.is_link_fault()) {
+                kind.inject(&mut draw, &limits, steps);
             }
         }
     }
     faults::abort_by_handle(&mut stream("by-handle"), steps);
     let by_itself = upkeep.election_timeout.is_some();
     faults::elections(&mut stream("elections"), &limits, by_itself, steps);
-    let mut in_passing = stream("in-passing");
-    if members > 1 && !calm && in_passing.chance(10) {
-        faults::in_passing(&mut in_passing, &limits, steps);
+    let mut during_transitions = stream("in-passing");
+    if members > 1 && !calm && during_transitions.chance(10) {
+        faults::during_transitions(&mut during_transitions, &limits, steps);
     }
     if swarm.chance(15) {
         faults::blackout(&mut stream("blackout"), &limits, steps);
@@ -165,7 +168,7 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
         faults::promotions(&mut promotions, &limits, steps);
     }
     let mut turns = stream("succession");
-    if !alone && !is_dense && turns.chance(8) {
+    if !standalone && !is_dense && turns.chance(8) {
         succession::rotate_leaders(&mut turns, &mut scenario);
     } else {
         own_configs(&mut stream("own-configs"), &mut scenario);
@@ -174,18 +177,18 @@ fn draw_scenario(seed: u64, alone: bool, dense_percent: u32) -> Script {
     if members > 2 && scenario.members == members && overtaken.chance(4) {
         faults::overtake(&mut overtaken, &limits, &mut scenario);
     }
-    lessees::enough(&mut scenario, if is_dense { 50 } else { 1_000 });
-    lessees::before_pauses(&mut stream("before-pauses"), &mut scenario);
-    lessees::in_starvation(&mut stream("in-starvation"), &mut scenario);
-    lessees::long_keys(&mut stream("long-keys"), &mut scenario);
-    lessees::empty_keys(&mut stream("empty-keys"), &mut scenario);
-    lessees::disorder(&mut stream("disorder"), &mut scenario);
+    workload::limit_renews(&mut scenario, if is_dense { 50 } else { 1_000 });
+    workload::before_pauses(&mut stream("before-pauses"), &mut scenario);
+    workload::in_starvation(&mut stream("in-starvation"), &mut scenario);
+    workload::long_keys(&mut stream("long-keys"), &mut scenario);
+    workload::empty_keys(&mut stream("empty-keys"), &mut scenario);
+    workload::shuffle_items(&mut stream("disorder"), &mut scenario);
     scenario.steps.sort_by_key(|step| step.at);
-    lessees::watched(&mut stream("watched"), &mut scenario, unrest);
-    lessees::patience(&mut stream("patience"), &mut scenario);
-    lessees::guards(&mut stream("guards"), &mut scenario);
-    lessees::stall_under_guards(&mut stream("stalls"), &mut scenario, unrest);
-    lessees::bound_backlog(&mut scenario);
+    workload::watched(&mut stream("watched"), &mut scenario, fault_phase);
+    workload::timeouts(&mut stream("patience"), &mut scenario);
+    workload::guards(&mut stream("guards"), &mut scenario);
+    workload::stall_under_guards(&mut stream("stalls"), &mut scenario, fault_phase);
+    workload::bound_backlog(&mut scenario);
     if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
         faults::keep_only_owners(&mut scenario);
     }
@@ -346,7 +349,7 @@ fn inject(
 }
 
 /// A request to the leader, without a timeout.
-fn ask(request: Request) -> Instruction {
+fn to_leader(request: Request) -> Instruction {
     Instruction::request(None, request)
 }
 
@@ -359,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_generated_survives_the_way_through_a_file() {
+    fn generated_scenarios_round_trip() {
         for seed in 0..200 {
             let scenario = for_cluster(seed);
             let text = scenario.to_toml();
@@ -372,14 +375,14 @@ mod tests {
 
     /// Leader rotation reduces the members to three, after others may have been named.
     #[test]
-    fn steps_name_only_members_that_exist() {
+    fn steps_name_existing_members() {
         for seed in [100_180, 101_850] {
             assert!(for_cluster(seed).round_trips(), "{seed}");
         }
     }
 
     #[test]
-    fn every_kind_of_fault_and_every_size_comes_up() {
+    fn covers_faults_and_sizes() {
         let mut seen = BTreeSet::new();
         let mut members = BTreeSet::new();
         for seed in 0..200 {

@@ -9,7 +9,7 @@ use toml::{Table, toml};
 use super::draw::Draw;
 use super::faults::Limits;
 use super::triggers::{abort_at_reconfiguration, aim_at};
-use super::{ask, faults, inject, lessees, step};
+use super::{faults, inject, step, to_leader, workload};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
     Crash, CrashWhen, Ending, Fault, Injection, Instruction, NetworkSettings, PartName, Script,
@@ -39,7 +39,7 @@ pub(crate) fn on_raft(scenario: Script) -> Script {
 fn swarm(draw: &mut Draw, scenario: &mut Script) {
     let Some(Ending { at: until, core }) = scenario.ending.clone() else { return };
     if core.is_empty() && draw.chance(50) {
-        faults::change_group(draw, scenario.members, until, &mut scenario.steps);
+        faults::change_membership(draw, scenario.members, until, &mut scenario.steps);
     }
     if scenario.store == PartName::REDB && draw.chance(25) {
         // The log gets a disk of its own, so either can lose what the other keeps.
@@ -126,13 +126,13 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
     if is_idle {
         return scenario.herds.clear();
     }
-    scenario.herds = lessees::herds(draw, until);
+    scenario.herds = workload::herds(draw, until);
     for herd in &mut scenario.herds {
         (herd.leases, herd.until) = (1 + herd.leases % 3, Some(until));
     }
-    scenario.steps.extend(lessees::one_by_one(draw, members, until).into_iter().take(40));
+    scenario.steps.extend(workload::single_requests(draw, members, until).into_iter().take(40));
     if draw.chance(50) {
-        lessees::host_commands(draw, until, scenario);
+        workload::host_commands(draw, until, scenario);
         scenario.upkeep.compact_every = None;
     }
 }
@@ -189,7 +189,7 @@ impl Plan<'_> {
             match self.draw.below(6) {
                 0 => self.add(at_ms, inject("reset", member, None, Table::new())),
                 1 => self.add(3_900, inject("full-spool", leader, Some(span), Table::new())),
-                2 => self.add(at_ms, ask(Request::Demote)),
+                2 => self.add(at_ms, to_leader(Request::Demote)),
                 3 => self.fault(at_ms, Fault::Block { from, to, span: Some(Span(span)) }),
                 4 => {
                     let span = Some(Span(span * 2));
@@ -261,8 +261,8 @@ impl Plan<'_> {
                 // A snapshot overtakes a large command that a starved follower is still applying.
                 let id = LeaseId::new(700_000).expect("it is not 0");
                 let items = (0..200).map(|item| format!("large/{item:03}").into()).collect();
-                self.add(0, ask(Request::Grant { id: Some(id), ttl: Ttl::from_secs(30) }));
-                self.add(100, ask(Request::Attach { id, items }));
+                self.add(0, to_leader(Request::Grant { id: Some(id), ttl: Ttl::from_secs(30) }));
+                self.add(100, to_leader(Request::Attach { id, items }));
                 self.fault(
                     0,
                     Fault::Starve { member: follower, by: Span(Duration::from_millis(100)), span },
@@ -284,7 +284,7 @@ impl Plan<'_> {
                 }
             }
             8 => {
-                self.add(0, ask(Request::Demote));
+                self.add(0, to_leader(Request::Demote));
                 self.add(3_000, inject("oversized", member, None, Table::new()));
             }
             _ => {

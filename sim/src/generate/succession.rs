@@ -7,18 +7,18 @@ use std::time::Duration;
 use lessor::{Config, LeaseId, MemberId, Request, Ttl};
 
 use super::draw::Draw;
-use super::{ask, step};
+use super::{step, to_leader};
 use crate::scenario::{Ending, Fault, Herd, Instruction, PartName, Script, ScriptStep};
 
 /// Turns a scenario into one of many short terms.
 pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
-    let rest = scenario.duration - scenario.ending.as_ref().map_or(UNREST, |ending| ending.at);
+    let rest = scenario.duration - scenario.ending.as_ref().map_or(FAULT_PHASE, |ending| ending.at);
     scenario.story = format!("Drawn from seed {}. Members lead in turn.", scenario.seed);
     scenario.members = 3;
     scenario.store = PartName::JOURNAL;
     scenario.clocks.members.clear();
-    scenario.duration = UNREST + rest;
-    scenario.ending = Some(Ending { at: UNREST, core: Vec::new() });
+    scenario.duration = FAULT_PHASE + rest;
+    scenario.ending = Some(Ending { at: FAULT_PHASE, core: Vec::new() });
     scenario.config.all.checkpoint_interval = Duration::from_secs(1);
     scenario.config.all.extend = scenario.config.all.extend.min(Duration::from_millis(500));
     scenario.config.all.retry_interval = Duration::from_millis(500);
@@ -29,15 +29,15 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
     // grant every 500 ms.
     let steps: &mut Vec<ScriptStep> = &mut scenario.steps;
     let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(40) };
-    let grant = ask(request);
+    let grant = to_leader(request);
     steps.push(step(Duration::from_millis(500), grant));
     scenario.herds = vec![Herd {
         name: "herd".to_owned(),
-        leases: 2 * u32::try_from(UNREST.as_secs()).expect("it is minutes"),
+        leases: 2 * u32::try_from(FAULT_PHASE.as_secs()).expect("it is minutes"),
         first_lease: lease(1_000),
         ttl: Ttl::from_secs(2),
         start: Duration::from_secs(1),
-        over: UNREST - Duration::from_secs(1),
+        over: FAULT_PHASE - Duration::from_secs(1),
         renew_every: None,
         until: None,
         items: 0,
@@ -46,11 +46,11 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
         drift_ppm: None,
     }];
     let (mut at, mut leader) = (Duration::from_secs(6), MemberId(1));
-    while at < UNREST {
+    while at < FAULT_PHASE {
         leader = draw.other(leader, scenario.members);
         steps.push(step(at, Instruction::Fault(Fault::Elect { member: leader })));
         at += draw.span(20, 28);
     }
 }
 
-const UNREST: Duration = Duration::from_secs(400);
+const FAULT_PHASE: Duration = Duration::from_secs(400);

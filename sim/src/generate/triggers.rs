@@ -164,7 +164,7 @@ fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
     } else {
         draw.pick(FaultKind::VARIANTS)
     };
-    if limits.members == 1 && kind.is_of_links() || kind == FaultKind::CreateAtOnce {
+    if limits.members == 1 && kind.is_link_fault() || kind == FaultKind::CreateAtOnce {
         return None;
     }
     let member = MemberId(1);
@@ -178,7 +178,7 @@ fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
         return Some(fault);
     }
     let mut steps = Vec::new();
-    kind.strike(draw, limits, &mut steps);
+    kind.inject(draw, limits, &mut steps);
     let Instruction::Fault(mut fault) = steps.pop()?.action else { return None };
     if let [member] = &mut fault.members_mut()[..] {
         **member = MemberId(1);

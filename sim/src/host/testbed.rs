@@ -331,7 +331,7 @@ impl Testbed {
             // A custom host need not store keys, nor retry their deletion.
             scenario.store = PartName::REDB;
         }
-        scenario.leave_out_what_its_host_lacks();
+        scenario.drop_unsupported_steps();
         let is_built_in = self.store.is_none() && self.host.is_none();
         let mut scenario = match &self.log {
             Some(log) if *log == PartName::RAFT => on_raft(scenario),

@@ -227,7 +227,7 @@ impl Coverage {
                     !self.freed.is_empty(),
                     oracle.agreed_state().applied > member.applied(),
                 ];
-                self.reach.meets(self.inputs.get(&id).copied().unwrap_or(0), member, more);
+                self.reach.record_input(self.inputs.get(&id).copied().unwrap_or(0), member, more);
             }
             Kind::Output(output) => {
                 let Some(member) = event.member else { return };
@@ -305,7 +305,7 @@ impl Coverage {
                 _ => {}
             },
             Kind::Struck { fault, members } => {
-                self.reach.strikes(fault.kind(), members);
+                self.reach.record_fault(fault.kind(), members);
                 let commits =
                     |it: &Situation| matches!(it, Situation::Running(_, Doing::Committing));
                 let aborted = fault.kind() == FaultKind::Abort && members.iter().any(commits);
@@ -570,7 +570,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_different_and_many() {
+    fn mark_names_are_unique() {
         let names: BTreeSet<_> = MARKS.iter().map(|(_, name, _)| name).collect();
         assert_eq!(names.len(), MARKS.len());
         assert!(MARKS.len() >= 40);
@@ -578,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_that_leaves_an_expiring_lease_is_noticed() {
+    fn item_leaves_expiring_lease() {
         let lease = |id| LeaseId::new(id).expect("it is not 0");
         let entry = |index, command| {
             let term = lessor::Term(1);

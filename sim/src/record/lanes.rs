@@ -52,10 +52,10 @@ struct Drawing<'e> {
 impl<'e> Drawing<'e> {
     fn new(header: &'e Value, events: &'e [Value], view: View) -> Self {
         let end = number(&header["duration"]).unwrap_or(0).max(1);
-        let judged = events.iter().find(|event| event["k"] == "judge");
-        let at = judged.map(time);
-        let ttl = judged.and_then(|judged| {
-            let of = |event: &&Value| event["k"] == "due" && event["lease"] == judged["lease"];
+        let violation = events.iter().find(|event| event["k"] == "judge");
+        let at = violation.map(time);
+        let ttl = violation.and_then(|violation| {
+            let of = |event: &&Value| event["k"] == "due" && event["lease"] == violation["lease"];
             number(&events.iter().find(of)?["ttl"])
         });
         let before = ttl.unwrap_or(5_000).saturating_mul(1_200_000);
@@ -75,7 +75,7 @@ impl<'e> Drawing<'e> {
         for lease in self.leases() {
             self.lease(&lease);
         }
-        self.judged();
+        self.violation();
         self.text.push_str(LEGEND);
         self.text
     }
@@ -122,13 +122,13 @@ impl<'e> Drawing<'e> {
         self.faults("network", |fault| LINKS.contains(&word(fault, "what")) || of_links(fault));
     }
 
-    /// Draws labelled events, on up to [`MOST_LINES`] rows.
+    /// Draws labelled events, on up to [`MAX_LINES`] rows.
     fn labels(&mut self, name: &str, labels: Vec<(u64, String)>) {
         let mut rows: Vec<(usize, Row)> = Vec::new();
         for (at, label) in labels.into_iter().filter(|(at, _)| self.shows(*at)) {
             let column = self.column(at);
             let free = rows.iter().position(|(end, _)| *end <= column).unwrap_or(rows.len());
-            if free == MOST_LINES {
+            if free == MAX_LINES {
                 continue;
             }
             if free == rows.len() {
@@ -227,16 +227,16 @@ impl<'e> Drawing<'e> {
 
     /// The leases that get a lane: that of the violation, then those that clients request.
     fn leases(&self) -> Vec<Value> {
-        let judged = self.events.iter().filter(|event| event["k"] == "judge");
-        let asked =
+        let violation = self.events.iter().filter(|event| event["k"] == "judge");
+        let requests =
             self.events.iter().filter(|event| event["k"] == "ask" && self.shows(time(event)));
         let mut leases = Vec::new();
-        for lease in judged.chain(asked).map(|event| &event["lease"]) {
+        for lease in violation.chain(requests).map(|event| &event["lease"]) {
             if !lease.is_null() && !leases.contains(lease) {
                 leases.push(lease.clone());
             }
         }
-        leases.truncate(MOST_LEASES);
+        leases.truncate(MAX_LEASES);
         leases
     }
 
@@ -245,33 +245,37 @@ impl<'e> Drawing<'e> {
         // The last digits of a long ID are the most distinctive.
         let left_out = name.len().saturating_sub(GUTTER - 1 - "lease ".len());
         let name = if left_out > 0 { format!("…{}", &name[left_out + 1..]) } else { name };
-        let mut asked = self.row(&format!("lease {name}"));
+        let mut requests = self.row(&format!("lease {name}"));
         for ask in
             self.events.iter().filter(|event| event["k"] == "ask" && event["lease"] == *lease)
         {
             let ends = |event: &&Value| {
                 ["told", "gave-up"].contains(&word(event, "k")) && event["call"] == ask["call"]
             };
-            let told = self.events.iter().find(ends);
+            let response = self.events.iter().find(ends);
             let op = word(ask, "op").chars().next().unwrap_or('?').to_ascii_uppercase();
-            let to = told.map_or(self.to, time);
+            let to = response.map_or(self.to, time);
             if to < self.from || time(ask) >= self.to {
                 continue;
             }
             self.fill(
-                &mut asked,
+                &mut requests,
                 &Stretch { from: time(ask), to, mark: '-', label: String::new() },
             );
-            self.put(&mut asked, time(ask), &op.to_string());
-            let outcome = match told {
+            self.put(&mut requests, time(ask), &op.to_string());
+            let outcome = match response {
                 None => continue,
-                Some(told) if told["ok"] == true => "+",
-                Some(told) if word(told, "k") == "gave-up" || word(told, "why") == "unknown" => "?",
+                Some(response) if response["ok"] == true => "+",
+                Some(response)
+                    if word(response, "k") == "gave-up" || word(response, "why") == "unknown" =>
+                {
+                    "?"
+                }
                 Some(_) => "x",
             };
-            self.put(&mut asked, to, outcome);
+            self.put(&mut requests, to, outcome);
         }
-        self.push(asked);
+        self.push(requests);
         let mut dues: BTreeMap<u64, Vec<&Value>> = BTreeMap::new();
         for due in
             self.events.iter().filter(|event| event["k"] == "due" && event["lease"] == *lease)
@@ -284,9 +288,10 @@ impl<'e> Drawing<'e> {
             let deadlines = dues.iter().map(|due| (time(due), number(&due["at"])));
             self.time_left(&format!("  left, by {member}"), ttl, &deadlines.collect::<Vec<_>>());
         }
-        let told =
+        let response =
             self.events.iter().filter(|event| event["k"] == "told" && event["lease"] == *lease);
-        let promises = told.filter_map(|told| Some((time(told), Some(number(&told["until"])?))));
+        let promises = response
+            .filter_map(|response| Some((time(response), Some(number(&response["until"])?))));
         self.time_left("  left, told", ttl, &promises.collect::<Vec<_>>());
         self.exists_on(&dues);
     }
@@ -324,14 +329,14 @@ impl<'e> Drawing<'e> {
         self.push_if_any(row);
     }
 
-    fn judged(&mut self) {
-        let judged: BTreeSet<(u64, &str)> = self
+    fn violation(&mut self) {
+        let violation: BTreeSet<(u64, &str)> = self
             .events
             .iter()
             .filter(|event| event["k"] == "judge")
-            .map(|judged| (time(judged).min(self.to - 1), word(judged, "property")))
+            .map(|violation| (time(violation).min(self.to - 1), word(violation, "property")))
             .collect();
-        if let Some((at, property)) = judged.into_iter().find(|(at, _)| self.shows(*at)) {
+        if let Some((at, property)) = violation.into_iter().find(|(at, _)| self.shows(*at)) {
             let mut row = self.row(&format!("{property} violated"));
             self.put(&mut row, at, "X");
             self.push(row);
@@ -414,8 +419,8 @@ fn word<'v>(event: &'v Value, name: &str) -> &'v str {
 
 /// The width of the lane names.
 const GUTTER: usize = 16;
-const MOST_LEASES: usize = 4;
-const MOST_LINES: usize = 3;
+const MAX_LEASES: usize = 4;
+const MAX_LINES: usize = 3;
 /// Faults that belong to no single member.
 const LINKS: [&str; 5] = ["partition", "block", "delay", "noise", "heal"];
 const LEGEND: &str = "\

@@ -118,14 +118,14 @@ impl fmt::Display for Cell {
 
 impl Reach {
     /// Records a fault that hits members in these situations.
-    pub(super) fn strikes(&mut self, kind: FaultKind, members: &[Situation]) {
+    pub(super) fn record_fault(&mut self, kind: FaultKind, members: &[Situation]) {
         for situation in members {
             *self.struck.entry(Cell(kind, *situation)).or_default() += 1;
         }
     }
 
     /// Records an input that a member has handled. `more` has flags about the member's environment.
-    pub(super) fn meets(&mut self, input: u32, member: &Member, more: [bool; 5]) {
+    pub(super) fn record_input(&mut self, input: u32, member: &Member, more: [bool; 5]) {
         let lessor = member.lessor();
         let own = [
             member.is_primary(),

@@ -147,7 +147,7 @@ impl Recorder {
                 self.record(at, member, "stop", format!("the member failed: {error}"));
             }
             Kind::PowerLost { cut, .. } => {
-                self.record(at, member, "fault", power_cut_in_words(*cut));
+                self.record(at, member, "fault", describe_power_cut(*cut));
             }
             Kind::Disk(operation) => {
                 let words = |_: &Focus| operation.to_string();
@@ -224,11 +224,11 @@ impl Recorder {
                     None => ("request lost", "request lost in transit to"),
                     Some(_) => ("response lost", "response lost in transit from"),
                 };
-                self.waits_in_vain(event, *by, request, to, lost);
+                self.no_response(event, *by, request, to, lost);
             }
             Kind::GaveUp { by, request, .. } => {
                 let outcome = if let Asker::Herd { outcome } = by { outcome } else { "" };
-                self.waits_in_vain(event, *by, request, "timed out waiting for", outcome);
+                self.no_response(event, *by, request, "timed out waiting for", outcome);
             }
             Kind::Guard { lease, news, outcome: Some(outcome) } => {
                 self.guard(event, *lease, *news, outcome);
@@ -278,7 +278,7 @@ impl Recorder {
 
     /// Records why a client gets no response from a member. `label` is for the counts of client
     /// groups.
-    fn waits_in_vain(
+    fn no_response(
         &mut self,
         event: &Event<'_>,
         by: Asker<'_>,
@@ -585,7 +585,7 @@ fn of_members(fault: &Fault) -> String {
     }
 }
 
-fn power_cut_in_words(cut: Option<PowerCut>) -> String {
+fn describe_power_cut(cut: Option<PowerCut>) -> String {
     let Some(cut) = cut else { return "power lost".to_owned() };
     format!(
         "power lost; unsynced writes: {}, kept {}, dropped {}, torn {}",

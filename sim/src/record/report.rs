@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_about_a_long_key_can_be_read() {
+    fn finding_truncates_long_key() {
         let sentence = format!("item {} of lease 7 is gone", "é".repeat(5_000));
         let shown = format!("item {}…(5000 characters) of lease 7 is gone", "é".repeat(100));
         assert_eq!(with_short_words(&sentence), shown);

@@ -18,7 +18,7 @@ pub struct Trace {
     hasher: Hasher,
     events: u64,
     /// The events that were aggregated since `second`, by member and kind.
-    gathered: BTreeMap<(u64, &'static str), Gathered>,
+    aggregated: BTreeMap<(u64, &'static str), Aggregated>,
     second: u64,
     /// Encoded events that the hasher has not seen yet.
     buffer: Vec<u8>,
@@ -26,7 +26,7 @@ pub struct Trace {
 
 /// Events that share one line.
 #[derive(Clone, Default)]
-struct Gathered {
+struct Aggregated {
     /// The count for each label.
     counts: BTreeMap<String, u64>,
     /// The time of the last event.
@@ -77,7 +77,7 @@ impl Focus {
 
 impl Line {
     /// Whether the lines differ at most in their time.
-    fn says_what(&self, other: &Self) -> bool {
+    fn repeats(&self, other: &Self) -> bool {
         let Self { at: _, member, kind, words } = self;
         (member, kind, words) == (&other.member, &other.kind, &other.words)
     }
@@ -109,7 +109,7 @@ impl Default for Trace {
             lines: Vec::new(),
             hasher: Hasher::new(),
             events: 0,
-            gathered: BTreeMap::new(),
+            aggregated: BTreeMap::new(),
             second: 0,
             buffer: Vec::new(),
         }
@@ -154,7 +154,7 @@ impl Trace {
         self.pass(at);
         self.absorb(at, member, kind, event);
         let member = member.map_or(0, |(member, _)| member.0);
-        let Gathered { counts, last } = self.gathered.entry((member, kind)).or_default();
+        let Aggregated { counts, last } = self.aggregated.entry((member, kind)).or_default();
         *last = at;
         match counts.get_mut(label) {
             Some(count) => *count += 1,
@@ -207,7 +207,7 @@ impl Trace {
             return;
         }
         self.second = at.as_secs();
-        for ((member, kind), Gathered { counts, last }) in std::mem::take(&mut self.gathered) {
+        for ((member, kind), Aggregated { counts, last }) in std::mem::take(&mut self.aggregated) {
             let member = (member > 0).then_some((MemberId(member), ' '));
             let counts = counts.iter().map(|(label, count)| format!("{count} {label}"));
             let words = format!("this second: {}", counts.collect::<Vec<_>>().join(", "));
@@ -264,7 +264,7 @@ impl fmt::Display for Trace {
 pub fn folded(lines: &[&Line]) -> Vec<String> {
     let mut shown = Vec::new();
     let short = |line: &Line| shortened(&line.to_string(), LONGEST_LINE);
-    for run in lines.chunk_by(|a, b| a.says_what(b)) {
+    for run in lines.chunk_by(|a, b| a.repeats(b)) {
         shown.push(short(run[0]));
         match run {
             // Reporting a single repeat would take a line too.
@@ -301,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_xxh3() {
+    fn hash_is_xxh3() {
         // The hash of empty input, from the XXH3 specification.
         assert_eq!(Trace::default().hash(), "99aa06d3014798d86001c324468d497f");
     }
 
     #[test]
-    fn what_is_said_again_and_again_is_shown_once() {
+    fn repeated_lines_are_folded() {
         let lines = [line(5, "x"), line(6, "x"), line(9, "x"), line(9, "y"), line(12, "y")];
         let shown = folded(&lines.iter().collect::<Vec<_>>());
         let more = "                        … 2 more of this until 0.009".to_owned();
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn canary_a_hidden_nanosecond_changes_the_hash() {
+    fn canary_nanosecond_changes_hash() {
         let (mut one, mut other) = (Trace::default(), Trace::default());
         one.record(line(5, "x"));
         other.record(Line { at: Duration::from_nanos(5_000_001), ..line(5, "x") });
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_in_thousands_is_one_line_a_second() {
+    fn aggregation_per_second() {
         let mut trace = Trace::default();
         for millis in 0..2_000 {
             let (at, words) = (Duration::from_millis(millis), format_args!("one of many"));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_for_many_stands_before_the_death_of_their_member() {
+    fn aggregated_line_precedes_crash() {
         let (mut trace, member) = (Trace::default(), Some((MemberId(1), 'P')));
         for millis in [10, 20, 30] {
             let (at, words) = (Duration::from_millis(millis), format_args!("one of many"));

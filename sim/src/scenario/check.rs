@@ -32,7 +32,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     let syntax = |error: toml::de::Error| {
         invalid(error.span().map_or(1, |span| line(span.start)), sentence(&error))
     };
-    let mistake = |mistake: Mistake| invalid(line(mistake.location.start), mistake.message);
+    let diagnostic =
+        |diagnostic: Diagnostic| invalid(line(diagnostic.location.start), diagnostic.message);
     // Another schema may have other fields, so check the version first.
     let head: file::Head = toml::from_str(text).map_err(syntax)?;
     let found = *head.schema.get_ref();
@@ -41,8 +42,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
     let file: File = toml::from_str(text).map_err(syntax)?;
-    let checker = Checker::new(&file).map_err(mistake)?;
-    let log = checker.log(file.log).map_err(mistake)?;
+    let checker = Checker::new(&file).map_err(diagnostic)?;
+    let log = checker.log(file.log).map_err(diagnostic)?;
     let mut scenario = Script {
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
@@ -55,14 +56,18 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         duration: checker.duration,
         store: file.store,
         host: file.host,
-        config: checker.configs(&file.config, &file.member).map_err(mistake)?,
+        config: checker.configs(&file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
-        upkeep: checker.upkeep(&log).map_err(mistake)?,
+        upkeep: checker.upkeep(&log).map_err(diagnostic)?,
         log_name: log.name.unwrap_or(PartName::MODELLED),
         disks: disks(&file.disk),
-        network: network(&file.network).map_err(mistake)?,
-        clocks: checker.clocks(&file.clocks, &file.clock).map_err(mistake)?,
-        ending: file.ending.map(|ending| checker.ending(&ending)).transpose().map_err(mistake)?,
+        network: network(&file.network).map_err(diagnostic)?,
+        clocks: checker.clocks(&file.clocks, &file.clock).map_err(diagnostic)?,
+        ending: file
+            .ending
+            .map(|ending| checker.ending(&ending))
+            .transpose()
+            .map_err(diagnostic)?,
         steps: Vec::new(),
         herds: Vec::new(),
         expects: Vec::new(),
@@ -70,7 +75,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     for step in file.step {
         let location = step.span();
         let line = line(location.start);
-        let (at, action, named) = checker.step(step.into_inner(), location).map_err(mistake)?;
+        let (at, action, named) = checker.step(step.into_inner(), location).map_err(diagnostic)?;
         if let Instruction::Fault(fault) = &action
             && !fault.is_possible_on(&scenario.log_name)
         {
@@ -78,12 +83,12 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
             let message = format!(
                 "`{fault}` cannot happen with the log \"{log}\"; leave it out, or use another log"
             );
-            return Err(mistake(self::mistake(named, message)));
+            return Err(diagnostic(self::diagnostic(named, message)));
         }
         if action.is_host_command() && !scenario.carries_out_commands() {
             let message = "`host` needs host = \"driver\" and store = \"redb\" or \"journal\": no other parts carry \
                            out its commands";
-            return Err(mistake(self::mistake(named, message)));
+            return Err(diagnostic(self::diagnostic(named, message)));
         }
         scenario.steps.push(ScriptStep { at, line, action });
     }
@@ -91,11 +96,11 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     changes_of_the_group(&scenario).map_err(|(line, message)| invalid(line, message))?;
     let mut taken = BTreeMap::new();
     for herd in file.herd {
-        let herd = checker.herd(herd.into_inner(), &mut taken).map_err(mistake)?;
+        let herd = checker.herd(herd.into_inner(), &mut taken).map_err(diagnostic)?;
         scenario.herds.push(herd);
     }
     for expect in &file.expect {
-        let what = checker.expectation(expect).map_err(mistake)?;
+        let what = checker.expectation(expect).map_err(diagnostic)?;
         scenario.expects.push(Expect { line: line(expect.span().start), what });
     }
     Ok(scenario)
@@ -135,13 +140,13 @@ fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
 }
 
 /// An error message and its location in the text.
-pub(super) struct Mistake {
+pub(super) struct Diagnostic {
     location: Range<usize>,
     message: String,
 }
 
-pub(super) fn mistake(location: Range<usize>, message: impl Into<String>) -> Mistake {
-    Mistake { location, message: message.into() }
+pub(super) fn diagnostic(location: Range<usize>, message: impl Into<String>) -> Diagnostic {
+    Diagnostic { location, message: message.into() }
 }
 
 /// The comment lines at the top of the file.
@@ -158,16 +163,19 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    fn new(file: &File) -> Result<Self, Mistake> {
+    fn new(file: &File) -> Result<Self, Diagnostic> {
         let (members, duration) = (*file.members.get_ref(), file.duration.get_ref().0);
         let most = MOST_MEMBERS;
         let known = u8::try_from(members).ok().filter(|members| (1..=most).contains(members));
         let members = known.ok_or_else(|| {
-            mistake(file.members.span(), format!("members is {members}, but must be 1 to {most}"))
+            diagnostic(
+                file.members.span(),
+                format!("members is {members}, but must be 1 to {most}"),
+            )
         })?;
         if duration.is_zero() || duration > LONGEST {
             let message = "duration must be more than 0s and at most 30d";
-            return Err(mistake(file.duration.span(), message));
+            return Err(diagnostic(file.duration.span(), message));
         }
         Ok(Self { members, duration })
     }
@@ -177,7 +185,7 @@ impl Checker {
         &self,
         step: step::Step,
         location: Range<usize>,
-    ) -> Result<(Duration, Instruction, Range<usize>), Mistake> {
+    ) -> Result<(Duration, Instruction, Range<usize>), Diagnostic> {
         let at = self.moment("at", &step.at)?;
         let count = step.actions.len();
         let Ok([(action, named)]) = <[_; 1]>::try_from(step.actions) else {
@@ -186,35 +194,35 @@ impl Checker {
             let message = format!(
                 "a step must have exactly one action, but this one has {count}; allowed: {allowed}"
             );
-            return Err(mistake(location, message));
+            return Err(diagnostic(location, message));
         };
         let action = match action {
             step::Action::Ask(ask) => self.ask(ask)?,
             step::Action::Inject(injection) => {
                 if !(1..=self.members.into()).contains(&injection.member.0) {
-                    return Err(mistake(named, unknown_member(injection.member, self.members)));
+                    return Err(diagnostic(named, unknown_member(injection.member, self.members)));
                 }
                 Instruction::Inject(injection)
             }
             step::Action::Fault(fault) => match fault.mistake(self.members) {
-                Some(message) => return Err(mistake(named, message)),
+                Some(message) => return Err(diagnostic(named, message)),
                 None => Instruction::Fault(fault),
             },
         };
         Ok((at, action, named))
     }
 
-    fn ask(&self, ask: Ask) -> Result<Instruction, Mistake> {
-        let (request, member, lessee, answer, patience): AskParts = match ask {
+    fn ask(&self, ask: Ask) -> Result<Instruction, Diagnostic> {
+        let (request, member, lessee, answer, patience): RequestParts = match ask {
             Ask::Grant(grant) => {
-                let ttl = asked_ttl(&grant.ttl, grant.answer)?;
+                let ttl = requested_ttl(&grant.ttl, grant.answer)?;
                 let id = grant.lease.as_ref().map(lease).transpose()?;
                 let request = Request::Grant { id, ttl };
                 (request, grant.member, grant.lessee, grant.answer, grant.patience)
             }
             Ask::GrantOnce(grant) => {
                 let request = RequestId((*grant.request.get_ref()).into());
-                let ttl = asked_ttl(&grant.ttl, grant.answer)?;
+                let ttl = requested_ttl(&grant.ttl, grant.answer)?;
                 let request = Request::GrantOnce { request, ttl };
                 (request, grant.member, grant.lessee, grant.answer, grant.patience)
             }
@@ -260,56 +268,62 @@ impl Checker {
         })
     }
 
-    pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Mistake> {
+    pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Diagnostic> {
         let (member, location) = (*member.get_ref(), member.span());
         if (1..=i64::from(self.members)).contains(&member) {
             return Ok(MemberId(member.unsigned_abs()));
         }
-        Err(mistake(location, unknown_member(member, self.members)))
+        Err(diagnostic(location, unknown_member(member, self.members)))
     }
 
-    pub(super) fn moment(&self, name: &str, at: &Spanned<Span>) -> Result<Duration, Mistake> {
+    pub(super) fn moment(&self, name: &str, at: &Spanned<Span>) -> Result<Duration, Diagnostic> {
         let (at, location, end) = (*at.get_ref(), at.span(), Span(self.duration));
         if at.0 <= self.duration {
             return Ok(at.0);
         }
-        Err(mistake(location, format!("`{name}` is {at}, after the end of the scenario at {end}")))
+        Err(diagnostic(
+            location,
+            format!("`{name}` is {at}, after the end of the scenario at {end}"),
+        ))
     }
 }
 
 /// A request, its member, its client, the expected response and the timeout.
-type AskParts =
+type RequestParts =
     (Request, Option<Spanned<i64>>, Option<String>, Option<AnswerKind>, Option<Spanned<Span>>);
 
-fn of_lease(of: file::OfLease, request: fn(LeaseId) -> Request) -> Result<AskParts, Mistake> {
+fn of_lease(
+    of: file::OfLease,
+    request: fn(LeaseId) -> Request,
+) -> Result<RequestParts, Diagnostic> {
     Ok((request(lease(&of.lease)?), of.member, of.lessee, of.answer, of.patience))
 }
 
 fn of_items(
     of: file::OfItems,
     request: fn(LeaseId, Vec<Item>) -> Request,
-) -> Result<AskParts, Mistake> {
+) -> Result<RequestParts, Diagnostic> {
     let request = request(lease(&of.lease)?, items(&of.items));
     Ok((request, of.member, of.lessee, of.answer, of.patience))
 }
 
 /// The last lease of the previous page, of which only the id matters.
-fn after(id: &Spanned<i64>, order: LeaseOrder) -> Result<Lease, Mistake> {
+fn after(id: &Spanned<i64>, order: LeaseOrder) -> Result<Lease, Diagnostic> {
     if order != LeaseOrder::Id {
         let message = "`after` needs order = \"id\", because an expiry cannot be written down";
-        return Err(mistake(id.span(), message));
+        return Err(diagnostic(id.span(), message));
     }
     let record = LeaseRecord { id: lease(id)?, ttl: Ttl::MAX, remaining: None };
     Ok(Lease { record, expiry: None, items: 0 })
 }
 
-pub(super) fn lease(id: &Spanned<i64>) -> Result<LeaseId, Mistake> {
-    let none = || mistake(id.span(), "lease 0 cannot exist; an id is any other whole number");
+pub(super) fn lease(id: &Spanned<i64>) -> Result<LeaseId, Diagnostic> {
+    let none = || diagnostic(id.span(), "lease 0 cannot exist; an id is any other whole number");
     LeaseId::new(*id.get_ref()).ok_or_else(none)
 }
 
 /// A TTL that the engine accepts, unless the step expects a rejection.
-fn asked_ttl(ttl: &Spanned<Span>, answer: Option<AnswerKind>) -> Result<Ttl, Mistake> {
+fn requested_ttl(ttl: &Spanned<Span>, answer: Option<AnswerKind>) -> Result<Ttl, Diagnostic> {
     match answer {
         None | Some(AnswerKind::Ok) => grantable(ttl),
         Some(_) => Ok(positive("ttl", ttl)?.into()),
@@ -317,7 +331,7 @@ fn asked_ttl(ttl: &Spanned<Span>, answer: Option<AnswerKind>) -> Result<Ttl, Mis
 }
 
 /// A TTL that the engine accepts.
-fn grantable(ttl: &Spanned<Span>) -> Result<Ttl, Mistake> {
+fn grantable(ttl: &Spanned<Span>) -> Result<Ttl, Diagnostic> {
     let granted = Ttl::from(positive("ttl", ttl)?);
     if granted <= Ttl::MAX {
         return Ok(granted);
@@ -328,12 +342,12 @@ fn grantable(ttl: &Spanned<Span>) -> Result<Ttl, Mistake> {
         ttl.get_ref(),
         Ttl::MAX,
     );
-    Err(mistake(ttl.span(), message))
+    Err(diagnostic(ttl.span(), message))
 }
 
-pub(super) fn positive(name: &str, span: &Spanned<Span>) -> Result<Duration, Mistake> {
+pub(super) fn positive(name: &str, span: &Spanned<Span>) -> Result<Duration, Diagnostic> {
     if span.get_ref().0.is_zero() {
-        return Err(mistake(span.span(), format!("`{name}` is 0s, but must be longer")));
+        return Err(diagnostic(span.span(), format!("`{name}` is 0s, but must be longer")));
     }
     Ok(span.get_ref().0)
 }
@@ -351,7 +365,7 @@ pub const DELAYS: Delays = Delays {
 /// The maximum cluster size.
 pub(crate) const MOST_MEMBERS: u8 = 7;
 const LONGEST: Duration = Duration::from_secs(30 * 86_400);
-const MOST_LEASES: u32 = 1_000_000;
+const MAX_LEASES: u32 = 1_000_000;
 
 /// A member's initial clock reading. Each member has a different epoch.
 pub(super) fn default_offset(member: MemberId) -> Duration {

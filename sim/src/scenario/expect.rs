@@ -6,7 +6,7 @@ use std::ops::Range;
 use lessor::{Item, LeaseId};
 use toml::Spanned;
 
-use super::check::{Checker, Mistake, items, lease, mistake, positive};
+use super::check::{Checker, Diagnostic, diagnostic, items, lease, positive};
 use super::file::{self, OrNone};
 use super::span::Span;
 use super::{AtMoment, Expectation};
@@ -15,14 +15,14 @@ impl Checker {
     pub(super) fn expectation(
         &self,
         expect: &Spanned<file::Expect>,
-    ) -> Result<Expectation, Mistake> {
+    ) -> Result<Expectation, Diagnostic> {
         let (location, expect) = (expect.span(), expect.get_ref());
         let given = expect.given();
         let mut about = given.iter().filter_map(|(name, location)| {
             FORMS.iter().find(|(subject, _)| subject == name).map(|form| (form, location))
         });
         let Some(((subject, fields), _)) = about.next() else {
-            return Err(mistake(
+            return Err(diagnostic(
                 location,
                 format!("an expectation must say what it is about; {EXPECTATIONS}"),
             ));
@@ -30,19 +30,19 @@ impl Checker {
         if let Some(((other, _), location)) = about.next() {
             let message =
                 format!("an expectation is about one thing, not both `{subject}` and `{other}`");
-            return Err(mistake(location.clone(), message + "; write two"));
+            return Err(diagnostic(location.clone(), message + "; write two"));
         }
         if let Some((name, location)) =
             given.iter().find(|(name, _)| name != subject && !fields.contains(name))
         {
             let fields = fields.join(", ");
             let message = format!("`{name}` cannot be used with `{subject}`; allowed: {fields}");
-            return Err(mistake(location.clone(), message));
+            return Err(diagnostic(location.clone(), message));
         }
         if *subject == "from" {
             return self.expired(expect, location);
         }
-        let needs = |what: &str| mistake(location.clone(), format!("`{subject}` needs {what}"));
+        let needs = |what: &str| diagnostic(location.clone(), format!("`{subject}` needs {what}"));
         let at = expect.at.as_ref().ok_or_else(|| needs("`at`, the time of the check"))?;
         let at = self.moment("at", at)?;
         let member = expect.member.as_ref().map(|member| self.member(member)).transpose()?;
@@ -66,23 +66,23 @@ impl Checker {
         &self,
         expect: &file::Expect,
         location: Range<usize>,
-    ) -> Result<Expectation, Mistake> {
+    ) -> Result<Expectation, Diagnostic> {
         let (Some(from), Some(to), Some(every)) = (&expect.from, &expect.to, &expect.every) else {
-            return Err(mistake(location, "`from` needs `to` and `every`"));
+            return Err(diagnostic(location, "`from` needs `to` and `every`"));
         };
         let end = to.span();
         let (from, to) = (self.moment("from", from)?, self.moment("to", to)?);
         if from >= to {
             let message =
                 format!("`to` is {}, but must be after `from` at {}", Span(to), Span(from));
-            return Err(mistake(end, message));
+            return Err(diagnostic(end, message));
         }
         let bounds = (&expect.expired_at_least, &expect.expired_at_most);
         in_order("expired", bounds)?;
         let (at_least, at_most) = (bounds.0.as_ref().map(value), bounds.1.as_ref().map(value));
         if at_least.is_none() && at_most.is_none() {
             let message = "`from` needs `expired_at_least` or `expired_at_most`";
-            return Err(mistake(location, message));
+            return Err(diagnostic(location, message));
         }
         let every = positive("every", every)?;
         Ok(Expectation::Expired { from, to, every, at_least, at_most })
@@ -90,7 +90,7 @@ impl Checker {
 }
 
 /// The expectation about a lease, if the table has one.
-fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Mistake> {
+fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Diagnostic> {
     let bounds = (&expect.remaining_at_least, &expect.remaining_at_most);
     in_order("remaining", bounds)?;
     let [at_least, at_most] =
@@ -107,14 +107,14 @@ fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Mist
     let more = match (remaining, held, &expect.items) {
         (Some(_), Some(_), Some(items)) => {
             let message = "`items` and `remaining` need an expectation each; write two";
-            return Err(mistake(items.span(), message));
+            return Err(diagnostic(items.span(), message));
         }
         (remaining, held, _) => remaining.or(held),
     };
     match (&expect.present, more) {
         (Some(present), Some(_)) if !*present.get_ref() => {
             let message = "a lease that is not present has no items and no time left";
-            Err(mistake(present.span(), message))
+            Err(diagnostic(present.span(), message))
         }
         // Any other expectation about a lease implies that it is present.
         (_, Some(more)) => Ok(Some(more)),
@@ -128,11 +128,11 @@ fn of_lease(id: LeaseId, expect: &file::Expect) -> Result<Option<AtMoment>, Mist
 fn in_order<T: PartialOrd>(
     name: &str,
     (at_least, at_most): (&Option<Spanned<T>>, &Option<Spanned<T>>),
-) -> Result<(), Mistake> {
+) -> Result<(), Diagnostic> {
     match (at_least, at_most) {
         (Some(least), Some(most)) if least.get_ref() > most.get_ref() => {
             let message = format!("`{name}_at_most` is less than `{name}_at_least`");
-            Err(mistake(most.span(), message))
+            Err(diagnostic(most.span(), message))
         }
         _ => Ok(()),
     }
@@ -145,8 +145,8 @@ fn value<T: Copy>(field: &Spanned<T>) -> T {
 /// Converts a number, or returns `None` for `"none"`.
 fn number<T>(
     number: &Spanned<OrNone>,
-    meaning: impl FnOnce(&Spanned<i64>) -> Result<T, Mistake>,
-) -> Result<Option<T>, Mistake> {
+    meaning: impl FnOnce(&Spanned<i64>) -> Result<T, Diagnostic>,
+) -> Result<Option<T>, Diagnostic> {
     let OrNone(Some(found)) = *number.get_ref() else { return Ok(None) };
     meaning(&Spanned::new(number.span(), found)).map(Some)
 }

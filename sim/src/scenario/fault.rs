@@ -237,7 +237,7 @@ impl Fault {
     /// exchanging the leases alone.
     #[must_use]
     pub fn is_possible_on(&self, log: &PartName) -> bool {
-        let orders_the_log = matches!(
+        let scripts_the_log = matches!(
             self,
             Self::Elect { .. }
                 | Self::Depose {}
@@ -250,7 +250,7 @@ impl Fault {
             matches!(self, Self::PutBack { .. } | Self::ReplaceDisk { .. } | Self::Rot { .. });
         let copies_a_disk = matches!(self, Self::CopyDisk { .. });
         let changes_the_group = matches!(self, Self::Join { .. } | Self::Leave { .. });
-        !(orders_the_log && *log != PartName::MODELLED
+        !(scripts_the_log && *log != PartName::MODELLED
             || changes_the_group && *log != PartName::RAFT
             || copies_a_disk && *log == PartName::LOCAL
             || exchanges_a_disk && log.is_beside_the_leases())

@@ -110,7 +110,7 @@ impl Script {
     }
 
     /// Drops the steps that need host keys or host commands, if the host lacks them.
-    pub(crate) fn leave_out_what_its_host_lacks(&mut self) {
+    pub(crate) fn drop_unsupported_steps(&mut self) {
         let has_keys = self.store == PartName::REDB_KEYS;
         let has_commands = self.carries_out_commands();
         self.steps.retain(|ScriptStep { action, .. }| {

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_in_every_unit_and_nothing_else_is() {
+    fn parse_units_and_errors() {
         let cases = [
             ("0s", Some(0)),
             ("250ms", Some(250)),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_shown_as_it_can_be_read_again() {
+    fn display_round_trips() {
         for text in ["0s", "1ms", "250ms", "1s", "1.5s", "59.999s", "61s", "240s", "2h", "30d"] {
             let span = Span(parse(text).expect("it is well-formed"));
             assert_eq!(span.to_string(), text);

@@ -27,7 +27,7 @@ fn of_step(action: &str) -> String {
 }
 
 #[test]
-fn a_scenario_is_what_its_file_says() {
+fn parse_valid_file() {
     let scenario = scenario(
         "# A story\n#  of two lines.\nschema = 1\nseed = 9\nmembers = 2\nduration = \"1m\"\n\
         [config]\nextend = \"0s\"\n[log]\napply_delay = \"9ms\"\n[[step]]\nat = \"1.5s\"\n\
@@ -69,7 +69,7 @@ fn a_scenario_is_what_its_file_says() {
 }
 
 #[test]
-fn equality_does_not_look_at_lines_and_times_order_the_steps() {
+fn equality_and_step_order() {
     let head = "schema = 1\nduration = \"9s\"\n";
     let (one, two) = ("[[step]]\nat = \"1s\"\ndepose = {}\n", "[[step]]\nat = \"2s\"\nheal = {}\n");
     let sorted = scenario(&format!("{head}{one}{two}"));
@@ -82,7 +82,7 @@ fn equality_does_not_look_at_lines_and_times_order_the_steps() {
 }
 
 #[test]
-fn everything_that_can_be_said_survives_the_way_through_a_file() {
+fn every_feature_round_trips() {
     let text = everything();
     let first = scenario(&text);
     assert_eq!(first.steps.len(), ACTIONS.len());
@@ -98,7 +98,7 @@ fn everything_that_can_be_said_survives_the_way_through_a_file() {
 }
 
 #[test]
-fn a_file_is_written_without_what_is_at_its_default() {
+fn write_omits_defaults() {
     let text = "# Told\n#\n# in lines.\nschema = 2\nduration = \"1.5s\"\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
@@ -115,7 +115,7 @@ fn a_file_is_written_without_what_is_at_its_default() {
 }
 
 #[test]
-fn a_story_keeps_its_empty_lines() {
+fn story_keeps_empty_lines() {
     for story in ["", "A\n\nB", "A\n", "\nA", "\n"] {
         let scenario = scenario("schema = 1\nduration = \"9s\"\n");
         let told = Scenario { story: story.to_owned(), ..scenario };
@@ -125,7 +125,7 @@ fn a_story_keeps_its_empty_lines() {
 }
 
 #[test]
-fn what_is_not_of_the_format_is_met_with_what_is() {
+fn syntax_error_messages() {
     let cases = [
         (
             of_step("grant = { lease = 7, ttll = \"10s\" }"),
@@ -196,7 +196,7 @@ fn what_is_not_of_the_format_is_met_with_what_is() {
 }
 
 #[test]
-fn what_makes_no_sense_is_met_with_what_does() {
+fn invalid_value_messages() {
     let herd = "[[herd]]\nname = \"a\"\nleases = 3\nttl = \"9s\"\nstart = \"1s\"\n";
     let cases = [
         (
@@ -331,7 +331,7 @@ fn what_makes_no_sense_is_met_with_what_does() {
 }
 
 #[test]
-fn an_expectation_is_about_one_thing_and_says_something_of_it() {
+fn invalid_expectations() {
     let cases = [
         (
             "at = \"1s\"",
@@ -383,7 +383,7 @@ fn an_expectation_is_about_one_thing_and_says_something_of_it() {
 }
 
 #[test]
-fn the_head_of_a_file_is_checked() {
+fn invalid_header() {
     let cases = [
         (
             "schema = 3\nnew_field = 1",
@@ -414,7 +414,7 @@ fn the_head_of_a_file_is_checked() {
 }
 
 #[test]
-fn a_group_changes_so_that_somebody_founds_it_and_stays() {
+fn invalid_membership_changes() {
     let text = |log: &str, steps: &[&str]| {
         let head =
             format!("schema = 1\nmembers = 2\nduration = \"9s\"\nlog = {{ name = \"{log}\" }}\n");
@@ -452,12 +452,12 @@ fn a_group_changes_so_that_somebody_founds_it_and_stays() {
 }
 
 #[test]
-fn a_file_that_is_no_text_or_is_not_there_is_met_with_its_path() {
-    let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let path = folder.path().join("x.toml");
+fn unreadable_file_names_path() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("x.toml");
     let absent = Scenario::load(&path).expect_err("it is not there");
     assert!(matches!(&absent, ScenarioError::Io { .. }), "{absent}");
-    fs::write(&path, b"schema = 1\n# \xff").expect("the folder is ours");
+    fs::write(&path, b"schema = 1\n# \xff").expect("the directory is writable");
     let error = Scenario::load(&path).expect_err("it is no text").to_string();
     let expected =
         format!("{}:2: this line is not UTF-8; save the file as UTF-8 text", path.display());

@@ -25,13 +25,13 @@ impl Invocation {
         regressions: Option<PathBuf>,
     ) -> Result<Self, String> {
         let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
-        let folder = test
+        let name = test
             .as_deref()
             .unwrap_or("main")
             .replace(|c: char| !c.is_alphanumeric() && c != '_', "-");
         let package_root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
         let regressions = package_root
-            .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&folder)));
+            .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&name)));
         if let Ok(text) = env::var(SEEDS) {
             let (start, end) = text.split_once("..").unwrap_or(("0", &text));
             let parsed = start.parse().and_then(|start| Ok(start..end.parse()?));
@@ -56,7 +56,7 @@ impl Invocation {
         let program = env::current_exe().unwrap_or_default();
         let profile = program.parent().filter(|deps| deps.ends_with("deps")).and_then(Path::parent);
         let timelines =
-            profile.map_or_else(env::temp_dir, Path::to_owned).join("sim-timelines").join(folder);
+            profile.map_or_else(env::temp_dir, Path::to_owned).join("sim-timelines").join(name);
         Ok(Self { files, seeds, regressions, timelines, test, package_root })
     }
 

@@ -34,7 +34,7 @@ impl Host for PlainLoop {
         }
         let (mut log, tap) = (seat.log()?, seat.tap());
         log.start(at.applied)?;
-        let (sender, asked) = mpsc::unbounded_channel();
+        let (sender, requests) = mpsc::unbounded_channel();
         seat.serve_with(move |request| {
             let (reply, answer) = oneshot::channel();
             // If the loop has ended, it drops the reply, and the request's outcome is unknown.
@@ -43,7 +43,7 @@ impl Host for PlainLoop {
         });
         let (committing, callers, tickets) = (Box::pin(pending()), BTreeMap::new(), 0);
         let running =
-            Running { runtime, member, log, tap, backend, committing, callers, tickets, asked };
+            Running { runtime, member, log, tap, backend, committing, callers, tickets, requests };
         running.run(&seat).await
     }
 }
@@ -61,7 +61,7 @@ struct Running {
     committing: Pin<Box<dyn Future<Output = Committed> + Send>>,
     callers: BTreeMap<Ticket, Reply>,
     tickets: u64,
-    asked: mpsc::UnboundedReceiver<(Request, Reply)>,
+    requests: mpsc::UnboundedReceiver<(Request, Reply)>,
 }
 
 impl Running {
@@ -81,7 +81,7 @@ impl Running {
                 self.tap.output(&output);
                 self.handle_output(output)?;
             }
-            if self.asked.is_closed() && self.asked.is_empty() && self.backend.is_some() {
+            if self.requests.is_closed() && self.requests.is_empty() && self.backend.is_some() {
                 if self.member.is_stopped() {
                     return Ok(());
                 }
@@ -107,14 +107,14 @@ impl Running {
                     // The modelled log makes the snapshots for lagging members.
                     None => continue,
                 },
-                Some((request, reply)) = self.asked.recv() => {
+                Some((request, reply)) = self.requests.recv() => {
                     self.tickets += 1;
                     self.callers.insert(Ticket(self.tickets), reply);
                     MemberInput::Request { ticket: Ticket(self.tickets), request }
                 }
                 () = self.runtime.sleep_until(timer) => MemberInput::Timeout,
                 () = seat.stopped() => {
-                    self.asked.close();
+                    self.requests.close();
                     continue;
                 }
                 () = ready(()), if self.member.is_applying() => MemberInput::GoOn,

@@ -150,8 +150,8 @@ impl Group {
             vec![GroupStep::Second, GroupStep::Pause, GroupStep::HoldLog, GroupStep::HoldDisks];
         steps.extend([GroupStep::HoldExpired, GroupStep::StepBack]);
         for (number, link) in (0..).zip(&self.links) {
-            let asks = self.asks(self.member(number.into()));
-            steps.extend(asks.into_iter().map(|ask| GroupStep::Ask(number, ask)));
+            let requests = self.requests(self.member(number.into()));
+            steps.extend(requests.into_iter().map(|ask| GroupStep::Ask(number, ask)));
             if !link.is_cut && self.harness.log.leader != Some(usize::from(number)) {
                 steps.push(GroupStep::Elect(number));
             }
@@ -164,7 +164,7 @@ impl Group {
     }
 
     /// Whether the search continues after this step: not after a read or a request to a follower.
-    pub(super) fn goes_on_after(&self, step: GroupStep) -> bool {
+    pub(super) fn continues_after(&self, step: GroupStep) -> bool {
         let GroupStep::Ask(member, ask) = step else { return true };
         !matches!(ask, SmallRequest::Lookup(_) | SmallRequest::LeaseOf | SmallRequest::Leases)
             && self.member(member.into()).is_primary()
@@ -174,30 +174,30 @@ impl Group {
         self.harness.nodes[number].member()
     }
 
-    fn asks(&self, member: &Member) -> Vec<SmallRequest> {
+    fn requests(&self, member: &Member) -> Vec<SmallRequest> {
         let lessor = member.lessor();
-        let mut asks = vec![SmallRequest::LeaseOf, SmallRequest::Leases];
+        let mut requests = vec![SmallRequest::LeaseOf, SmallRequest::Leases];
         for number in 0..self.leases.min(self.leases_named + 1) {
             let id = lease(number);
             let is_there = lessor.lookup(id).is_some();
             if is_there {
-                asks.extend([SmallRequest::Renew(number), SmallRequest::Lookup(number)]);
+                requests.extend([SmallRequest::Renew(number), SmallRequest::Lookup(number)]);
             }
             if member.is_primary() {
                 let holds = lessor.lease_of(&item()) == Some(id);
                 let moves =
                     if holds { SmallRequest::Detach(number) } else { SmallRequest::Attach(number) };
                 if is_there {
-                    asks.extend([SmallRequest::Revoke(number), moves]);
+                    requests.extend([SmallRequest::Revoke(number), moves]);
                 } else {
-                    asks.push(SmallRequest::Grant(number));
+                    requests.push(SmallRequest::Grant(number));
                 }
             }
         }
         if member.is_primary() {
-            asks.extend([SmallRequest::Promote, SmallRequest::Demote]);
+            requests.extend([SmallRequest::Promote, SmallRequest::Demote]);
         }
-        asks
+        requests
     }
 
     /// Performs a step, and delivers all that follows from it.

@@ -10,22 +10,23 @@ use lessor::driver::{Granted, Handle};
 use lessor::{LogIndex, MemberId};
 use lessor_raft::{Admin, Config, MemberState, OpenError, Remedy, Security};
 
-use super::{Done, Failure, LONG, must};
+use super::{Done, Failure, LONG, ensure};
 
 /// Backs up a member, restores it, and takes its store out of the cluster. Does nothing without
 /// loopback sockets.
-pub(super) async fn run_member(folder: &Path) -> Done {
-    let [store, backup, restored] = ["member", "backup", "restored"].map(|name| folder.join(name));
+pub(super) async fn run_member(directory: &Path) -> Done {
+    let [store, backup, restored] =
+        ["member", "backup", "restored"].map(|name| directory.join(name));
     let Some((leases, address)) = open_on_free_port(&store).await? else { return Ok(()) };
     let admin = Admin::new(&Security::None, "leases", ID, &address);
     admin.promote().await?;
     let lease = leases.grant(None, LONG).await?;
     let status = lessor_raft::status(&Security::None, "leases", ID, &address).await?;
     let is_leading = (status.leader, status.state) == (Some(ID), Some(MemberState::Voter));
-    must(is_leading && status.committed >= lease.index, "a sole member has a wrong status")?;
-    must(admin.backup(&backup).await? >= lease.index, "a backup lacks an acknowledged grant")?;
-    must(admin.backup(&backup).await.is_err(), "a backup replaces a file")?;
-    let in_use = config(ID, &folder.join("other"), &address);
+    ensure(is_leading && status.committed >= lease.index, "a sole member has a wrong status")?;
+    ensure(admin.backup(&backup).await? >= lease.index, "a backup lacks an acknowledged grant")?;
+    ensure(admin.backup(&backup).await.is_err(), "a backup replaces a file")?;
+    let in_use = config(ID, &directory.join("other"), &address);
     needs(in_use, Remedy::Restart, "an address that is in use").await?;
     admin.demote().await?;
     leases.stop().await?;
@@ -38,22 +39,22 @@ pub(super) async fn run_member(folder: &Path) -> Done {
     let is_refused = alone.is_some_and(|error| {
         matches!(error, lessor::driver::DriverError::Backend(BackendError::OfGroup { .. }))
     });
-    must(is_refused, "a member's store opens outside of its group")?;
+    ensure(is_refused, "a member's store opens outside of its group")?;
 
     let (min_index, plain) = (LogIndex(1_000), |store| store);
     let index = lessor_raft::restore(&backup, &restored, min_index, plain)?;
-    must(index == min_index, "a restore does not advance the index")?;
+    ensure(index == min_index, "a restore does not advance the index")?;
     let again = lessor_raft::restore(&backup, &restored, min_index, plain);
-    must(again.is_err(), "a restore replaces a file")?;
+    ensure(again.is_err(), "a restore replaces a file")?;
     fs::write(&backup, "not a store")?;
-    let corrupt = lessor_raft::restore(&backup, folder.join("none"), min_index, plain);
-    must(corrupt.is_err() && !folder.join("none").exists(), "a corrupt backup is restored")?;
+    let corrupt = lessor_raft::restore(&backup, directory.join("none"), min_index, plain);
+    ensure(corrupt.is_err() && !directory.join("none").exists(), "a corrupt backup is restored")?;
 
     let before = fs::metadata(&store)?.len();
     lessor_raft::leave_group(&store, plain)?;
     lessor_raft::compact(&store)?;
-    must(fs::metadata(&store)?.len() <= before, "compaction grows a store")?;
-    must(lessor_raft::compact(folder.join("none")).is_err(), "a missing store is compacted")?;
+    ensure(fs::metadata(&store)?.len() <= before, "compaction grows a store")?;
+    ensure(lessor_raft::compact(directory.join("none")).is_err(), "a missing store is compacted")?;
     has_lease(&store, lease).await?;
     has_lease(&restored, lease).await
 }
@@ -81,12 +82,12 @@ fn config(member: MemberId, store: &Path, address: &str) -> Config {
 
 async fn needs(config: Config, remedy: Remedy, mistake: &str) -> Done {
     let named = lessor_raft::open(config).await.err().map(|error| error.remedy());
-    must(named == Some(remedy), &format!("{mistake} has the remedy {named:?}, not {remedy:?}"))
+    ensure(named == Some(remedy), &format!("{mistake} has the remedy {named:?}, not {remedy:?}"))
 }
 
 async fn has_lease(store: &Path, lease: Granted) -> Done {
     let leases = lessor::open(store, lessor::Config::default()).await?;
-    must(leases.lookup(lease.id).await?.is_some(), "a lease is lost on the way out of a group")?;
+    ensure(leases.lookup(lease.id).await?.is_some(), "a lease is lost on the way out of a group")?;
     Ok(leases.stop().await?)
 }
 

@@ -27,7 +27,7 @@ impl Bank {
         let here = std::env::current_dir().unwrap_or_default();
         let workspace = match &args.folder {
             Some(_) => Some(&*here),
-            None => here.ancestors().find(|folder| folder.join(BUGS).is_dir()),
+            None => here.ancestors().find(|directory| directory.join(BUGS).is_dir()),
         };
         let workspace = workspace.ok_or_else(|| {
             let what = format!(
@@ -42,16 +42,16 @@ impl Bank {
         }
         let mut bugs = Bug::load_all(&patches).map_err(|what| (what, BAD_INPUT))?;
         if let Some(name) = names.iter().find(|name| !bugs.iter().any(|bug| is_named(bug, name))) {
-            let folder = args.folder.as_deref().unwrap_or(Path::new(BUGS)).display();
-            return Err((format!("no bug in {folder} matches {name}"), NOTHING_RAN));
+            let directory = args.folder.as_deref().unwrap_or(Path::new(BUGS)).display();
+            return Err((format!("no bug in {directory} matches {name}"), NOTHING_RAN));
         }
         bugs.retain(|bug| names.is_empty() || names.iter().any(|name| is_named(bug, name)));
         let (shard, shards) = args.shard;
         let mut numbers = (1..=shards).cycle();
         bugs.retain(|_| numbers.next() == Some(shard));
         // A separate directory, so that `just check` does not block a measurement.
-        let folder = if args.check { "target/sim/bugs-check" } else { "target/sim/bugs" };
-        let workspace = Workspace::open(workspace, workspace.join(folder));
+        let directory = if args.check { "target/sim/bugs-check" } else { "target/sim/bugs" };
+        let workspace = Workspace::open(workspace, workspace.join(directory));
         Ok(Self { bugs, patches, workspace: workspace.map_err(|what| (what, BAD_INPUT))? })
     }
 
@@ -73,7 +73,7 @@ impl Bank {
 }
 
 /// Writes the patches of up to `most` mutants of `lessor` and `lessor-raft`.
-fn write_mutants(workspace: &Path, folder: &Path, most: usize) -> Result<(), String> {
+fn write_mutants(workspace: &Path, directory: &Path, most: usize) -> Result<(), String> {
     let mut list = Command::new("cargo");
     list.args(["mutants", "--list", "--json", "--diff", "--no-config", "--package", "lessor"]);
     list.args(["--package", "lessor-raft"]);
@@ -92,14 +92,14 @@ fn write_mutants(workspace: &Path, folder: &Path, most: usize) -> Result<(), Str
         ));
     }
     let patches = mutants::patches(&String::from_utf8_lossy(&listed.stdout), most)?;
-    let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
-    if folder.exists() {
-        std::fs::remove_dir_all(folder).map_err(failed)?;
+    let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
+    if directory.exists() {
+        std::fs::remove_dir_all(directory).map_err(failed)?;
     }
-    std::fs::create_dir_all(folder).map_err(failed)?;
+    std::fs::create_dir_all(directory).map_err(failed)?;
     patches
         .iter()
-        .try_for_each(|(name, text)| std::fs::write(folder.join(name), text))
+        .try_for_each(|(name, text)| std::fs::write(directory.join(name), text))
         .map_err(failed)
 }
 

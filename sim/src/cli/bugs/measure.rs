@@ -95,7 +95,7 @@ impl<'a> Runner<'a> {
 
     /// An empty directory for the results of one run.
     fn results(&self, name: &str) -> Result<PathBuf, String> {
-        let kept = self.workspace.folder.join(name);
+        let kept = self.workspace.directory.join(name);
         let emptied = if kept.exists() { std::fs::remove_dir_all(&kept) } else { Ok(()) };
         let made = emptied.and_then(|()| std::fs::create_dir_all(&kept));
         made.map_err(|error| format!("{}: {error}", kept.display()))?;

@@ -49,9 +49,9 @@ pub(super) fn within(
         if let Some(status) = child.try_wait().map_err(failed)? {
             return Ok(Some(status.code().unwrap_or(-1)));
         }
-        if start.elapsed() > limit || interrupt.is_asked() {
+        if start.elapsed() > limit || interrupt.is_requested() {
             child.kill().map_err(failed)?;
-            if interrupt.is_asked() {
+            if interrupt.is_requested() {
                 std::process::exit(INTERRUPTED.into());
             }
             return Ok(None);

@@ -138,7 +138,7 @@ mod tests {
                         fn main() {\n    print!(\"{}\", value(3));\n}\n";
 
     #[test]
-    fn one_program_runs_each_bug_and_the_original() {
+    fn switch_selects_bug() {
         let (mut schemata, path) = (Schemata::default(), Path::new("main.rs"));
         let mut add = |bug, from, to| {
             schemata.add(

@@ -15,7 +15,7 @@ use crate::campaign::bank::Bug;
 /// The copy, locked against other runs.
 pub(super) struct Workspace {
     /// Holds the copy, its builds and all results.
-    pub(super) folder: PathBuf,
+    pub(super) directory: PathBuf,
     pub(super) tree: PathBuf,
     /// The original repository.
     root: PathBuf,
@@ -25,10 +25,10 @@ pub(super) struct Workspace {
 }
 
 impl Workspace {
-    pub(super) fn open(original: &Path, folder: PathBuf) -> Result<Self, String> {
+    pub(super) fn open(original: &Path, directory: PathBuf) -> Result<Self, String> {
         let root = repository(original);
         let inside = original.strip_prefix(&root).unwrap_or(Path::new("")).to_path_buf();
-        Ok(Self { _lock: lock(&folder)?, tree: folder.join("tree"), folder, root, inside })
+        Ok(Self { _lock: lock(&directory)?, tree: directory.join("tree"), directory, root, inside })
     }
 
     /// Resets the copy, applies one patch, and returns the files that it changed.
@@ -63,7 +63,7 @@ impl Workspace {
     pub(super) fn build(&self, args: &[&str]) -> Result<Vec<PathBuf>, String> {
         let (mut cargo, log) = (Command::new("cargo"), self.build_log());
         cargo.args(args).args(["--message-format", "json"]);
-        cargo.env("CARGO_TARGET_DIR", self.folder.join("build"));
+        cargo.env("CARGO_TARGET_DIR", self.directory.join("build"));
         cargo.current_dir(self.tree.join(&self.inside));
         match within(cargo, BUILD_TIMEOUT, &log)? {
             Some(0) => Ok(self
@@ -90,7 +90,7 @@ impl Workspace {
     }
 
     fn build_log(&self) -> LogFile {
-        LogFile(self.folder.join("build.json"))
+        LogFile(self.directory.join("build.json"))
     }
 
     fn messages(&self) -> Vec<Value> {
@@ -102,7 +102,7 @@ impl Workspace {
     fn git_apply(&self, bug: &Bug, how: &[&str]) -> Result<Output, String> {
         let mut apply = Command::new("git");
         // Otherwise git would treat the copy as part of the enclosing repository.
-        apply.env("GIT_CEILING_DIRECTORIES", &self.folder);
+        apply.env("GIT_CEILING_DIRECTORIES", &self.directory);
         apply.args(["apply", "--whitespace=nowarn"]).args(how).arg(&bug.path);
         apply.current_dir(&self.tree).output().map_err(|error| format!("git: {error}"))
     }
@@ -136,32 +136,32 @@ impl Workspace {
 
 /// The root of the repository that contains a directory, to which patches are relative. Without
 /// one, the directory itself.
-fn repository(folder: &Path) -> PathBuf {
-    let mut asked = Command::new("git");
-    let asked = asked.args(["rev-parse", "--show-toplevel"]).current_dir(folder).output();
-    let found = asked.ok().filter(|output| output.status.success());
+fn repository(directory: &Path) -> PathBuf {
+    let mut git = Command::new("git");
+    let git = git.args(["rev-parse", "--show-toplevel"]).current_dir(directory).output();
+    let found = git.ok().filter(|output| output.status.success());
     let found = found.and_then(|output| String::from_utf8(output.stdout).ok());
-    found.map_or(folder.to_path_buf(), |path| path.trim_end().into())
+    found.map_or(directory.to_path_buf(), |path| path.trim_end().into())
 }
 
 /// Creates a directory, and locks it for as long as the returned file is open.
-fn lock(folder: &Path) -> Result<File, String> {
-    let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
-    std::fs::create_dir_all(folder).map_err(failed)?;
-    let file = File::create(folder.join("lock")).map_err(failed)?;
+fn lock(directory: &Path) -> Result<File, String> {
+    let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
+    std::fs::create_dir_all(directory).map_err(failed)?;
+    let file = File::create(directory.join("lock")).map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(format!(
             "{}: another run is using this folder; wait until it ends",
-            folder.display()
+            directory.display()
         )),
         Err(TryLockError::Error(error)) => Err(failed(error)),
     }
 }
 
 /// Removes the files below a directory that are not in `known`.
-fn remove_others(folder: &Path, known: &BTreeSet<PathBuf>) -> std::io::Result<()> {
-    for entry in folder.read_dir()? {
+fn remove_others(directory: &Path, known: &BTreeSet<PathBuf>) -> std::io::Result<()> {
+    for entry in directory.read_dir()? {
         let path = entry?.path();
         if path.is_dir() {
             remove_others(&path, known)?;

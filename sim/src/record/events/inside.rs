@@ -9,7 +9,7 @@ use lessor::{
 
 use super::form::{Body, Number};
 use super::leases;
-use super::{At, Came, EventLog, form_of, id_of, nanos, numbers};
+use super::{At, EventLog, Received, form_of, id_of, nanos, numbers};
 use crate::judge::Disturbance;
 use crate::model::text;
 
@@ -28,13 +28,14 @@ impl EventLog {
         let Some(member) = at.member else { return };
         let inside = self.of(member);
         let (cause, leases) = (inside.process, inside.deadlines.forget());
-        inside.door.clear();
+        inside.inbound.clear();
         inside.input = None;
         inside.writing.ends();
         let n = self.push(at, cause, Body::Process { what: "down" });
         self.of(member).process = Some(n);
-        let unheard = self.messages.iter().filter(|(_, sent)| sent.to == member && !sent.came);
-        for message in unheard.map(|(message, _)| *message).collect::<Vec<_>>() {
+        let undelivered =
+            self.messages.iter().filter(|(_, sent)| sent.to == member && !sent.received);
+        for message in undelivered.map(|(message, _)| *message).collect::<Vec<_>>() {
             self.disturbed(at, message, Disturbance::Dead);
         }
         for lease in leases {
@@ -62,32 +63,36 @@ impl EventLog {
                 let cause = inside.questions.remove(confirmation);
                 let kind = if committed.is_some() { "leads" } else { "leads-not" };
                 let index = committed.map(|index| index.0);
-                self.told(at, member, kind, cause, None, index);
+                self.plain_input(at, member, kind, cause, None, index);
             }
             MemberInput::Installed(state) => {
                 inside.why = "install";
                 inside.deadlines.forget();
                 let (cause, index) = (self.note, state.applied.0);
-                self.told(at, member, "install", cause, None, Some(index));
+                self.plain_input(at, member, "install", cause, None, Some(index));
             }
             MemberInput::Persisted(index) => {
                 let cause = inside.commit;
-                self.told(at, member, "persisted", cause, None, Some(index.0));
+                self.plain_input(at, member, "persisted", cause, None, Some(index.0));
             }
             MemberInput::Forget(ticket) => {
-                let cause = inside.tickets.remove(ticket).map(|came| came.n);
-                self.told(at, member, "forget", cause, Some(*ticket), None);
+                let cause = inside.tickets.remove(ticket).map(|received| received.n);
+                self.plain_input(at, member, "forget", cause, Some(*ticket), None);
             }
-            MemberInput::GoOn => self.told(at, member, "go-on", None, None, None),
-            MemberInput::HoldExpired(true) => self.told(at, member, "hold", None, None, None),
-            MemberInput::HoldExpired(false) => self.told(at, member, "let-go", None, None, None),
-            MemberInput::Timeout => self.told(at, member, "timer", None, None, None),
-            MemberInput::Stop => self.told(at, member, "stop", None, None, None),
+            MemberInput::GoOn => self.plain_input(at, member, "go-on", None, None, None),
+            MemberInput::HoldExpired(true) => {
+                self.plain_input(at, member, "hold", None, None, None)
+            }
+            MemberInput::HoldExpired(false) => {
+                self.plain_input(at, member, "let-go", None, None, None)
+            }
+            MemberInput::Timeout => self.plain_input(at, member, "timer", None, None, None),
+            MemberInput::Stop => self.plain_input(at, member, "stop", None, None, None),
         }
     }
 
     /// Records an input that concerns no lease.
-    fn told(
+    fn plain_input(
         &mut self,
         at: &mut At,
         member: MemberId,
@@ -109,8 +114,8 @@ impl EventLog {
         let (op, leases) = (text::name_of_request(request), text::leases_of_request(request));
         let inside = self.of(member);
         inside.why = op;
-        let asked = inside.door.iter().position(|(_, waits)| waits == request);
-        let call = asked.and_then(|position| inside.door.remove(position)).map(|(call, _)| call);
+        let asked = inside.inbound.iter().position(|(_, waits)| waits == request);
+        let call = asked.and_then(|position| inside.inbound.remove(position)).map(|(call, _)| call);
         if !self.shows(&leases) {
             return self.count(at, leases.first(), format!("in {op}"));
         }
@@ -130,11 +135,11 @@ impl EventLog {
         let inside = self.of(member);
         inside.input = Some(n);
         let renews = matches!(request, Request::Renew { .. }).then(|| request.lease()).flatten();
-        inside.tickets.insert(ticket, Came { n, call, at: at.now, renews });
+        inside.tickets.insert(ticket, Received { n, call, at: at.now, renews });
     }
 
     fn apply(&mut self, at: &mut At, member: MemberId, entry: &Entry) {
-        let (op, leases) = leases::asked(entry);
+        let (op, leases) = leases::command_of(entry);
         let agreed = self.agreed.get(&entry.index.0).copied();
         let (cause, effect) = agreed.map_or((None, "unknown"), |(n, effect)| (Some(n), effect));
         self.of(member).why = op;
@@ -177,7 +182,7 @@ impl EventLog {
         let changes_all = turned || ["open", "install", "role"].contains(&why);
         // Another input may complete a pending renew.
         let renewing: BTreeSet<LeaseId> =
-            self.of(member).tickets.values().filter_map(|came| came.renews).collect();
+            self.of(member).tickets.values().filter_map(|received| received.renews).collect();
         let changed = if self.detail.all && changes_all {
             self.of(member).deadlines.changed(lessor, None)
         } else {
@@ -248,14 +253,14 @@ impl EventLog {
                 let n = self.push(at, cause, Body::Confirm { question: question.0 });
                 self.of(member).questions.insert(*question, n);
             }
-            Output::Campaign => self.says(at, cause, "campaign"),
-            Output::Resign => self.says(at, cause, "resign"),
+            Output::Campaign => self.plain_output(at, cause, "campaign"),
+            Output::Resign => self.plain_output(at, cause, "resign"),
             Output::Commit(transaction) => self.commit(at, member, cause, transaction),
             Output::Waits(ticket) => {
-                let Some(came) = self.of(member).tickets.get(ticket).copied() else { return };
-                let (ticket, call) = (Some(ticket.0), came.call);
+                let Some(received) = self.of(member).tickets.get(ticket).copied() else { return };
+                let (ticket, call) = (Some(ticket.0), received.call);
                 let body = Body::Out { kind: "waits", ticket, call, lease: None, ok: None };
-                self.push(at, Some(came.n), body);
+                self.push(at, Some(received.n), body);
             }
             Output::Answer { ticket, answer } => self.answer(at, member, *ticket, answer),
             Output::Expired(batch) => {
@@ -269,10 +274,10 @@ impl EventLog {
         }
     }
 
-    fn says(&mut self, at: &mut At, cause: Option<u64>, kind: &'static str) {
+    fn plain_output(&mut self, at: &mut At, cause: Option<u64>, kind: &'static str) {
         let body = Body::Out { kind, ticket: None, call: None, lease: None, ok: None };
         let n = self.push(at, cause, body);
-        self.log_is_told(at, Some(n));
+        self.note_log_input(at, Some(n));
     }
 
     fn answer(
@@ -283,7 +288,9 @@ impl EventLog {
         answer: &Result<Response, RequestError>,
     ) {
         let inside = self.of(member);
-        let Some(Came { n: asked, call, at: came, renews }) = inside.tickets.remove(&ticket) else {
+        let Some(Received { n: asked, call, at: received, renews }) =
+            inside.tickets.remove(&ticket)
+        else {
             return self.count(at, None, "out answer".to_owned());
         };
         // The last input released the response, if it came after the request.
@@ -297,7 +304,7 @@ impl EventLog {
         if let (Some(lease), Ok(Response::Renewed { ttl })) = (renews, answer)
             && self.guarded.contains(&lease)
         {
-            let until = Some(nanos(came.saturating_add(ttl.as_duration())));
+            let until = Some(nanos(received.saturating_add(ttl.as_duration())));
             let body = Body::Guard { lease: lease.into(), news: "renewed", until };
             let n = self.push(at, Some(n), body);
             self.is_about(n, "guard", at, &[lease].into());

@@ -7,7 +7,7 @@ use lessor::{Command, Entry, Instant, LeaseId, LeaseOrder, Lessor, Ttl};
 use crate::model::{Applied, text};
 
 /// An entry's command name and leases.
-pub(super) fn asked(entry: &Entry) -> (&'static str, BTreeSet<LeaseId>) {
+pub(super) fn command_of(entry: &Entry) -> (&'static str, BTreeSet<LeaseId>) {
     match entry.proposal.as_ref().map(|proposal| &proposal.command) {
         None => ("open-term", BTreeSet::new()),
         Some(command) => (text::name_of_command(command), text::leases_of_command(command)),
@@ -64,7 +64,7 @@ impl Deadlines {
     ) -> Vec<(LeaseId, KnownLease, bool)> {
         let mut ids = of.cloned().unwrap_or_else(|| self.0.keys().copied().collect());
         if of.is_none() {
-            let first = lessor.leases(LeaseOrder::Id, None, MOST);
+            let first = lessor.leases(LeaseOrder::Id, None, MAX_TRACKED);
             ids.extend(first.into_iter().map(|lease| lease.record.id));
         }
         let mut changed = Vec::new();
@@ -85,7 +85,7 @@ impl Deadlines {
 
     /// The tracked leases, unless there are too many.
     pub(super) fn known(&self) -> impl Iterator<Item = LeaseId> {
-        self.0.keys().copied().filter(|_| self.0.len() <= MOST)
+        self.0.keys().copied().filter(|_| self.0.len() <= MAX_TRACKED)
     }
 
     /// Forgets all leases, because the process has ended or its state was replaced.
@@ -95,4 +95,4 @@ impl Deadlines {
 }
 
 /// With more leases than this, only those that inputs name are tracked.
-const MOST: usize = 256;
+const MAX_TRACKED: usize = 256;

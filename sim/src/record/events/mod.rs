@@ -73,7 +73,7 @@ pub struct EventLog {
     steps: Vec<usize>,
     lines: String,
     /// The links of each line so far, from line 1 on.
-    ties: Vec<Tie>,
+    links: Vec<Links>,
     written: u64,
     /// The time of the last line.
     latest: Duration,
@@ -85,7 +85,7 @@ pub struct EventLog {
     /// The leases that a guard keeps alive.
     guarded: BTreeSet<LeaseId>,
     /// The last response to each client, keyed by its step's line or its lease.
-    told: BTreeMap<AskerKey, u64>,
+    last_response: BTreeMap<ClientKey, u64>,
     /// By term and sequence: the line of a proposal.
     proposals: BTreeMap<(u64, u64), u64>,
     /// By index: the line at which an entry was committed, and its effect.
@@ -100,19 +100,19 @@ pub struct EventLog {
     /// By the line of a fault: that of its last effect.
     effects: BTreeMap<u64, u64>,
     /// The line of the last injected fault of each kind, by member.
-    ordered: BTreeMap<(FaultKind, Option<MemberId>), u64>,
+    injected: BTreeMap<(FaultKind, Option<MemberId>), u64>,
     /// The last lines about each lease, by kind and member.
     about: BTreeMap<LeaseId, BTreeMap<(&'static str, u64), u64>>,
     /// The number of commits that members have begun.
     commits: u64,
     /// The number of violations that have been written.
-    judged: usize,
+    reported: usize,
     /// The line of the first deviation from the specification, and its causes.
     deviated: Option<(u64, Vec<u64>)>,
 }
 
 /// A line's links to other lines.
-struct Tie {
+struct Links {
     /// `None` for a request. Otherwise each would link to the previous response, back to the start.
     cause: Option<u64>,
     call: Option<u64>,
@@ -129,12 +129,12 @@ struct Inside {
     touched: BTreeSet<LeaseId>,
     why: &'static str,
     /// Requests in flight to it or awaiting admission.
-    door: VecDeque<(u64, Request)>,
+    inbound: VecDeque<(u64, Request)>,
     /// Pending requests.
-    tickets: BTreeMap<Ticket, Came>,
+    tickets: BTreeMap<Ticket, Received>,
     questions: BTreeMap<Confirmation, u64>,
     /// The time and line of the last event to which its log may react at once with messages.
-    log_told: Option<(Duration, u64)>,
+    log_input: Option<(Duration, u64)>,
     /// The last commit.
     commit: Option<u64>,
     /// The last lines about its role, and about its process, disk or clock.
@@ -147,7 +147,7 @@ struct Inside {
 
 /// A request that a member has received.
 #[derive(Clone, Copy)]
-struct Came {
+struct Received {
     /// Its line.
     n: u64,
     call: Option<u64>,
@@ -161,14 +161,14 @@ struct Sent {
     /// Its line.
     n: u64,
     to: MemberId,
-    came: bool,
+    received: bool,
 }
 
 /// A call that awaits its response.
 struct OpenCall {
     /// Its line.
     n: u64,
-    asker: AskerKey,
+    client_key: ClientKey,
     sent: Duration,
     /// The line of the member's response.
     answer: Option<u64>,
@@ -176,7 +176,7 @@ struct OpenCall {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum AskerKey {
+enum ClientKey {
     Step(usize),
     Lessee(Option<LeaseId>),
 }
@@ -201,7 +201,7 @@ impl EventLog {
             herds: scenario.herds.clone(),
             steps: scenario.steps.iter().map(|step| step.line).collect(),
             lines: String::new(),
-            ties: Vec::new(),
+            links: Vec::new(),
             written: 0,
             latest: Duration::ZERO,
             bins: BTreeMap::new(),
@@ -209,7 +209,7 @@ impl EventLog {
             members: BTreeMap::new(),
             calls: BTreeMap::new(),
             guarded: BTreeSet::new(),
-            told: BTreeMap::new(),
+            last_response: BTreeMap::new(),
             proposals: BTreeMap::new(),
             agreed: BTreeMap::new(),
             state: State::default(),
@@ -217,10 +217,10 @@ impl EventLog {
             note: None,
             faults: BTreeMap::new(),
             effects: BTreeMap::new(),
-            ordered: BTreeMap::new(),
+            injected: BTreeMap::new(),
             about: BTreeMap::new(),
             commits: 0,
-            judged: 0,
+            reported: 0,
             deviated: None,
         }
     }
@@ -274,7 +274,7 @@ impl EventLog {
 
     fn write_violations(&mut self, mut at: At, before: u64, oracle: &Oracle) {
         let of_event = at.member;
-        for violation in &oracle.violations()[self.judged..] {
+        for violation in &oracle.violations()[self.reported..] {
             let member = violation.member.or(of_event);
             let (last, because) = match &self.deviated {
                 // It is reported at the end of the run.
@@ -285,13 +285,13 @@ impl EventLog {
             let lease = violation.lease.map(Number::from);
             let (property, title) = (violation.id(), violation.title());
             let what = violation.message();
-            let mut ties = because.iter().rev().filter_map(|line| self.tie(*line));
-            let call = ties.clone().find_map(|tie| tie.call);
-            let index = ties.find_map(|tie| tie.index);
+            let mut links = because.iter().rev().filter_map(|line| self.links_of(*line));
+            let call = links.clone().find_map(|links_of| links_of.call);
+            let index = links.find_map(|links_of| links_of.index);
             let body = Body::Judge { property, title, what, lease, index, call, because };
             self.push(&mut at, Some(last), body);
         }
-        self.judged = oracle.violations().len();
+        self.reported = oracle.violations().len();
     }
 
     /// Returns the text of the file.
@@ -358,9 +358,9 @@ impl EventLog {
         self.written += 1;
         self.latest = self.latest.max(at.now);
         let n = self.written;
-        let asks = matches!(body, Body::Ask { .. });
-        let cause_of = cause.filter(|_| !asks);
-        self.ties.push(Tie { cause: cause_of, call: body.call(), index: body.index() });
+        let is_request = matches!(body, Body::Ask { .. });
+        let cause_of = cause.filter(|_| !is_request);
+        self.links.push(Links { cause: cause_of, call: body.call(), index: body.index() });
         let line = form::EventLine {
             n,
             t: u64::try_from(at.now.as_nanos()).unwrap_or(u64::MAX),
@@ -399,8 +399,8 @@ impl EventLog {
     }
 
     /// The links of line `n`.
-    fn tie(&self, n: u64) -> Option<&Tie> {
-        self.ties.get(usize::try_from(n).ok()?.checked_sub(1)?)
+    fn links_of(&self, n: u64) -> Option<&Links> {
+        self.links.get(usize::try_from(n).ok()?.checked_sub(1)?)
     }
 
     fn of(&mut self, member: MemberId) -> &mut Inside {
@@ -439,7 +439,7 @@ impl EventLog {
         let mut next = last;
         while let Some(n) = next {
             because.insert(n);
-            next = self.tie(n).and_then(|tie| tie.cause);
+            next = self.links_of(n).and_then(|links_of| links_of.cause);
         }
         let about = lease.and_then(|id| self.about.get(&id));
         because.extend(about.into_iter().flat_map(BTreeMap::values));
@@ -456,7 +456,7 @@ impl EventLog {
     fn agreed(&mut self, at: &mut At, entry: &Entry) {
         let applied = self.state.apply(entry);
         let effect = leases::effect(entry, &applied);
-        let (op, leases) = leases::asked(entry);
+        let (op, leases) = leases::command_of(entry);
         if !self.shows(&leases) {
             self.count(at, leases.first(), format!("agreed {op} {effect}"));
             self.agreed.insert(entry.index.0, (0, effect));
@@ -474,9 +474,9 @@ impl EventLog {
 /// their known dependencies.
 pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
     let of_line = |line: &str| serde_json::from_str::<Value>(line).ok();
-    let judged = events.lines().filter(|line| line.contains(JUDGE)).find_map(of_line);
-    let because = judged.as_ref().and_then(|judged| judged["because"].as_array());
-    let itself = judged.as_ref().map(|judged| &judged["n"]);
+    let reported = events.lines().filter(|line| line.contains(CAUSES_FIELD)).find_map(of_line);
+    let because = reported.as_ref().and_then(|reported| reported["because"].as_array());
+    let itself = reported.as_ref().map(|reported| &reported["n"]);
     let because: BTreeSet<u64> =
         because.into_iter().flatten().chain(itself).filter_map(Value::as_u64).collect();
     let in_words = |line: Value| {
@@ -488,7 +488,7 @@ pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
 }
 
 /// Appears only in the line of a violation or an unmet expectation.
-const JUDGE: &str = r#""because":["#;
+const CAUSES_FIELD: &str = r#""because":["#;
 
 /// An event's member, time and trace text.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::form::{Body, Cut, Number};
-use super::{AskerKey, At, EventLog, OpenCall, Sent, id_of, nanos};
+use super::{At, ClientKey, EventLog, OpenCall, Sent, id_of, nanos};
 use crate::env::disk::PowerCut;
 use crate::env::packet::Packet;
 use crate::env::raft::Note;
@@ -26,14 +26,14 @@ impl EventLog {
             Kind::Log(note) => self.note(at, note),
             Kind::Posted(packet) => self.posted(at, packet),
             Kind::Disturbed { message, disturbance } => self.disturbed(at, *message, *disturbance),
-            Kind::Heard(packet) => self.heard(at, packet),
+            Kind::Heard(packet) => self.delivered(at, packet),
             Kind::Unreadable => self.process(at, "unreadable"),
             Kind::LockedOut => self.process(at, "locked-out"),
             Kind::Stopped => self.happens(at, "stopped", FaultKind::Stop),
             Kind::Failed { .. } => self.process(at, "failed"),
             Kind::BeganAnew { .. } => {
                 let cause =
-                    self.ordered.iter().filter(|((kind, _), _)| *kind == FaultKind::Restore);
+                    self.injected.iter().filter(|((kind, _), _)| *kind == FaultKind::Restore);
                 let cause = cause.map(|(_, n)| *n).max();
                 let body = Body::Log { what: "begins-anew", term: None, id: None };
                 self.note = Some(self.push(at, cause, body));
@@ -56,10 +56,10 @@ impl EventLog {
             Kind::CommittedAgain { refused: true } => {
                 self.disk_failed(at, "refused", "a commit that came again is refused", None);
             }
-            Kind::Ordered { step, fault } => self.ordered(at, *step, fault),
+            Kind::Ordered { step, fault } => self.injected(at, *step, fault),
             Kind::Fault { fault, .. } => {
                 let member = at.member.or(fault.members().first().copied());
-                let cause = self.ordered.get(&(fault.kind(), member)).copied();
+                let cause = self.injected.get(&(fault.kind(), member)).copied();
                 let n = self.push(at, cause, Body::Effect { what: fault.kind().name() });
                 self.effects.extend(cause.map(|fault| (fault, n)));
                 if let Some(member) = at.member {
@@ -78,7 +78,7 @@ impl EventLog {
             Kind::Asked { call, by, request, again } => self.asked(at, *call, *by, request, *again),
             Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
                 if let Some(member) = at.member {
-                    self.of(member).door.push_back((*call, (*request).clone()));
+                    self.of(member).inbound.push_back((*call, (*request).clone()));
                 }
             }
             Kind::LostOnTheWay { call, request, answer, .. } => {
@@ -106,12 +106,12 @@ impl EventLog {
             }
             Kind::Proposed(proposal) => {
                 let line = self.proposals.get(&(proposal.term.0, proposal.sequence)).copied();
-                self.log_is_told(at, line);
+                self.note_log_input(at, line);
             }
             Kind::Confirm(question) => {
                 let asked = at.member.and_then(|member| self.of(member).questions.get(question));
                 let line = asked.copied();
-                self.log_is_told(at, line);
+                self.note_log_input(at, line);
             }
             Kind::Handed { .. }
             | Kind::MayDrop(_)
@@ -210,8 +210,8 @@ impl EventLog {
             | Note::Repeated
             | Note::Fenced { .. } => None,
         };
-        let ordered = by.and_then(|by| self.ordered.get(&by).copied());
-        let cause = id.and_then(|id| self.proposals.get(&id).copied()).or(ordered);
+        let injected = by.and_then(|by| self.injected.get(&by).copied());
+        let cause = id.and_then(|id| self.proposals.get(&id).copied()).or(injected);
         let n = self.push(at, cause, Body::Log { what, term, id: id.map(id_of) });
         if matches!(note, Note::Elected { .. } | Note::Deposed { .. } | Note::Installed { .. }) {
             self.note = Some(n);
@@ -222,10 +222,10 @@ impl EventLog {
         if !self.shows_inside(Some(packet.from())) && !self.shows_inside(Some(packet.to())) {
             return self.count(at, None, "send".to_owned());
         }
-        let told = self.of(packet.from()).log_told.filter(|(then, _)| *then == at.now);
+        let last_response = self.of(packet.from()).log_input.filter(|(then, _)| *then == at.now);
         let body = Body::Send { id: packet.number, to: packet.to().0 };
-        let n = self.push(at, told.map(|(_, n)| n), body);
-        self.messages.insert(packet.number, Sent { n, to: packet.to(), came: false });
+        let n = self.push(at, last_response.map(|(_, n)| n), body);
+        self.messages.insert(packet.number, Sent { n, to: packet.to(), received: false });
     }
 
     pub(super) fn disturbed(&mut self, at: &mut At, message: u64, disturbance: Disturbance) {
@@ -235,25 +235,25 @@ impl EventLog {
             Disturbance::Dead => "dead",
             Disturbance::Slowed | Disturbance::Doubled => return,
         };
-        if let Some(Sent { n, .. }) = self.messages.remove(&message).filter(|sent| !sent.came) {
+        if let Some(Sent { n, .. }) = self.messages.remove(&message).filter(|sent| !sent.received) {
             self.push(at, Some(n), Body::Drop { id: message, why });
         }
     }
 
-    fn heard(&mut self, at: &mut At, packet: &Packet) {
+    fn delivered(&mut self, at: &mut At, packet: &Packet) {
         // The message may be duplicated.
         let Some(sent) = self.messages.get_mut(&packet.number) else { return };
-        sent.came = true;
+        sent.received = true;
         let n = sent.n;
         let body = Body::Recv { id: packet.number, from: packet.from().0 };
         let n = self.push(at, Some(n), body);
-        self.log_is_told(at, Some(n));
+        self.note_log_input(at, Some(n));
     }
 
     /// Records this line as the cause of the messages that the member's log sends at this time.
-    pub(super) fn log_is_told(&mut self, at: &At, line: Option<u64>) {
+    pub(super) fn note_log_input(&mut self, at: &At, line: Option<u64>) {
         if let Some(member) = at.member {
-            self.of(member).log_told = line.map(|n| (at.now, n));
+            self.of(member).log_input = line.map(|n| (at.now, n));
         }
     }
 
@@ -265,7 +265,7 @@ impl EventLog {
     /// Records an event of a process or a machine, which an injected fault may have caused.
     fn happens(&mut self, at: &mut At, what: &'static str, by: FaultKind) {
         let before = at.member.and_then(|member| self.of(member).process);
-        let cause = self.ordered.get(&(by, at.member)).copied();
+        let cause = self.injected.get(&(by, at.member)).copied();
         self.process_by(at, what, cause.max(before));
     }
 
@@ -276,7 +276,7 @@ impl EventLog {
         }
     }
 
-    fn ordered(&mut self, at: &mut At, step: usize, fault: &Fault) {
+    fn injected(&mut self, at: &mut At, step: usize, fault: &Fault) {
         let span = fault.clone().span_mut().is_some();
         let until = fault.span().map(|span| nanos(at.now.saturating_add(span.0)));
         let members: Vec<MemberId> = fault.members();
@@ -292,7 +292,7 @@ impl EventLog {
         if span {
             self.faults.insert(step, n);
         }
-        self.ordered.insert((fault.kind(), members.first().copied()), n);
+        self.injected.insert((fault.kind(), members.first().copied()), n);
     }
 
     fn over(&mut self, at: &mut At, step: usize, why: OverBy) {
@@ -322,15 +322,17 @@ impl EventLog {
             ttl = Some(*asked);
         }
         let op = text::name_of_request(request);
-        let (by, asker) = match by {
-            judge::Asker::Step { lessee, line, .. } => (lessee.unwrap_or(""), AskerKey::Step(line)),
-            judge::Asker::Herd { .. } => ("herd", AskerKey::Lessee(lease)),
+        let (by, client_key) = match by {
+            judge::Asker::Step { lessee, line, .. } => {
+                (lessee.unwrap_or(""), ClientKey::Step(line))
+            }
+            judge::Asker::Herd { .. } => ("herd", ClientKey::Lessee(lease)),
             judge::Asker::Expectation => return,
         };
         if !self.shows(&leases) {
             return self.count(at, lease.as_ref(), format!("ask {op}"));
         }
-        if let AskerKey::Step(line) = asker {
+        if let ClientKey::Step(line) = client_key {
             at.line = Some(line);
         }
         let member = at.member.take();
@@ -343,9 +345,9 @@ impl EventLog {
             by,
             again,
         };
-        let n = self.push(at, self.told.get(&asker).copied(), body);
+        let n = self.push(at, self.last_response.get(&client_key).copied(), body);
         self.is_about(n, "ask", at, &leases);
-        let asked = OpenCall { n, asker, sent: at.now, answer: None, member };
+        let asked = OpenCall { n, client_key, sent: at.now, answer: None, member };
         self.calls.insert(call, asked);
     }
 
@@ -379,12 +381,12 @@ impl EventLog {
         };
         let n = self.push(at, Some(asked.answer.unwrap_or(asked.n)), body);
         self.is_about(n, "told", at, &lease.into_iter().collect());
-        self.told.insert(asked.asker, n);
+        self.last_response.insert(asked.client_key, n);
     }
 
     fn gave_up(&mut self, at: &mut At, call: u64, request: &Request) {
         if let Some(member) = at.member {
-            self.of(member).door.retain(|(waits, _)| *waits != call);
+            self.of(member).inbound.retain(|(waits, _)| *waits != call);
         }
         let op = text::name_of_request(request);
         let Some(asked) = self.calls.remove(&call) else {
@@ -394,6 +396,6 @@ impl EventLog {
         let lease = leases.first().copied().map(Number::from);
         let n = self.push(at, Some(asked.n), Body::GaveUp { call, op, lease });
         self.is_about(n, "told", at, &leases);
-        self.told.insert(asked.asker, n);
+        self.last_response.insert(asked.client_key, n);
     }
 }

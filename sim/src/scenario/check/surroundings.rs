@@ -7,7 +7,9 @@ use std::time::Duration;
 use lessor::{Config, MemberId};
 use toml::Spanned;
 
-use super::{Checker, MOST_LEASES, Mistake, default_offset, grantable, lease, mistake, positive};
+use super::{
+    Checker, Diagnostic, MAX_LEASES, default_offset, diagnostic, grantable, lease, positive,
+};
 use crate::scenario::fault;
 use crate::scenario::file;
 use crate::scenario::settings::Delays;
@@ -29,7 +31,7 @@ pub(super) fn disks(file: &file::Disk) -> Disks {
     Disks { latency: file.latency.map_or(Disks::default().latency, |span| span.0) }
 }
 
-pub(super) fn network(file: &file::Network) -> Result<NetworkSettings, Mistake> {
+pub(super) fn network(file: &file::Network) -> Result<NetworkSettings, Diagnostic> {
     Ok(NetworkSettings {
         latency: file.latency.map_or(Duration::ZERO, |span| span.0),
         jitter: file.jitter.map_or(Duration::ZERO, |span| span.0),
@@ -39,18 +41,18 @@ pub(super) fn network(file: &file::Network) -> Result<NetworkSettings, Mistake> 
 }
 
 /// A probability in parts per million; 0 if absent.
-fn share(name: &str, ppm: Option<&Spanned<u32>>) -> Result<u32, Mistake> {
+fn share(name: &str, ppm: Option<&Spanned<u32>>) -> Result<u32, Diagnostic> {
     let Some(ppm) = ppm else { return Ok(0) };
     match fault::share(name, *ppm.get_ref()) {
-        Some(message) => Err(mistake(ppm.span(), message)),
+        Some(message) => Err(diagnostic(ppm.span(), message)),
         None => Ok(*ppm.get_ref()),
     }
 }
 
 /// A clock drift in parts per million.
-fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Mistake> {
+fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Diagnostic> {
     match fault::rate(name, *ppm.get_ref()) {
-        Some(message) => Err(mistake(ppm.span(), message)),
+        Some(message) => Err(diagnostic(ppm.span(), message)),
         None => Ok(*ppm.get_ref()),
     }
 }
@@ -77,7 +79,7 @@ impl Checker {
         &self,
         all: &file::Config,
         members: &[file::Member],
-    ) -> Result<Configs, Mistake> {
+    ) -> Result<Configs, Diagnostic> {
         // Nothing observable depends on the key, but a simulation must not use system randomness.
         let all = config(all, &Config::default().with_hash_key(0));
         let mut own = BTreeMap::new();
@@ -85,14 +87,14 @@ impl Checker {
             let member = self.member(number)?;
             if own.insert(member, config(file, &all)).is_some() {
                 let message = format!("member {member} has two sets of settings; leave one out");
-                return Err(mistake(number.span(), message));
+                return Err(diagnostic(number.span(), message));
             }
         }
         Ok(Configs { all, own })
     }
 
     /// Validates the `[log]` table. Only the modelled log accepts the modelled log's settings.
-    pub(super) fn log(&self, file: Option<Spanned<file::Log>>) -> Result<file::Log, Mistake> {
+    pub(super) fn log(&self, file: Option<Spanned<file::Log>>) -> Result<file::Log, Diagnostic> {
         let Some(file) = file else { return Ok(file::Log::default()) };
         let (location, log) = (file.span(), file.into_inner());
         let Some(name) = log.name.as_ref().filter(|name| **name != PartName::MODELLED) else {
@@ -101,7 +103,7 @@ impl Checker {
         if *name == PartName::LOCAL && self.members > 1 {
             let members = self.members;
             let message = format!("the log \"{name}\" is for one member, but members is {members}");
-            return Err(mistake(location, message));
+            return Err(diagnostic(location, message));
         }
         let settings = [
             ("commit_delay", log.commit_delay.is_some()),
@@ -115,13 +117,13 @@ impl Checker {
                 let message = format!(
                     "`{setting}` is for the modelled log, but the log is \"{name}\"; leave it out"
                 );
-                Err(mistake(location, message))
+                Err(diagnostic(location, message))
             }
             None => Ok(log),
         }
     }
 
-    pub(super) fn upkeep(&self, file: &file::Log) -> Result<Upkeep, Mistake> {
+    pub(super) fn upkeep(&self, file: &file::Log) -> Result<Upkeep, Diagnostic> {
         let election_timeout = file.election_timeout.as_ref();
         Ok(Upkeep {
             election_timeout: election_timeout
@@ -135,7 +137,7 @@ impl Checker {
         &self,
         file: &file::Clocks,
         members: &[file::Clock],
-    ) -> Result<Clocks, Mistake> {
+    ) -> Result<Clocks, Diagnostic> {
         let mut clocks = Clocks {
             bound_ppm: share("bound_ppm", file.bound_ppm.as_ref())?,
             lessees_ppm: file.lessees_ppm.as_ref().map_or(Ok(0), |ppm| rate("lessees_ppm", ppm))?,
@@ -145,7 +147,7 @@ impl Checker {
             let member = self.member(&clock.member)?;
             if clocks.members.iter().any(|other| other.member == member) {
                 let message = format!("member {member} has two clocks; keep one of them");
-                return Err(mistake(clock.member.span(), message));
+                return Err(diagnostic(clock.member.span(), message));
             }
             let drift_ppm = clock.drift_ppm.as_ref().map_or(Ok(0), |ppm| rate("drift_ppm", ppm))?;
             let offset = clock.offset.map_or(default_offset(member), |span| span.0);
@@ -155,13 +157,13 @@ impl Checker {
         Ok(clocks)
     }
 
-    pub(super) fn ending(&self, file: &file::Ending) -> Result<Ending, Mistake> {
+    pub(super) fn ending(&self, file: &file::Ending) -> Result<Ending, Diagnostic> {
         let at = self.moment("at", &file.at)?;
         let core = file.core.iter().map(|member| self.member(member)).collect::<Result<_, _>>()?;
         let core: Vec<MemberId> = std::collections::BTreeSet::into_iter(core).collect();
         if !core.is_empty() && 2 * core.len() <= usize::from(self.members) {
             let location = file.core.first().map_or(0..0, Spanned::span);
-            return Err(mistake(location, "`core` must name more than half of the members"));
+            return Err(diagnostic(location, "`core` must name more than half of the members"));
         }
         Ok(Ending { at, core })
     }
@@ -172,25 +174,25 @@ impl Checker {
         &self,
         herd: file::Herd,
         taken: &mut BTreeMap<i64, (i64, String)>,
-    ) -> Result<Herd, Mistake> {
+    ) -> Result<Herd, Diagnostic> {
         let leases = *herd.leases.get_ref();
-        if !(1..=MOST_LEASES).contains(&leases) {
-            let message = format!("leases is {leases}, but must be 1 to {MOST_LEASES}");
-            return Err(mistake(herd.leases.span(), message));
+        if !(1..=MAX_LEASES).contains(&leases) {
+            let message = format!("leases is {leases}, but must be 1 to {MAX_LEASES}");
+            return Err(diagnostic(herd.leases.span(), message));
         }
         let (first, location) = (*herd.first_lease.get_ref(), herd.first_lease.span());
         let last = first.checked_add(i64::from(leases) - 1);
         let Some(last) = last.filter(|last| first > 0 || *last < 0) else {
             let message =
                 format!("first_lease is {first}, so one of the ids would be 0 or too large");
-            return Err(mistake(location, message));
+            return Err(diagnostic(location, message));
         };
         let before = taken.range(..=last).next_back();
         if let Some((_, (_, name))) = before.filter(|(_, (other, _))| first <= *other) {
             let name = name.escape_debug();
             let message =
                 format!("leases {first} to {last} overlap with the leases of herd {name}");
-            return Err(mistake(location, message));
+            return Err(diagnostic(location, message));
         }
         taken.insert(first, (last, herd.name.clone()));
         let start = self.moment("start", &herd.start)?;
@@ -200,18 +202,18 @@ impl Checker {
         {
             let end = Span(self.duration);
             let message = format!("`start` and `over` reach past the end of the scenario at {end}");
-            return Err(mistake(field.span(), message));
+            return Err(diagnostic(field.span(), message));
         }
         let keep_alive = herd.keep_alive.unwrap_or(false);
         if let Some(field) = herd.renew_every.as_ref().filter(|_| keep_alive) {
             let message =
                 "`renew_every` cannot be used with `keep_alive`, because a guard renews by itself";
-            return Err(mistake(field.span(), message.to_owned()));
+            return Err(diagnostic(field.span(), message.to_owned()));
         }
         if let Some(field) = herd.drift_ppm.as_ref().filter(|_| !keep_alive) {
             let message =
                 "`drift_ppm` is for the clocks of guards, so it needs `keep_alive = true`";
-            return Err(mistake(field.span(), message.to_owned()));
+            return Err(diagnostic(field.span(), message.to_owned()));
         }
         Ok(Herd {
             name: herd.name,

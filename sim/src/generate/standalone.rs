@@ -12,7 +12,7 @@ use crate::scenario::{Instruction, PartName, Script, ScriptStep};
 /// Moves a scenario of one member to the local log.
 pub(super) fn on_local_log(draw: &mut Draw, scenario: Script) -> Script {
     let mut scenario = scenario.on_log(PartName::LOCAL);
-    let ask = |request| Instruction::request(Some(MemberId(1)), request);
+    let request_to_member = |request| Instruction::request(Some(MemberId(1)), request);
     let steps = &mut scenario.steps;
     let is_demotion = |step: &&ScriptStep| {
         matches!(&step.action, Instruction::Request { request: Request::Demote, .. })
@@ -23,13 +23,13 @@ pub(super) fn on_local_log(draw: &mut Draw, scenario: Script) -> Script {
     if draw.chance(30) {
         let mut at = draw.span_ms(10, 5_000);
         for _ in 0..2 + draw.below(4) {
-            steps.push(step(at, ask(Request::Demote)));
+            steps.push(step(at, request_to_member(Request::Demote)));
             promotions.push(at + Duration::from_millis(50));
             at += draw.span_ms(100, 1_000);
         }
     }
     promotions.extend(scenario.ending.as_ref().map(|ending| ending.at));
-    steps.extend(promotions.into_iter().map(|at| step(at, ask(Request::Promote))));
+    steps.extend(promotions.into_iter().map(|at| step(at, request_to_member(Request::Promote))));
     steps.sort_by_key(|step| step.at);
     super::fit_duration(&mut scenario);
     scenario

@@ -8,12 +8,12 @@ use lessor::{
 };
 
 use super::draw::Draw;
-use super::faults::miss_the_log;
-use super::{ask, step};
+use super::faults::lag_behind_compaction;
+use super::{step, to_leader};
 use crate::scenario::{Configs, Fault, Herd, Instruction, Script, ScriptStep, Span, Then};
 
 /// Single requests, on few leases and items so that they conflict.
-pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<ScriptStep> {
+pub(super) fn single_requests(draw: &mut Draw, members: u8, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(2, 0_u32), (4, 30), (3, 80), (1, 200)]);
     // Each member applies each write.
     let count = count * 3 / u32::from(members).max(3);
@@ -22,7 +22,7 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
     let ids = if hostile { [i64::MAX, i64::MIN, -1, 1, 7, 8] } else { plain };
     let few = 1 + draw.below(6) as usize;
     let elsewhere = draw.chance(30);
-    let lessee = |draw: &mut Draw| Some(draw.pick(&["ann", "ben", "cyd"]).to_owned());
+    let client = |draw: &mut Draw| Some(draw.pick(&["ann", "ben", "cyd"]).to_owned());
     let mut steps: Vec<ScriptStep> = Vec::new();
     for _ in 0..count {
         let at = draw.moment(until);
@@ -70,27 +70,27 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
             let end = at.saturating_add(ttl.as_duration());
             let end = end.saturating_sub(Duration::from_millis(u64::from(draw.below(20))));
             if end < until {
-                let ask = Instruction::Request {
+                let action = Instruction::Request {
                     request: Request::Renew { id },
                     member,
-                    client: lessee(draw),
+                    client: client(draw),
                     expected: None,
                     timeout: None,
                 };
-                steps.push(step(end, ask));
+                steps.push(step(end, action));
             }
         }
         // A client retries early.
         let again = draw.weighted(&[(360, 1), (24, 2), (12, 3), (1, 60)]);
         for time in 0..again {
-            let ask = Instruction::Request {
+            let action = Instruction::Request {
                 request: request.clone(),
                 member,
-                client: lessee(draw),
+                client: client(draw),
                 expected: None,
                 timeout: None,
             };
-            steps.push(step(at + Duration::from_millis(time * 3), ask));
+            steps.push(step(at + Duration::from_millis(time * 3), action));
         }
     }
     steps
@@ -99,19 +99,14 @@ pub(super) fn one_by_one(draw: &mut Draw, members: u8, until: Duration) -> Vec<S
 /// Grants for which the member picks the ID.
 pub(super) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(6, 0_u32), (3, 5), (1, 40)]);
-    let ask = |draw: &mut Draw| {
+    let grant = |draw: &mut Draw| {
         let request = Request::Grant { id: None, ttl: ttl(draw) };
-        let lessee = Some("dot".to_owned());
-        let ask = Instruction::Request {
-            request,
-            member: None,
-            client: lessee,
-            expected: None,
-            timeout: None,
-        };
-        step(draw.moment(until), ask)
+        let client = Some("dot".to_owned());
+        let action =
+            Instruction::Request { request, member: None, client, expected: None, timeout: None };
+        step(draw.moment(until), action)
     };
-    (0..count).map(|_| ask(draw)).collect()
+    (0..count).map(|_| grant(draw)).collect()
 }
 
 /// Host commands on the leases and items of [`single_requests`]. Each has a unique payload.
@@ -123,7 +118,7 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Scr
         let lease = draw.chance(75).then(|| 7 + i64::from(draw.below(4))).and_then(LeaseId::new);
         let payload = if draw.chance(85) { format!("{number} ") } else { String::new() };
         let command = HostCommand { lease, items: items(draw), payload: payload.into() };
-        step(draw.moment(until), ask(Request::Host(command)))
+        step(draw.moment(until), to_leader(Request::Host(command)))
     };
     scenario.steps.extend((0..count).map(&mut command));
     if is_emptied {
@@ -131,11 +126,11 @@ pub(super) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Scr
         if scenario.members > 1 {
             let member = draw.member(scenario.members);
             let before = until.saturating_sub(Duration::from_millis(200));
-            miss_the_log(draw, scenario, member, before, 720_000);
+            lag_behind_compaction(draw, scenario, member, before, 720_000);
         }
         let items = ITEMS.map(Item::from).into();
         let nothing = HostCommand { lease: None, items, payload: Vec::new() };
-        scenario.steps.push(step(until, ask(Request::Host(nothing))));
+        scenario.steps.push(step(until, to_leader(Request::Host(nothing))));
     }
 }
 
@@ -149,7 +144,8 @@ pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let count = draw.pick(&[20, 40, 100]);
     let grant = Request::Grant { id: Some(id), ttl: Ttl::from_secs(300) };
     let items = (0..count).map(item).collect();
-    let mut steps = vec![step(at, ask(grant)), step(at, ask(Request::Attach { id, items }))];
+    let mut steps =
+        vec![step(at, to_leader(grant)), step(at, to_leader(Request::Attach { id, items }))];
     for _ in 0..4 + draw.below(12) {
         let (some, limit) = (item(draw.below(count)), draw.pick(&[1, 7, 40]));
         let request = match draw.below(5) {
@@ -158,7 +154,7 @@ pub(super) fn pages(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
             2 => Request::Items { id, after: None, limit },
             _ => Request::Items { id, after: Some(some), limit },
         };
-        steps.push(step(at + draw.span_ms(0, 5_000), ask(request)));
+        steps.push(step(at + draw.span_ms(0, 5_000), to_leader(request)));
     }
     steps
 }
@@ -174,9 +170,9 @@ pub(super) fn ties(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let renewed = draw.chance(60);
     let mut steps = Vec::new();
     for id in (first..first + count).filter_map(LeaseId::new) {
-        steps.push(step(at, ask(Request::Grant { id: Some(id), ttl })));
+        steps.push(step(at, to_leader(Request::Grant { id: Some(id), ttl })));
         if renewed && again < until {
-            steps.push(step(again, ask(Request::Renew { id })));
+            steps.push(step(again, to_leader(Request::Renew { id })));
         }
     }
     steps
@@ -196,7 +192,7 @@ pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
         let leases: Vec<_> = before.filter_map(granted).collect();
         if !leases.is_empty() && draw.chance(50) {
             let at = pause.at.saturating_sub(Duration::from_millis(draw.below(500).into()));
-            renews.push(step(at, ask(Request::Renew { id: draw.pick(&leases) })));
+            renews.push(step(at, to_leader(Request::Renew { id: draw.pick(&leases) })));
         }
     }
     scenario.steps.extend(renews);
@@ -219,21 +215,21 @@ pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
         let due = start + draw.moment(span);
         let granted = due.saturating_sub(ttl.as_duration());
         for id in (0..leases).map(id) {
-            steps.push(step(granted, ask(Request::Grant { id: Some(id), ttl })));
+            steps.push(step(granted, to_leader(Request::Grant { id: Some(id), ttl })));
             let renews = (0..6).map(|_| due + draw.span_ms(0, 400));
-            steps.extend(renews.map(|at| step(at, ask(Request::Renew { id }))));
+            steps.extend(renews.map(|at| step(at, to_leader(Request::Renew { id }))));
         }
         let ([owner, revoked], ttl) = ([8, 9].map(id), Ttl::from_secs(60));
         for id in [owner, revoked] {
-            steps.push(step(granted.min(start), ask(Request::Grant { id: Some(id), ttl })));
+            steps.push(step(granted.min(start), to_leader(Request::Grant { id: Some(id), ttl })));
         }
         let at = start + draw.moment(span);
         let items =
             (0..12).map(|item| format!("starved/{number}/{item:02}").as_str().into()).collect();
-        steps.push(step(at, ask(Request::Attach { id: owner, items })));
-        steps.push(step(at, ask(Request::Revoke { id: revoked })));
+        steps.push(step(at, to_leader(Request::Attach { id: owner, items })));
+        steps.push(step(at, to_leader(Request::Revoke { id: revoked })));
         let renews = (0..6).map(|_| at + draw.span_ms(0, 1_000));
-        steps.extend(renews.map(|at| step(at, ask(Request::Renew { id: revoked }))));
+        steps.extend(renews.map(|at| step(at, to_leader(Request::Renew { id: revoked }))));
     }
     scenario.steps.extend(steps);
 }
@@ -289,7 +285,7 @@ pub(super) fn empty_keys(draw: &mut Draw, scenario: &mut Script) {
 }
 
 /// Shuffles the items of requests, and duplicates some.
-pub(super) fn disorder(draw: &mut Draw, scenario: &mut Script) {
+pub(super) fn shuffle_items(draw: &mut Draw, scenario: &mut Script) {
     if !draw.chance(25) {
         return;
     }
@@ -316,19 +312,20 @@ pub(super) fn moves(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let leases = [900_000, 900_001, 900_002].map(|id| LeaseId::new(id).expect("it is not 0"));
     let items: [Item; 2] = ["move/a".into(), "move/b".into()];
     let start = draw.moment(until / 2);
-    let grant = |id| step(start, ask(Request::Grant { id: Some(id), ttl: Ttl::from_secs(300) }));
+    let grant =
+        |id| step(start, to_leader(Request::Grant { id: Some(id), ttl: Ttl::from_secs(300) }));
     let mut steps = leases.map(grant).to_vec();
     for _ in 0..2 + draw.below(6) {
         let at = start + Duration::from_secs(1) + draw.moment(until / 2);
         for (id, item) in leases.into_iter().zip(&items) {
-            steps.push(step(at, ask(Request::Attach { id, items: vec![item.clone()] })));
+            steps.push(step(at, to_leader(Request::Attach { id, items: vec![item.clone()] })));
         }
         let at = at + Duration::from_millis(300);
-        steps.push(step(at, ask(Request::Attach { id: leases[2], items: items.to_vec() })));
+        steps.push(step(at, to_leader(Request::Attach { id: leases[2], items: items.to_vec() })));
         for _ in 0..6 {
             let id = leases[draw.below(2) as usize];
             let items = Request::Items { id, after: None, limit: 10 };
-            steps.push(step(at + draw.span_ms(0, 80), ask(items)));
+            steps.push(step(at + draw.span_ms(0, 80), to_leader(items)));
         }
     }
     steps
@@ -342,9 +339,9 @@ pub(super) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let (id, count) = (LeaseId::new(910_000).expect("it is not 0"), 33 + draw.below(16));
     let item = |number| Item::from(format!("tree/{number:02}"));
     let (mut at, ttl) = (draw.moment(until / 2), draw.span(3, 8).into());
-    let mut steps = vec![step(at, ask(Request::Grant { id: Some(id), ttl }))];
+    let mut steps = vec![step(at, to_leader(Request::Grant { id: Some(id), ttl }))];
     at += Duration::from_millis(500);
-    steps.push(step(at, ask(Request::Attach { id, items: (0..count).map(item).collect() })));
+    steps.push(step(at, to_leader(Request::Attach { id, items: (0..count).map(item).collect() })));
     for _ in 0..2 + draw.below(6) {
         let first = draw.below(count);
         let items = (first..=first + draw.below(24)).map(item).collect();
@@ -355,7 +352,7 @@ pub(super) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
             _ => Request::Revoke { id },
         };
         at += draw.span_ms(1, 400);
-        steps.push(step(at, ask(request)));
+        steps.push(step(at, to_leader(request)));
     }
     steps
 }
@@ -403,7 +400,7 @@ pub(super) fn watched(draw: &mut Draw, scenario: &mut Script, until: Duration) {
 }
 
 /// Gives timeouts to some client groups and single requests.
-pub(super) fn patience(draw: &mut Draw, scenario: &mut Script) {
+pub(super) fn timeouts(draw: &mut Draw, scenario: &mut Script) {
     for herd in &mut scenario.herds {
         // Shorter than a round trip of the log, or unlimited.
         let own = [
@@ -433,7 +430,7 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Script) {
     for herd in &mut scenario.herds {
         let keeps = draw.chance(35);
         let drift_ppm = draw.chance(60).then(|| draw.rate(bound_ppm));
-        if keeps && herd.renew_every.is_some() && herd.leases <= MOST_GUARDS {
+        if keeps && herd.renew_every.is_some() && herd.leases <= MAX_GUARDS {
             herd.renew_every = None;
             herd.keep_alive = true;
             herd.drift_ppm = drift_ppm;
@@ -441,7 +438,7 @@ pub(super) fn guards(draw: &mut Draw, scenario: &mut Script) {
             let id = LeaseId::new(herd.first_lease.get() + i64::from(draw.below(herd.leases)));
             let at = herd.start + herd.over + draw.span_ms(0, 10_000);
             if draw.chance(50) {
-                revokes.extend(id.map(|id| step(at, ask(Request::Revoke { id }))));
+                revokes.extend(id.map(|id| step(at, to_leader(Request::Revoke { id }))));
             }
         }
     }
@@ -459,7 +456,7 @@ pub(super) fn stall_under_guards(draw: &mut Draw, scenario: &mut Script, until: 
     if !scenario.is_calm() && draw.chance(20) {
         let (by, span) = (Span(draw.span_ms(1_000, 3_000)), Some(Span(Duration::from_secs(1))));
         let stall = Instruction::Fault(Fault::SlowDisk { member: MemberId(1), by, span });
-        let write = ask(Request::Grant { id: None, ttl: Ttl::from_secs(5) });
+        let write = to_leader(Request::Grant { id: None, ttl: Ttl::from_secs(5) });
         scenario.steps.extend([step(at, stall), step(at, write)]);
         scenario.steps.sort_by_key(|step| step.at);
     }
@@ -520,7 +517,7 @@ pub(super) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
 
 /// Ends each client group after this many renews: with a thousand leases, a few seconds show as
 /// much as minutes.
-pub(super) fn enough(scenario: &mut Script, renews: u32) {
+pub(super) fn limit_renews(scenario: &mut Script, renews: u32) {
     let Configs { all, own } = &scenario.config;
     let checkpoints = own.values().chain([all]).map(|config| config.checkpoint_interval).min();
     for herd in &mut scenario.herds {
@@ -536,7 +533,7 @@ pub(super) fn enough(scenario: &mut Script, renews: u32) {
 const ITEMS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Each guard is two tasks.
-const MOST_GUARDS: u32 = 200;
+const MAX_GUARDS: u32 = 200;
 
 /// From 250 ms to years, or the maximum TTL.
 fn ttl(draw: &mut Draw) -> Ttl {
