@@ -173,7 +173,7 @@ fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
             quote_path(file)
         )),
         Err(error) => {
-            print_error(&format!("{}: cannot save the failure: {error}", directory.display()))
+            print_error(&format!("{}: cannot save the failure: {error}", directory.display()));
         }
     }
     std::process::exit(Verdict::Liveness.code().into())

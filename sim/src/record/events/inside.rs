@@ -81,10 +81,10 @@ impl EventLog {
             }
             MemberInput::GoOn => self.plain_input(at, member, "go-on", None, None, None),
             MemberInput::HoldExpired(true) => {
-                self.plain_input(at, member, "hold", None, None, None)
+                self.plain_input(at, member, "hold", None, None, None);
             }
             MemberInput::HoldExpired(false) => {
-                self.plain_input(at, member, "let-go", None, None, None)
+                self.plain_input(at, member, "let-go", None, None, None);
             }
             MemberInput::Timeout => self.plain_input(at, member, "timer", None, None, None),
             MemberInput::Stop => self.plain_input(at, member, "stop", None, None, None),
