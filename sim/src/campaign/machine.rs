@@ -34,7 +34,7 @@ mod cluster;
 pub fn try_machine() -> Result<(), String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(work().map_err(|error| error.to_string())));
-    recv_within(&receiver, TIMEOUT).unwrap_or_else(|| Err("it panics, or does not end".to_owned()))
+    recv_within(&receiver, TIMEOUT).unwrap_or_else(|| Err("it panicked or timed out".to_owned()))
 }
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -51,7 +51,7 @@ fn work() -> Done {
     let files = FlightRecorder::files(directory.path().join(FLIGHT))?;
     ensure(files.len() == 2, "two engines that were recorded leave another number of recordings")?;
     for file in files {
-        ensure(is_whole_recording(&fs::read(file)?), "the recording of an engine is not whole")?;
+        ensure(is_whole_recording(&fs::read(file)?), "an engine's recording is incomplete")?;
     }
     Ok(())
 }
@@ -62,11 +62,14 @@ fn check_store(directory: &Path) -> Done {
     let [first, second] = [1, 2].map(|id| LeaseId::new(id).expect("it is not zero"));
     let refused = RedbBackend::open(directory.join("none/leases.redb")).map(drop);
     let says = |error: BackendError| error.to_string().contains("create it first");
-    ensure(refused.is_err_and(says), "nobody is told to make the folder of a store first")?;
+    ensure(
+        refused.is_err_and(says),
+        "the error for a missing directory does not say to create it",
+    )?;
     let left_over = directory.join("leases.redb.new.1.0");
     fs::write(&left_over, "")?;
     let mut store = RedbBackend::open(&path)?;
-    ensure(!left_over.exists(), "what an interrupted creation has left stays beside a new store")?;
+    ensure(!left_over.exists(), "the leftovers of an interrupted creation are not removed")?;
     let again = RedbBackend::open(&path);
     ensure(
         matches!(again, Err(BackendError::Locked { .. })),
@@ -78,7 +81,10 @@ fn check_store(directory: &Path) -> Done {
     let next = grant(&mut store, second)?;
     fs::rename(&copy, &path)?;
     let refused = store.commit(next);
-    ensure(matches!(refused, Err(BackendError::Replaced { .. })), "a lost store takes a commit")?;
+    ensure(
+        matches!(refused, Err(BackendError::Replaced { .. })),
+        "a replaced store accepts a commit",
+    )?;
     drop(store);
     let mut store = RedbBackend::open(&path)?;
     ensure(store.load()?.snapshot.leases.len() == 1, "what was committed is not in the store")?;
@@ -91,7 +97,7 @@ fn check_store(directory: &Path) -> Done {
     )?;
     let refused = RedbBackend::open(directory).map(drop);
     let says = |error: BackendError| error.to_string().contains("it is a directory");
-    ensure(refused.is_err_and(says), "a folder is taken for a store")
+    ensure(refused.is_err_and(says), "a directory is accepted as a store")
 }
 
 /// Grants two leases. One expires, and the other survives a restart.

@@ -116,7 +116,9 @@ fn growth(page: &mut String, tally: &Tally) {
 /// A heat map of the situations in which faults hit members.
 fn matrix(page: &mut String, tally: &Tally) {
     let situations: Vec<_> = Situation::all().collect();
-    page.push_str("<h2>What members were doing when a fault struck</h2>\n<table class=\"reach\">\n<tr><th></th>");
+    page.push_str(
+        "<h2>What members were doing when a fault hit</h2>\n<table class=\"reach\">\n<tr><th></th>",
+    );
     for situation in &situations {
         let _ = write!(page, "<th>{situation}</th>");
     }

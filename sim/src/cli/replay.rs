@@ -61,7 +61,7 @@ pub(crate) struct ReplayArgs {
     /// Prints only events of this kind, such as fault, role, apply or commit; may be repeated
     #[arg(long, value_name = "KIND")]
     kind: Vec<String>,
-    /// Prints lanes instead of the trace: who led, which faults struck, and how much time each lease had left; by
+    /// Prints lanes instead of the trace: who led, which faults were active, and how much time each lease had left; by
     /// default, for the time before the first violation
     #[arg(long, conflicts_with_all = ["grep", "kind", "all"])]
     lanes: bool,

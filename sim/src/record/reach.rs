@@ -37,7 +37,7 @@ impl Cell {
         let is_down = situation == Situation::Down;
         match kind {
             FaultKind::Noise | FaultKind::Heal | FaultKind::CreateAtOnce => {
-                Some("it strikes no member in particular")
+                Some("it targets no single member")
             }
             FaultKind::Restart | FaultKind::PutBack | FaultKind::ReplaceDisk | FaultKind::Rot
                 if !is_down =>
@@ -60,7 +60,7 @@ impl Cell {
             FaultKind::Abort | FaultKind::FailLog
                 if matches!(situation, Situation::Running(_, Doing::Paused)) =>
             {
-                Some("its process stands still")
+                Some("its process is paused")
             }
             FaultKind::Join
                 if matches!(situation, Situation::Running(Role::Primary | Role::Leader, _)) =>

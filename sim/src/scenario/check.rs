@@ -130,7 +130,7 @@ fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
             }
             Instruction::Fault(Fault::Join { .. }) if scenario.founders().next().is_none() => {
                 let message =
-                    "all members join the group, so that nobody founds it; let one not join";
+                    "all members join the cluster, so it has no initial member; remove one `join`";
                 return Err((step.line, message.to_owned()));
             }
             Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => {}

@@ -434,7 +434,7 @@ fn invalid_membership_changes() {
         ),
         (
             text("raft", &[join, "join = { member = 1 }"]),
-            "x.toml:5: all members join the group, so that nobody founds it; let one not join",
+            "x.toml:5: all members join the cluster, so it has no initial member; remove one `join`",
         ),
         (
             text("raft", &[leave, "leave = { member = 1, loses_disk = true }"]),

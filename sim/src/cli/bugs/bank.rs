@@ -31,7 +31,7 @@ impl Bank {
         };
         let workspace = workspace.ok_or_else(|| {
             let what = format!(
-                "no folder {BUGS} here or in a parent folder; run this in the workspace, or name one with --folder"
+                "no directory {BUGS} here or in a parent directory; run this in the workspace, or name one with --folder"
             );
             (what, NOTHING_RAN)
         })?;

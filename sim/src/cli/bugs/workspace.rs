@@ -152,7 +152,7 @@ fn lock(directory: &Path) -> Result<File, String> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(format!(
-            "{}: another run is using this folder; wait until it ends",
+            "{}: another run is using this directory; wait until it ends",
             directory.display()
         )),
         Err(TryLockError::Error(error)) => Err(failed(error)),
