@@ -8,6 +8,7 @@ use lessor::{LogIndex, MemberId, StateAt, Transaction};
 use super::keys::KeyHost;
 use super::testbed::Opener;
 use super::{Shared, lock};
+use crate::judge::Kind;
 use crate::model::HostData;
 
 /// A store on the disk of a member, which may lose its power around or inside a commit.
@@ -57,7 +58,7 @@ impl SimBackend {
 impl Backend for SimBackend {
     fn load(&mut self) -> Result<Stored, BackendError> {
         let stored = self.store.load();
-        let has_data = stored.is_ok() && self.shared.world().host_has_commands();
+        let has_data = stored.is_ok() && self.shared.world().scenario().has_host_commands();
         let data = has_data.then(|| self.host_data()).flatten();
         self.shared.tell(|world| match &stored {
             Ok(stored) => world.loaded(self.member, stored, data.as_ref()),
@@ -68,12 +69,12 @@ impl Backend for SimBackend {
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         self.shared.world().before_commit(self.member);
-        let again = self.shared.world().repeats_commits().then(|| transaction.clone());
+        let again = self.shared.world().scenario().commits_twice.then(|| transaction.clone());
         let replaces_all = transaction.reset;
         let result = self.store.commit(transaction);
         if let (Ok(()), Some(again)) = (&result, again) {
             let refused = matches!(self.store.commit(again), Err(BackendError::OutOfOrder { .. }));
-            self.shared.world().repeated(self.member, refused);
+            self.shared.world().emit(Some(self.member), Kind::CommittedAgain { refused });
         }
         self.shared.world().after_commit(self.member, result.is_ok());
         self.commits += 1;
@@ -82,7 +83,7 @@ impl Backend for SimBackend {
         }
         if replaces_all
             && result.is_ok()
-            && self.shared.world().host_has_commands()
+            && self.shared.world().scenario().has_host_commands()
             && let Some(data) = self.host_data()
         {
             self.shared.world().host_has(self.member, &data);

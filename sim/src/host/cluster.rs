@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use super::runtime::LesseeClock;
 use super::seat::{Seat, Service, Services};
 use super::testbed::Parts;
 use super::{GLANCE, Shared, TRY_AGAIN, lock, spin};
+use crate::judge::Kind;
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
@@ -95,7 +96,7 @@ impl Cluster {
     /// hold of all that there is: three megabytes a seed.
     pub(super) async fn kill_all(self) {
         let (handle, time) = (madsim::runtime::Handle::current(), self.shared.time.clone());
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        lock(&self.calls).clear();
         self.nodes.values().for_each(|node| handle.kill(node.id()));
         self.clients.kill_all();
         lock(&self.shared.raft).clear();
@@ -130,7 +131,7 @@ impl Cluster {
                     let at_once = AT_ONCE + shared.world().time_to_run(member);
                     madsim::task::spawn(async move {
                         if madsim::time::timeout(at_once, running).await.is_err() {
-                            shared.tell(|world| world.ignores_abort(member));
+                            shared.emit(member, Kind::EndsWrongly("it was aborted, and goes on"));
                         }
                         drop(log);
                     });
@@ -191,7 +192,7 @@ impl Cluster {
                 });
                 let (shared, calls) = (self.shared.clone(), self.calls.clone());
                 let (waiting, given_up) = oneshot::channel::<()>();
-                self.calls.lock().unwrap_or_else(PoisonError::into_inner).insert(call, waiting);
+                lock(&self.calls).insert(call, waiting);
                 madsim::task::spawn(async move {
                     let answer = match service {
                         Some(service) => tokio::select! {
@@ -201,7 +202,7 @@ impl Cluster {
                         },
                         None => None,
                     };
-                    calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
+                    lock(&calls).remove(&call);
                     shared.tell(|world| world.answered(call, answer));
                 });
             }
@@ -209,7 +210,7 @@ impl Cluster {
                 self.keep_alive(call, member, lease, lessee);
             }
             HostAction::GiveUp(call) => {
-                self.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
+                lock(&self.calls).remove(&call);
             }
             HostAction::ChangeGroup { member, joins, after } => {
                 // At a member that is down, their timeouts would hold the change up.
@@ -251,8 +252,7 @@ impl Cluster {
 
     /// Who answers for a member, if it runs.
     fn service(&self, member: MemberId) -> Option<Service> {
-        let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
-        services.get(&member).cloned()
+        lock(&self.services).get(&member).cloned()
     }
 
     /// The product's handle of a member, if it runs and has one.
@@ -265,7 +265,7 @@ impl Cluster {
 
     /// A handle of this member for one call, which goes on to the member that leads if the scenario says so.
     fn forwarding(&self, handle: Handle, from: MemberId, call: u64) -> Handle {
-        if !self.shared.world().forwards() {
+        if !self.shared.world().scenario().forwards {
             return handle;
         }
         let (shared, services) = (self.shared.clone(), self.services.clone());
@@ -276,7 +276,7 @@ impl Cluster {
     }
 
     fn serves_no_more(&self, member: MemberId) {
-        self.services.lock().unwrap_or_else(PoisonError::into_inner).remove(&member);
+        lock(&self.services).remove(&member);
     }
 
     /// Keeps a lease alive until its guard has lost it or is dropped; the guard goes by the clock of a lessee.
@@ -284,7 +284,7 @@ impl Cluster {
         let handle = self.handle(member).map(|handle| self.forwarding(handle, member, call));
         let (shared, calls) = (self.shared.clone(), self.calls.clone());
         let (waiting, mut given_up) = oneshot::channel::<()>();
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).insert(call, waiting);
+        lock(&self.calls).insert(call, waiting);
         madsim::task::spawn(async move {
             let clock = LesseeClock::new(shared.clone(), lessee);
             let kept = match handle {
@@ -313,7 +313,7 @@ impl Cluster {
                 }
                 None => shared.tell(|world| world.answered(call, None)),
             }
-            calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
+            lock(&calls).remove(&call);
         });
     }
 
@@ -412,7 +412,7 @@ async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Outpu
         if let Some(waits) = &mut wait {
             ready!(waits.as_mut().poll(cx));
             wait = None;
-            shared.world().scheduled(member);
+            shared.world().emit(Some(member), Kind::Scheduled);
         }
         task.as_mut().poll(cx)
     })

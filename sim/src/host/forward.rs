@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::seat::Services;
 use super::{GLANCE, Shared, lock};
+use crate::judge::{ClusterEvent, Kind};
 
 /// Forwards one call, and reports its progress.
 #[derive(Clone)]
@@ -29,8 +30,10 @@ impl Forward for Forwarder {
                 let sent = self.shared.tell(|world| world.forwarding_begins(self.call, leader));
                 let answer = rpc.forward(leader, request.clone()).await;
                 self.shared.tell(|world| {
-                    world.forward_returned(self.from, leader, sent);
-                    world.brought_back(self.from, &request, &answer);
+                    let (member, request, answer) = (self.from, &request, &answer);
+                    let returned = ClusterEvent::ForwardReturned { member, leader, sent };
+                    world.observe_cluster(Some(member), &returned);
+                    world.emit(Some(member), Kind::BroughtBack { request, answer });
                 });
                 answer
             });
@@ -68,13 +71,13 @@ impl Forwarder {
             answer = service.request(request.clone()) => Some(answer),
             () = given_up => None,
         };
-        self.shared
-            .tell(|world| world.forwarding_ended(self.call, leader, &request, answer.is_none()));
+        let (call, given_up) = (self.call, answer.is_none());
+        self.shared.emit(leader, Kind::ForwardingEnded { call, request: &request, given_up });
         let Some(answer) = answer else { return };
         self.travel(leader, self.from).await;
         let answer = answer.map_err(RequestError::from);
         if !reply.is_closed() {
-            self.shared.tell(|world| world.brought_back(self.from, &request, &answer));
+            self.shared.emit(self.from, Kind::BroughtBack { request: &request, answer: &answer });
             let _ = reply.send(answer);
         }
     }

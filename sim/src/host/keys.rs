@@ -16,6 +16,7 @@ use redb::{
 use super::{Shared, data, lock};
 use crate::env::creation::finish;
 use crate::env::disk::Mount;
+use crate::judge::Kind;
 use crate::model::Store;
 
 /// The keys of the host, each with the index at which a lease got it.
@@ -58,9 +59,9 @@ impl KeyHost {
     /// Opens the store of the member. If its log is to be in the same file, that makes its commits durable.
     pub(super) fn open(&self, mount: &Mount) -> Result<RedbBackend, BackendError> {
         let store = self.open_file(mount)?;
-        let has_commands = self.shared.world().host_has_commands();
+        let has_commands = self.shared.world().scenario().has_host_commands();
         let store = if has_commands { data::in_store(store) } else { store };
-        if !self.shared.world().log_is_in_store() {
+        if !self.shared.world().scenario().log_is_in_store() {
             return Ok(store);
         }
         lock(&self.shared.files).insert(self.member, Arc::downgrade(&store.database()));
@@ -86,7 +87,7 @@ impl KeyHost {
     fn open_file(&self, mount: &Mount) -> Result<RedbBackend, BackendError> {
         let salt = || self.shared.world().draw_for_store();
         let disk = self.shared.world().disk(self.member);
-        if self.shared.world().host_has_storage() {
+        if self.shared.world().scenario().opens_custom_storage() {
             return RedbBackend::with_storage(disk.mount());
         }
         if mount.len().is_ok_and(|len| len == 0) && salt().is_multiple_of(8) {
@@ -247,7 +248,7 @@ impl KeyedStore {
     }
 
     fn is_wrong(&self, what: &str, lease: Option<LeaseId>) {
-        self.host.shared.tell(|world| world.keys_are_wrong(self.host.member, what, lease));
+        self.host.shared.emit(self.host.member, Kind::KeysWrong { what, lease });
     }
 }
 

@@ -11,6 +11,7 @@ use lessor::{Instant, MemberId};
 use redb::Database;
 use tokio::sync::Notify;
 
+use crate::judge::Kind;
 use crate::model::clock::Clock;
 use crate::record::events::Detail;
 use crate::record::report::{Panic, Report};
@@ -361,6 +362,10 @@ impl Shared {
             self.changed.notify_one();
         }
         told
+    }
+
+    fn emit(&self, member: MemberId, kind: Kind<'_>) {
+        self.tell(|world| world.emit(Some(member), kind));
     }
 
     /// Returns when a clock of the world has come to a moment.

@@ -54,7 +54,8 @@ impl Operator {
             let admin = self.admin(at);
             let status = admin.status().await.ok().filter(|status| status.leader == Some(at));
             let Some(status) = status else { return Change::Failed };
-            if joins && self.shared.world().registers_members() {
+            // On even seeds the operator registers the address first, as `etcdctl member add` does.
+            if joins && self.shared.world().scenario().seed.is_multiple_of(2) {
                 let address = self.shared.world().address(member);
                 if admin.register(member, &address).await.is_err() {
                     return Change::Failed;
@@ -87,7 +88,7 @@ impl Operator {
             Some(self.shared.world().disk(member).copy()).filter(|_| persisted > LogIndex(0))
         };
         let Some(copy) = copy else { return };
-        let has_commands = self.shared.world().host_has_commands();
+        let has_commands = self.shared.world().scenario().has_host_commands();
         let min_index = self.shared.world().unused_index();
         let open = || {
             let store = RedbBackend::with_storage(disk.mount());

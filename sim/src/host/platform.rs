@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 
 use super::socket::Socket;
 use super::{Shared, lock, spin};
+use crate::judge::Kind;
 
 pub(super) struct SimPlatform {
     shared: Shared,
@@ -138,7 +139,8 @@ impl Drop for RemoteCall {
     fn drop(&mut self) {
         let mut world = self.shared.world();
         if !world.has_ended() && !std::thread::panicking() {
-            world.forwarding_ended(self.call, self.member, &self.request, self.is_cancelled);
+            let (call, request, given_up) = (self.call, &self.request, self.is_cancelled);
+            world.emit(Some(self.member), Kind::ForwardingEnded { call, request, given_up });
         }
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     let mut config = Config::new(member, Mount::STORE, shared.world().configured_members(member));
     config.joins = seat.members().all(|founder| founder != member);
     config.leases = shared.world().config(member).clone();
-    config.forwards = shared.world().forwards();
+    config.forwards = shared.world().scenario().forwards;
     config.max_log_bytes = tuning.max_log_bytes;
     let (tick, request_timeout) = (config.tick, config.leases.request_timeout);
     let mut startup = Startup::new(config, SimPlatform::of_member(&shared, member), seat.random())?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use lessor::backend::BackendError;
 use lessor::driver::{CallError, Granted, Handle, LogEvent, Replied};
@@ -16,8 +16,9 @@ use super::metrics::Exporter;
 use super::runtime::SimRuntime;
 use super::tap::Tap;
 use super::testbed::{HostError, Parts};
-use super::{Shared, TRY_AGAIN};
+use super::{Shared, TRY_AGAIN, lock};
 use crate::env::disk::Mount;
+use crate::judge::Kind;
 
 /// A machine of the simulation, as the host of a member sees it.
 ///
@@ -132,7 +133,7 @@ impl Seat {
         loop {
             match SimBackend::mount(self.shared.clone(), self.member, &*self.parts.open) {
                 Err(BackendError::Locked { .. }) => {
-                    self.shared.tell(|world| world.locked_out(self.member));
+                    self.shared.emit(self.member, Kind::LockedOut);
                     self.shared.time.sleep(TRY_AGAIN).await;
                 }
                 opened => return opened,
@@ -212,9 +213,7 @@ impl Seat {
     }
 
     fn serve_by(&self, service: Service) {
-        let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
-        services.insert(self.member, service);
-        drop(services);
+        lock(&self.services).insert(self.member, service);
         self.shared.tell(|world| world.booted(self.member));
     }
 }

@@ -1,13 +1,13 @@
-//! What a scenario expects of moments and of its end.
+//! Checks a scenario's expectations.
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::World;
-use super::calls::Caller;
+use super::parts::calls::Caller;
 use crate::judge::Kind;
 use crate::model::text;
 use crate::record::report::Unmet;
-use crate::scenario::{self, AtMoment, Expectation};
+use crate::scenario::{AtMoment, Expectation};
 
 impl World {
     pub(super) fn expect(&mut self, position: usize) {
@@ -15,9 +15,9 @@ impl World {
         else {
             return;
         };
-        let primary = self.members().find(|member| self.watch.oracle.is_primary(*member));
+        let primary = self.members().find(|member| self.observers.oracle().is_primary(*member));
         let member = member.or(self.log.leader()).or(primary).unwrap_or(MemberId(1));
-        let state = self.watch.oracle.stored(member);
+        let state = self.observers.oracle().stored(member);
         let lease = |id: &LeaseId| state.and_then(|state| state.leases.get(id));
         let (met, found) = match &what {
             AtMoment::Remaining { lease, .. } => {
@@ -78,38 +78,19 @@ impl World {
         if met {
             return self.emit(None, Kind::Expected { found, met, line, lease });
         }
-        let (secs, millis) = (self.now.as_secs(), self.now.subsec_millis());
+        let (secs, millis) = (self.now().as_secs(), self.now().subsec_millis());
         let words = format!("line {line}: at {secs}.{millis:03} {found}, which was not expected");
-        self.is_not_met(line, lease, found, words);
-    }
-
-    /// What is expected of the answers to steps.
-    fn judge_answers(&mut self) {
-        let scenario = self.scenario.clone();
-        for (number, step) in scenario.steps.iter().enumerate() {
-            if let scenario::Instruction::Request { request, expected: Some(expected), .. } =
-                &step.action
-            {
-                let answer = self.calls.answer_of(number);
-                if answer != *expected {
-                    let found = format!("{request} was answered {}", answer.word());
-                    let words =
-                        format!("{}: {found}, expected {}", step.location(), expected.word());
-                    self.is_not_met(step.line, request.lease(), &found, words);
-                }
-            }
-        }
+        self.is_not_met(found, Unmet { line, at: self.now(), lease, words });
     }
 
     /// What is expected of how many leases expire at a time.
     fn judge_expired(&mut self) {
-        let scenario = self.scenario.clone();
-        for expect in &scenario.expects {
+        for expect in self.scenario.expects.clone() {
             if let Expectation::Expired { from, to, every, at_least, at_most } = expect.what {
                 let mut start = from;
                 while start < to {
                     let end = (start + every).min(to);
-                    let expired = self.watch.oracle.expired().values();
+                    let expired = self.observers.oracle().expired().values();
                     let count = expired.filter(|at| (start..end).contains(*at)).count();
                     let count = u32::try_from(count).unwrap_or(u32::MAX);
                     if at_least.is_some_and(|least| count < least)
@@ -118,7 +99,8 @@ impl World {
                         let (start, end) = (text::span(start), text::span(end));
                         let found = format!("{count} leases expired from {start} to {end}");
                         let words = format!("line {}: {found}", expect.line);
-                        self.is_not_met(expect.line, None, &found, words);
+                        let (line, at) = (expect.line, self.now());
+                        self.is_not_met(&found, Unmet { line, at, lease: None, words });
                     }
                     start = end;
                 }
@@ -126,28 +108,25 @@ impl World {
         }
     }
 
-    fn is_not_met(&mut self, line: usize, lease: Option<LeaseId>, found: &str, words: String) {
-        self.emit(None, Kind::Expected { found, met: false, line, lease });
-        self.findings.unmet.push(Unmet { line, at: self.now, lease, words });
+    fn is_not_met(&mut self, found: &str, unmet: Unmet) {
+        self.emit(None, Kind::Expected { found, met: false, line: unmet.line, lease: unmet.lease });
+        self.observers.add_unmet(unmet);
     }
 
     /// Checks what the scenario expects of its whole duration.
     pub(super) fn check_expectations(&mut self) {
-        self.judge_answers();
-        self.judge_expired();
-        for (_, machine) in self.machines.iter() {
-            if let Some(crashing) = machine.crashing {
-                let location = self.scenario.steps[crashing.step].location();
-                self.findings
-                    .without_effect
-                    .push(format!("{location}: no commit triggered the crash"));
-            }
+        for (found, unmet) in self.steps.unexpected_answers(self.now()) {
+            self.is_not_met(&found, unmet);
         }
-        let left = self.log.losses_left();
+        self.judge_expired();
+        for step in self.machines.ids().filter_map(|id| self.machines.storage(id).pending_crash()) {
+            let location = self.steps.location(step);
+            self.faults.had_no_effect(format!("{location}: no commit triggered the crash"));
+        }
+        let left = self.log.consensus().losses_left();
         if left > 0 {
-            self.findings
-                .without_effect
-                .push(format!("{left} proposals that were to be lost were never made"));
+            let line = format!("{left} proposals that were to be lost were never made");
+            self.faults.had_no_effect(line);
         }
     }
 }

@@ -1,22 +1,21 @@
-//! What a fault does to the world.
+//! Injects the built-in faults, and runs the injectors of registered ones.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::MemberId;
-use rand_chacha::rand_core::Rng;
 
-use super::agenda::Due;
-use super::machine::{Crashing, Machine, Medium, Process};
+use super::parts::agenda::Due;
+use super::parts::process::ProcessState;
+use super::parts::storage::Medium;
 use super::{HostAction, World};
 use crate::env::creation::create_at_once;
-use crate::env::journal::last_record_offset;
 use crate::env::raft::Raft;
+use crate::fault::{Context, Injector, Operation, Registry};
 use crate::judge::health::Part;
 use crate::judge::{Doing, Exchange, Kind, OverBy, Situation};
 use crate::model::text;
 use crate::scenario::{
-    Crash, CrashWhen, Fault, FaultKind, Loss, PartName, Signed, Span, Then, Unsynced,
+    Crash, CrashWhen, Fault, FaultKind, Injection, PartName, Signed, Span, Then,
 };
 
 /// When a fault has an effect.
@@ -31,26 +30,98 @@ pub(super) enum HasEffect {
 impl World {
     /// A fault that a step orders.
     pub(super) fn fault(&mut self, step: usize, fault: &Fault) {
-        self.injected.ordered(fault.kind(), fault.times());
+        self.faults.ordered(fault.kind(), fault.times());
         self.emit(None, Kind::Ordered { step, fault });
         let members = &self.struck_by(fault);
-        let effect = match fault {
-            Fault::Elect { member } => self.elect(*member),
-            Fault::Depose {} => self.depose(),
-            Fault::Crash(crash) => self.crash(step, fault, *crash),
-            Fault::Kill { member } => self.kill(fault, *member),
-            Fault::Restart { member } => self.restart_if_down(*member),
-            Fault::Stop { member } => self.stop(fault, *member),
-            Fault::Pause { member, span } => self.pause(fault, *member, span.0),
+        let effect =
+            if self.is_applicable(fault) { self.apply(step, fault) } else { HasEffect::Never };
+        if effect != HasEffect::Never {
+            self.emit(None, Kind::Struck { fault, members });
+        }
+        match effect {
+            HasEffect::Now => self.faults.has_effect(fault.kind()),
+            HasEffect::Later => {}
+            HasEffect::Never => {
+                self.faults.had_no_effect(self.steps.no_effect(step));
+                if fault.span().is_some() {
+                    self.emit(None, Kind::Over { step, fault, why: OverBy::Nothing });
+                }
+            }
+        }
+        if let Some(Span(span)) = fault.span() {
+            self.agenda.plan(self.now() + span, Due::Over(step));
+        }
+    }
+
+    /// Whether the fault's target is in a state in which it can be hit.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other faults have no precondition")]
+    fn is_applicable(&self, fault: &Fault) -> bool {
+        let machines = &self.machines;
+        match *fault {
+            Fault::Depose {} => self.log.leader().is_some(),
+            Fault::Crash(Crash { member, .. }) | Fault::Kill { member } => {
+                machines.is_started(member)
+            }
+            Fault::Restart { member } => machines.process(member).state() == ProcessState::Down,
+            Fault::Stop { member }
+            | Fault::Pause { member, .. }
+            | Fault::OpenAgain { member }
+            | Fault::Subscribe { member, .. }
+            | Fault::HoldStore { member, .. } => machines.is_up(member),
+            Fault::Abort { member, .. } | Fault::FailLog { member } => {
+                machines.process(member).is_responsive()
+            }
+            Fault::Rot { member, .. } | Fault::ReplaceDisk { member } => {
+                machines.disk_is_free(member)
+            }
+            Fault::PutBack { member } => {
+                machines.disk_is_free(member) && machines.storage(member).backup().is_some()
+            }
+            Fault::RefuseDeletion { .. } => self.scenario.store == PartName::REDB_KEYS,
+            _ => true,
+        }
+    }
+
+    fn apply(&mut self, step: usize, fault: &Fault) -> HasEffect {
+        match *fault {
+            Fault::Elect { member } => {
+                self.health.record_mut().disturb(self.run.now());
+                self.faults.campaigns(member, true);
+                self.order(|raft, now| raft.elect(now, member));
+                HasEffect::Later
+            }
+            Fault::Depose {} => {
+                self.health.record_mut().disturb(self.run.now());
+                self.order(Raft::depose);
+                HasEffect::Now
+            }
+            Fault::Crash(crash) => self.crash(step, fault, crash),
+            Fault::Kill { member } => {
+                self.tell(Some(member), fault, "process killed");
+                self.end_process(member);
+                HasEffect::Now
+            }
+            Fault::Restart { member } => {
+                self.restart(member);
+                HasEffect::Now
+            }
+            Fault::Stop { member } => {
+                self.tell(Some(member), fault, "asked to stop");
+                self.agenda.push_action(HostAction::Stop(member));
+                self.machines.process_mut(member).stop(self.run.now());
+                self.health.record_mut().impair(Part::Process(member), self.run.now());
+                HasEffect::Now
+            }
+            Fault::Pause { member, span } => self.pause(fault, member, span.0),
             Fault::Starve { member, by, .. } => {
                 let by = text::span(by.0);
                 let words = format!("CPU starvation delays each wake-up by {by}");
-                self.begin(step, Some(*member), fault, &words)
+                self.begin(step, Some(member), fault, &words)
             }
             Fault::Isolate { member, .. } => {
                 self.disturb_links(step, fault, &format!("member {member} is cut off"))
             }
-            Fault::Partition { side, .. } => {
+            Fault::Partition { ref side, .. } => {
                 let side = text::list(side, "none");
                 let words = format!("members {side} are cut off from the others");
                 self.disturb_links(step, fault, &words)
@@ -65,80 +136,103 @@ impl World {
                 self.disturb_links(step, fault, &words)
             }
             Fault::Noise { loss_ppm, duplicate_ppm, .. } => {
-                let (lost, doubled) = (percent(*loss_ppm), percent(*duplicate_ppm));
+                let (lost, doubled) = (percent(loss_ppm), percent(duplicate_ppm));
                 let words = format!("{lost} of all messages are lost, {doubled} duplicated");
                 self.disturb_links(step, fault, &words)
             }
-            Fault::Heal { member } => self.heal(fault, *member),
-            Fault::SlowDisk { member, by, .. } => self.slow_disk(step, fault, *member, by.0),
+            Fault::Heal { member } => self.heal(fault, member),
+            Fault::SlowDisk { member, by, .. } => {
+                let words = format!("its disk takes {} longer", text::span(by.0));
+                self.activate(step, Some(member), fault, &words)
+            }
             Fault::FullDisk { member, .. } => {
-                self.begin(step, Some(*member), fault, "its disk is full")
+                self.begin(step, Some(member), fault, "its disk is full")
             }
             Fault::FailSync { member, count, unsynced } => {
-                self.fail_syncs(fault, *member, *count, *unsynced)
-            }
-            Fault::Rot { member, pages } => self.rot(fault, *member, *pages),
-            Fault::ReplaceDisk { member } => self.replace_disk(*member),
-            Fault::CopyDisk { member } => self.copy_disk(fault, *member),
-            Fault::PutBack { member } => self.put_back(*member),
-            Fault::Restore { member } => self.restore(fault, *member),
-            Fault::Abort { member, by_handle } => self.abort(fault, *member, *by_handle),
-            Fault::OpenAgain { member } => self.open_again(*member),
-            Fault::FailLog { member } => self.fail_log(fault, *member),
-            Fault::CreateAtOnce { engines, count, power_fails } => {
-                self.create_at_once(fault, *engines, *count, *power_fails)
-            }
-            Fault::Subscribe { member, then, .. } => self.subscribe(step, fault, *member, *then),
-            Fault::HoldStore { member, .. } => self.hold_store(step, fault, *member),
-            Fault::RefuseDeletion { .. } if self.scenario.store != PartName::REDB_KEYS => {
-                HasEffect::Never
-            }
-            Fault::RefuseDeletion { member, .. } => {
-                self.begin(step, Some(*member), fault, "its host does not delete keys")
-            }
-            Fault::LoseRequests { member, .. } => {
-                self.begin(step, Some(*member), fault, "client requests to it are dropped")
-            }
-            Fault::LoseAnswers { member, .. } => {
-                self.begin(step, Some(*member), fault, "its responses to clients are dropped")
-            }
-            Fault::Jump { member, by } => self.jump(fault, *member, *by),
-            Fault::Drift { member, ppm, .. } => self.drift(step, fault, *member, *ppm),
-            Fault::Repeat { member, count } => {
-                let words = format!("appends and responses to duplicate: {count}");
-                self.tell(Some(*member), fault, &words);
-                self.order(|raft, _| raft.repeat(*member, u64::from(*count)));
+                self.tell(Some(member), fault, &format!("fsyncs to fail: {count}"));
+                let seed = self.machines.draw_for_disk();
+                self.machines.storage(member).disk().fail_syncs(count, unsynced, seed);
                 HasEffect::Later
             }
-            Fault::Lose { member, loss, count } => self.lose(fault, *member, *loss, *count),
+            Fault::Rot { member, pages } => self.rot(fault, member, pages),
+            Fault::ReplaceDisk { member } => {
+                self.exchange_disk(member, Exchange::Empty);
+                HasEffect::Now
+            }
+            Fault::CopyDisk { member } => {
+                self.tell(Some(member), fault, "its disk is backed up");
+                let process = self.process_number(member);
+                self.machines.storage_mut(member).back_up(process);
+                HasEffect::Now
+            }
+            Fault::PutBack { member } => {
+                self.exchange_disk(member, Exchange::Older);
+                HasEffect::Now
+            }
+            Fault::Restore { member } => self.restore(fault, member),
+            Fault::Abort { member, by_handle } => {
+                self.tell(Some(member), fault, "its engine is aborted");
+                self.agenda.push_action(HostAction::Abort { member, by_handle });
+                self.down(member);
+                HasEffect::Now
+            }
+            Fault::OpenAgain { member } => {
+                self.agenda.push_action(HostAction::OpenAgain(member, self.process_number(member)));
+                HasEffect::Later
+            }
+            Fault::FailLog { member } => {
+                self.machines.process_mut(member).fail_log();
+                self.tell(Some(member), fault, "its log fails");
+                self.agenda.push_action(HostAction::EndLog(member));
+                HasEffect::Later
+            }
+            Fault::CreateAtOnce { engines, count, power_fails } => {
+                self.create_at_once(fault, engines, count, power_fails)
+            }
+            Fault::Subscribe { member, then, .. } => {
+                self.activate(step, Some(member), fault, "a subscriber to expired leases stalls");
+                let leaves = then == Then::Leave;
+                self.agenda.push_action(HostAction::Subscribe { member, step, leaves });
+                HasEffect::Later
+            }
+            Fault::HoldStore { member, .. } => {
+                self.activate(step, Some(member), fault, "a host transaction blocks commits")
+            }
+            Fault::RefuseDeletion { member, .. } => {
+                self.begin(step, Some(member), fault, "its host does not delete keys")
+            }
+            Fault::LoseRequests { member, .. } => {
+                self.begin(step, Some(member), fault, "client requests to it are dropped")
+            }
+            Fault::LoseAnswers { member, .. } => {
+                self.begin(step, Some(member), fault, "its responses to clients are dropped")
+            }
+            Fault::Jump { member, by } => self.jump(fault, member, by),
+            Fault::Drift { member, ppm, .. } => {
+                self.begin(step, Some(member), fault, &format!("its clock runs {ppm} ppm faster"));
+                if self.machines.is_up(member) {
+                    self.faults.meets(|begun| begun == fault);
+                }
+                HasEffect::Later
+            }
+            Fault::Repeat { member, count } => {
+                let words = format!("appends and responses to duplicate: {count}");
+                self.tell(Some(member), fault, &words);
+                self.order(|raft, _| raft.repeat(member, u64::from(count)));
+                HasEffect::Later
+            }
+            Fault::Lose { member, loss, count } => {
+                self.tell(Some(member), fault, &format!("{} to be lost: {count}", loss.words()));
+                self.order(|raft, _| raft.lose(member, loss, u64::from(count)));
+                HasEffect::Later
+            }
             Fault::Join { member } => {
-                self.change_group(fault, *member, true, Duration::ZERO, "is to join the group")
+                self.change_group(fault, member, true, Duration::ZERO, "is to join the group")
             }
             Fault::Leave { member, loses_disk, gets_copy } => {
-                self.leave(fault, *member, *loses_disk, *gets_copy)
-            }
-        };
-        if effect != HasEffect::Never {
-            self.emit(None, Kind::Struck { fault, members });
-        }
-        match effect {
-            HasEffect::Now => self.injected.has_effect(fault.kind()),
-            HasEffect::Later => {}
-            HasEffect::Never => {
-                self.findings.without_effect.push(self.no_effect(step));
-                if fault.span().is_some() {
-                    self.emit(None, Kind::Over { step, fault, why: OverBy::Nothing });
-                }
+                self.leave(fault, member, loses_disk, gets_copy)
             }
         }
-        if let Some(Span(span)) = fault.span() {
-            self.agenda.plan(self.now + span, Due::Over(step));
-        }
-    }
-
-    pub(super) fn no_effect(&self, step: usize) -> String {
-        let step = &self.scenario.steps[step];
-        format!("{}: {} had no effect", step.location(), step.action_in_words())
     }
 
     /// What the members are doing that a fault is about to strike.
@@ -149,22 +243,22 @@ impl World {
     }
 
     fn situation(&self, member: MemberId) -> Situation {
-        let machine = self.machines.of(member);
-        let doing = match machine.process {
-            Process::Down | Process::Gone => return Situation::Down,
-            Process::Opening => return Situation::Opening,
-            Process::Up | Process::Stopping if machine.paused => Doing::Paused,
-            Process::Stopping => Doing::Stopping,
-            Process::Up if machine.committing > 0 => Doing::Committing,
-            Process::Up if self.watch.oracle.unanswered(member) > 0 => Doing::Asked,
-            Process::Up => Doing::Idle,
+        let process = self.machines.process(member);
+        let doing = match process.state() {
+            ProcessState::Down | ProcessState::Gone => return Situation::Down,
+            ProcessState::Opening => return Situation::Opening,
+            ProcessState::Up | ProcessState::Stopping if process.is_paused() => Doing::Paused,
+            ProcessState::Stopping => Doing::Stopping,
+            ProcessState::Up if self.machines.storage(member).is_committing() => Doing::Committing,
+            ProcessState::Up if self.observers.oracle().unanswered(member) > 0 => Doing::Asked,
+            ProcessState::Up => Doing::Idle,
         };
         Situation::Running(self.role(member), doing)
     }
 
     /// A fault that lasts has lasted long enough.
     pub(super) fn over(&mut self, step: usize) {
-        if let Some(fault) = self.injected.lasting.end(step) {
+        if let Some(fault) = self.faults.active_mut().end(step) {
             self.emit(None, Kind::Over { step, fault: &fault, why: OverBy::Time });
             self.faults_changed();
         }
@@ -177,34 +271,16 @@ impl World {
         }
     }
 
-    /// Resumes a paused process.
-    pub(super) fn resume(&mut self, member: MemberId, process: u64) {
-        let machine = self.machines.of_mut(member);
-        if machine.processes == process && machine.is_up() && machine.paused {
-            machine.paused = false;
-            // The engine runs before the news of the pause reaches it.
-            let delay = Duration::from_micros(100);
-            for packet in machine.inbox.drain(..) {
-                self.agenda.plan(self.now + delay, Due::Arrive(packet, process));
-            }
-            self.emit(Some(member), Kind::Resumed);
-            self.actions.push_back(HostAction::Resume(member));
-            self.order(|raft, now| raft.pause(now, member, false));
-            self.update_health();
-        }
-    }
-
     /// Applies the lasting faults to links, disks and clocks.
     pub(super) fn faults_changed(&mut self) {
         self.order(Raft::reconnected);
         for member in self.members() {
-            let full = self.injected.lasting.has(FaultKind::FullDisk, member);
+            let full = self.faults.active().has(FaultKind::FullDisk, member);
             let ppm = self.scenario.clocks.drift_ppm(member);
-            let ppm = ppm.saturating_add(self.injected.lasting.drift_ppm(member));
-            let machine = self.machines.of_mut(member);
-            machine.disk.set_full(full);
-            if machine.clock.set_rate(self.now, ppm) {
-                self.actions.push_back(HostAction::RearmTimers);
+            let ppm = ppm.saturating_add(self.faults.active().drift_ppm(member));
+            self.machines.storage(member).disk().set_full(full);
+            if self.machines.set_clock_rate(self.now(), member, ppm) {
+                self.agenda.push_action(HostAction::RearmTimers);
                 self.emit(Some(member), Kind::ClockSet { ppm, step: None });
             }
             let bound = i64::from(self.scenario.clocks.bound_ppm);
@@ -216,38 +292,13 @@ impl World {
         self.update_health();
     }
 
-    pub(super) fn restart(&mut self, member: MemberId) {
-        self.emit(Some(member), Kind::Restarted);
-        self.machines.of_mut(member).power_on();
-        self.boot(member);
-        self.update_health();
-    }
-
-    /// A member's machine gets another disk: an empty one, or one with what was copied of its own.
-    pub(super) fn exchange_disk(&mut self, member: MemberId, exchange: Exchange) {
-        let machine = self.machines.of_mut(member);
-        machine.exchanged = Some(exchange);
-        match exchange {
-            Exchange::Empty => {
-                machine.disk.replace();
-                machine.medium = Medium::Sound;
-            }
-            Exchange::Older => {
-                let (copy, medium) = machine.copy.as_ref().expect("something was copied");
-                machine.disk.put_back(copy);
-                machine.medium = *medium;
-            }
-        }
-        self.emit(Some(member), Kind::Exchanged(exchange));
-    }
-
     /// Tells of a fault, in words.
     pub(super) fn tell(&mut self, member: Option<MemberId>, fault: &Fault, words: &str) {
         self.emit(member, Kind::Fault { fault, words });
     }
 
-    /// Tells of a fault that lasts and begins, of links, disks or clocks.
-    fn begin(
+    /// Starts a lasting fault, which has an effect when an operation meets it.
+    fn activate(
         &mut self,
         step: usize,
         member: Option<MemberId>,
@@ -255,129 +306,45 @@ impl World {
         words: &str,
     ) -> HasEffect {
         self.tell(member, fault, words);
-        self.injected.lasting.begin(step, fault.clone());
+        self.faults.active_mut().begin(step, fault.clone());
+        HasEffect::Later
+    }
+
+    /// The same for a fault that must be applied to links, disks or clocks at once.
+    fn begin(
+        &mut self,
+        step: usize,
+        member: Option<MemberId>,
+        fault: &Fault,
+        words: &str,
+    ) -> HasEffect {
+        self.activate(step, member, fault, words);
         self.faults_changed();
         HasEffect::Later
     }
 
-    // The log.
-
-    fn elect(&mut self, member: MemberId) -> HasEffect {
-        self.vitals.record.disturb(self.now);
-        self.injected.campaigns(member, true);
-        self.order(|raft, now| raft.elect(now, member));
-        HasEffect::Later
-    }
-
-    fn depose(&mut self) -> HasEffect {
-        if self.log.leader().is_none() {
-            return HasEffect::Never;
-        }
-        self.vitals.record.disturb(self.now);
-        self.order(Raft::depose);
-        HasEffect::Now
-    }
-
-    fn lose(&mut self, fault: &Fault, member: MemberId, loss: Loss, count: u32) -> HasEffect {
-        self.tell(Some(member), fault, &format!("{} to be lost: {count}", loss.words()));
-        self.order(|raft, _| raft.lose(member, loss, u64::from(count)));
-        HasEffect::Later
-    }
-
-    // Processes.
-
     fn crash(&mut self, step: usize, fault: &Fault, crash: Crash) -> HasEffect {
         let Crash { member, when, disk_operation: _, unsynced } = crash;
-        if !self.machines.of(member).is_started() {
-            return HasEffect::Never;
-        }
-        let seed = self.random.next_u64();
+        let seed = self.machines.draw_for_disk();
         if when == CrashWhen::Now {
-            self.machines.of_mut(member).cut_power(unsynced, seed);
+            self.machines.storage(member).cut_power(unsynced, seed);
             self.power_lost(member);
         } else {
             let words = format!("will lose power {}", when_in_words(crash));
             self.tell(Some(member), fault, &words);
-            let crashing = Crashing { step, crash, seed };
-            self.machines.of_mut(member).crashing = Some(crashing);
+            self.machines.storage_mut(member).arm_crash(step, crash, seed);
         }
         HasEffect::Later
-    }
-
-    fn kill(&mut self, fault: &Fault, member: MemberId) -> HasEffect {
-        if !self.machines.of(member).is_started() {
-            return HasEffect::Never;
-        }
-        self.tell(Some(member), fault, "process killed");
-        self.end_process(member);
-        HasEffect::Now
-    }
-
-    /// A member's process ends at once, and so does a commit that an aborted engine has left behind.
-    pub(super) fn end_process(&mut self, member: MemberId) {
-        let machine = self.machines.of_mut(member);
-        machine.kill_process();
-        machine.loses_its_process();
-        let had_one = machine.is_started();
-        self.actions.push_back(HostAction::Kill(member));
-        if had_one {
-            self.down(member);
-        }
-    }
-
-    fn restart_if_down(&mut self, member: MemberId) -> HasEffect {
-        if self.machines.of(member).process != Process::Down {
-            return HasEffect::Never;
-        }
-        self.restart(member);
-        HasEffect::Now
-    }
-
-    fn stop(&mut self, fault: &Fault, member: MemberId) -> HasEffect {
-        if !self.machines.is_up(member) {
-            return HasEffect::Never;
-        }
-        self.tell(Some(member), fault, "asked to stop");
-        self.actions.push_back(HostAction::Stop(member));
-        let machine = self.machines.of_mut(member);
-        machine.since = self.now;
-        machine.process = Process::Stopping;
-        self.vitals.record.impair(Part::Process(member), self.now);
-        HasEffect::Now
     }
 
     fn pause(&mut self, fault: &Fault, member: MemberId, span: Duration) -> HasEffect {
-        if !self.machines.is_up(member) {
-            return HasEffect::Never;
-        }
         self.tell(Some(member), fault, &format!("is paused for {}", text::span(span)));
-        self.machines.of_mut(member).paused = true;
+        self.machines.process_mut(member).pause();
         self.order(|raft, now| raft.pause(now, member, true));
-        self.actions.push_back(HostAction::Pause(member));
-        let process = self.machines.of(member).processes;
-        self.agenda.plan(self.now + span, Due::Resume(member, process));
+        self.agenda.push_action(HostAction::Pause(member));
+        let process = self.machines.process(member).number();
+        self.agenda.plan(self.now() + span, Due::Resume(member, process));
         HasEffect::Now
-    }
-
-    // What a host does to its own engine.
-
-    fn abort(&mut self, fault: &Fault, member: MemberId, by_handle: bool) -> HasEffect {
-        let machine = self.machines.of(member);
-        if !machine.is_up() || machine.paused {
-            return HasEffect::Never;
-        }
-        self.tell(Some(member), fault, "its engine is aborted");
-        self.actions.push_back(HostAction::Abort { member, by_handle });
-        self.down(member);
-        HasEffect::Now
-    }
-
-    fn open_again(&mut self, member: MemberId) -> HasEffect {
-        if !self.machines.is_up(member) {
-            return HasEffect::Never;
-        }
-        self.actions.push_back(HostAction::OpenAgain(member, self.process_number(member)));
-        HasEffect::Later
     }
 
     fn create_at_once(
@@ -387,40 +354,15 @@ impl World {
         count: u32,
         power_fails: bool,
     ) -> HasEffect {
-        self.tell(
-            None,
-            fault,
-            &format!("{engines} engines create a store concurrently, {count} times"),
-        );
+        let words = format!("{engines} engines create a store concurrently, {count} times");
+        self.tell(None, fault, &words);
         for _ in 0..count {
-            let creation = create_at_once(engines, power_fails, self.random.next_u64());
+            let creation = create_at_once(engines, power_fails, self.machines.draw_for_disk());
             self.emit(None, Kind::CreatedAtOnce(&creation));
-            self.injected.has_effect(fault.kind());
+            self.faults.has_effect(fault.kind());
         }
         HasEffect::Later
     }
-
-    fn subscribe(&mut self, step: usize, fault: &Fault, member: MemberId, then: Then) -> HasEffect {
-        if !self.machines.is_up(member) {
-            return HasEffect::Never;
-        }
-        let words = "a subscriber to expired leases stalls";
-        self.tell(Some(member), fault, words);
-        self.injected.lasting.begin(step, fault.clone());
-        self.actions.push_back(HostAction::Subscribe { member, step, leaves: then == Then::Leave });
-        HasEffect::Later
-    }
-
-    fn hold_store(&mut self, step: usize, fault: &Fault, member: MemberId) -> HasEffect {
-        if !self.machines.is_up(member) {
-            return HasEffect::Never;
-        }
-        self.tell(Some(member), fault, "a host transaction blocks commits");
-        self.injected.lasting.begin(step, fault.clone());
-        HasEffect::Later
-    }
-
-    // Links.
 
     fn disturb_links(&mut self, step: usize, fault: &Fault, words: &str) -> HasEffect {
         match fault.span() {
@@ -433,7 +375,7 @@ impl World {
     }
 
     fn heal(&mut self, fault: &Fault, member: Option<MemberId>) -> HasEffect {
-        let healed = self.injected.lasting.heal(member);
+        let healed = self.faults.active_mut().heal(member);
         self.are_over(&healed, OverBy::Heal);
         let words = member.map_or("all links work".to_owned(), |member| {
             format!("the links of member {member} work")
@@ -443,123 +385,109 @@ impl World {
         HasEffect::Now
     }
 
-    // Disks.
-
-    fn slow_disk(
-        &mut self,
-        step: usize,
-        fault: &Fault,
-        member: MemberId,
-        by: Duration,
-    ) -> HasEffect {
-        let words = format!("its disk takes {} longer", text::span(by));
-        self.tell(Some(member), fault, &words);
-        self.injected.lasting.begin(step, fault.clone());
-        HasEffect::Later
-    }
-
-    fn fail_syncs(
-        &mut self,
-        fault: &Fault,
-        member: MemberId,
-        count: u32,
-        unsynced: Unsynced,
-    ) -> HasEffect {
-        self.tell(Some(member), fault, &format!("fsyncs to fail: {count}"));
-        let seed = self.random.next_u64();
-        self.machines.of_mut(member).disk.fail_syncs(count, unsynced, seed);
-        HasEffect::Later
-    }
-
     fn rot(&mut self, fault: &Fault, member: MemberId, pages: u32) -> HasEffect {
-        if !self.machines.of(member).disk_is_free() {
-            return HasEffect::Never;
-        }
-        let seed = self.random.next_u64();
-        let disk = &self.machines.of(member).disk;
-        // After a restore or a failed fsync, the last record need not be in the pages of the last fsync.
-        let is_journal = self.scenario.store == PartName::JOURNAL;
-        let end = if is_journal { last_record_offset(&disk.copy()) } else { usize::MAX };
-        let flipped = disk.rot_before(end, pages, seed);
+        let (seed, is_journal) =
+            (self.machines.draw_for_disk(), self.scenario.store == PartName::JOURNAL);
+        let flipped = self.machines.storage(member).flip_bits(pages, is_journal, seed);
         self.tell(Some(member), fault, &format!("disk corruption: {flipped} bits flipped"));
         if flipped == 0 {
             return HasEffect::Never;
         }
-        let machine = self.machines.of_mut(member);
-        if machine.medium == Medium::Sound {
-            machine.medium = Medium::Rotten;
-        }
-        HasEffect::Now
-    }
-
-    fn replace_disk(&mut self, member: MemberId) -> HasEffect {
-        if !self.machines.of(member).disk_is_free() {
-            return HasEffect::Never;
-        }
-        self.exchange_disk(member, Exchange::Empty);
-        HasEffect::Now
-    }
-
-    fn copy_disk(&mut self, fault: &Fault, member: MemberId) -> HasEffect {
-        self.tell(Some(member), fault, "its disk is backed up");
-        let machine = self.machines.of_mut(member);
-        machine.copy = Some((machine.disk.copy(), machine.medium));
-        machine.copied_at = machine.processes;
-        HasEffect::Now
-    }
-
-    fn put_back(&mut self, member: MemberId) -> HasEffect {
-        let machine = self.machines.of(member);
-        if !machine.disk_is_free() || machine.copy.is_none() {
-            return HasEffect::Never;
-        }
-        self.exchange_disk(member, Exchange::Older);
+        self.machines.storage_mut(member).mark_corrupt();
         HasEffect::Now
     }
 
     fn restore(&mut self, fault: &Fault, member: MemberId) -> HasEffect {
-        let Some((copy, Medium::Sound)) = self.machines.of(member).copy.clone() else {
+        let Some((copy, Medium::Sound)) = self.machines.storage(member).backup().cloned() else {
             return HasEffect::Never;
         };
         self.tell(Some(member), fault, "all members are restored from its backup");
         for member in self.members() {
             self.end_process(member);
-            self.machines.of_mut(member).copy = Some((copy.clone(), Medium::Sound));
+            self.machines.storage_mut(member).import_backup(copy.clone());
             self.exchange_disk(member, Exchange::Older);
         }
         // Ids that were picked since the copy was made must not come again.
-        let salt = self.random.next_u64();
-        Arc::make_mut(&mut self.scenario).config.salt_ids(salt);
-        self.restores = true;
+        self.scenario.config.salt_ids(self.machines.draw_for_disk());
+        self.deployment.begin_restore();
         for member in self.members() {
             self.restart(member);
         }
         HasEffect::Now
     }
 
-    // Clocks.
-
     fn jump(&mut self, fault: &Fault, member: MemberId, by: Signed) -> HasEffect {
         let (step, Signed { span: Span(by), back }) = (Some(by), by);
         let (way, span) = (if back { "back" } else { "ahead" }, text::span(by));
         self.tell(Some(member), fault, &format!("its clock steps {way} by {span}"));
         self.impair(Part::Process(member), Duration::ZERO);
-        let Machine { clock, highest_reading, .. } = self.machines.of_mut(member);
-        *highest_reading = clock.read(self.now).max(*highest_reading);
-        clock.step(self.now, by, back);
-        let ppm = clock.ppm();
+        self.machines.step_clock(self.now(), member, by, back);
+        let ppm = self.clock(member).ppm();
         self.emit(Some(member), Kind::ClockSet { ppm, step });
         self.emit(Some(member), Kind::ClockUnsteady { ahead: !back });
         if self.machines.is_up(member) { HasEffect::Now } else { HasEffect::Never }
     }
 
-    fn drift(&mut self, step: usize, fault: &Fault, member: MemberId, ppm: i32) -> HasEffect {
-        let words = format!("its clock runs {ppm} ppm faster");
-        let effect = self.begin(step, Some(member), fault, &words);
-        if self.machines.is_up(member) {
-            self.injected.meets(|begun| begun == fault);
+    // Registered faults.
+
+    pub(crate) fn set_faults(&mut self, registry: Registry, wake_host: impl Fn() + Send + 'static) {
+        self.faults.set_registry(registry);
+        self.agenda.set_waker(wake_host);
+    }
+
+    pub(super) fn start_injector(&mut self, step: usize, injection: &Injection) {
+        self.faults.start_injector(self.now(), step, injection, self.steps.no_effect(step));
+        let (text, role) = (self.steps.describe(step), self.with_role(injection.member));
+        self.observers.recorder_mut().record(self.run.now(), Some(role), "fault", text);
+        self.wake_injector(step);
+    }
+
+    pub(super) fn wake_injector(&mut self, step: usize) {
+        self.call_injectors(Some(step), |injector, context| {
+            injector.on_wake(context);
+            false
+        });
+    }
+
+    /// Calls the injector of one step, or all. `call` returns whether it had an effect besides its actions.
+    pub(super) fn call_injectors(
+        &mut self,
+        step: Option<usize>,
+        mut call: impl FnMut(&mut dyn Injector, &mut Context) -> bool,
+    ) {
+        if !self.faults.has_injectors() || !self.allows_faults() {
+            return;
         }
-        effect
+        let now = self.now();
+        let mut all = self.faults.take_injectors(now);
+        for running in all.iter_mut().filter(|it| step.is_none_or(|step| step == it.step())) {
+            let (mut has_effect, context) = running.call(now, self.scenario.members, &mut call);
+            let is_harmless = context.operation.as_ref().is_some_and(Operation::is_harmless);
+            if let Some(operation) = context.operation {
+                has_effect |= self.operate(context.member, operation, running.until());
+            }
+            if has_effect && !is_harmless {
+                self.disturb_cluster();
+            }
+            for action in context.actions {
+                if let Some(added) = self.steps.add(now, &self.scenario, running.step(), action) {
+                    self.agenda.plan_and_wake(now, Due::Step(added));
+                    has_effect = true;
+                }
+            }
+            if let Some(delay) = context.wake_after {
+                self.agenda.plan_and_wake(now.saturating_add(delay), Due::Injector(running.step()));
+            }
+            if has_effect {
+                self.faults.injector_had_effect(running);
+            }
+        }
+        self.faults.return_injectors(all);
+    }
+
+    /// Whether an injector's action has yet to run. Members wait for it, so that it lands in the window it aims at.
+    pub(crate) fn has_pending_injection(&self) -> bool {
+        self.steps.has_pending() && !self.has_ended()
     }
 }
 

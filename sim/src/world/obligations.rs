@@ -6,8 +6,9 @@ use lessor::MemberId;
 use lessor::driver::simulation::QUEUES;
 
 use super::World;
-use super::machine::Process;
-use super::report::Unseen;
+use super::parts::audit::Audit;
+use super::parts::observers::Unseen;
+use super::parts::process::ProcessState;
 use crate::judge::Property;
 use crate::judge::obligation::{MEMBERSHIP_PROGRESS, Obligation, WAKE_UP};
 use crate::model::recipe::Pending;
@@ -19,12 +20,12 @@ impl World {
         let mut pending = Vec::new();
         pending.extend(members.iter().filter_map(|member| self.unfinished_transition(*member)));
         let primary = self.primary().filter(|primary| members.contains(primary));
-        let shows_inside = !self.findings.unseen.contains(&Unseen::Inside);
+        let shows_inside = self.observers.sees(Unseen::Inside);
         if primary.is_none() && shows_inside {
             let expected = format!("a primary among members {}", text::list(members, "none"));
             pending.push(Obligation::new(Property::L7, Duration::ZERO, expected));
         }
-        pending.extend(self.deployment.changing.first().map(|member| {
+        pending.extend(self.deployment.changing().first().map(|member| {
             let expected = format!("the addition or removal of member {member} to complete");
             Obligation::new(MEMBERSHIP_PROGRESS, Duration::ZERO, expected).at(*member)
         }));
@@ -34,7 +35,7 @@ impl World {
                 .at(call.member)
                 .about(call.request.lease())
         }));
-        pending.extend(self.unfinished_probes());
+        pending.extend(self.run.audit().into_iter().flat_map(Audit::unfinished_probes));
         if shows_inside {
             pending.extend(members.iter().filter_map(|member| self.missing_entry(*member)));
             pending.extend(primary.and_then(|primary| self.next_expiry(primary)));
@@ -44,30 +45,25 @@ impl World {
         pending
     }
 
-    /// The leader of the newest term, once it is promoted.
-    pub(super) fn primary(&self) -> Option<MemberId> {
-        self.log.leader().filter(|leader| self.watch.oracle.is_primary(*leader))
-    }
-
     fn unfinished_transition(&self, member: MemberId) -> Option<Obligation> {
-        let machine = self.machines.of(member);
-        let verb = match machine.process {
-            Process::Down | Process::Opening => "start",
-            Process::Stopping => "stop",
-            Process::Up | Process::Gone => return None,
+        let process = self.machines.process(member);
+        let verb = match process.state() {
+            ProcessState::Down | ProcessState::Opening => "start",
+            ProcessState::Stopping => "stop",
+            ProcessState::Up | ProcessState::Gone => return None,
         };
         let expected = format!("member {member} to {verb}");
-        Some(Obligation::new(Property::L10, machine.since, expected).at(member))
+        Some(Obligation::new(Property::L10, process.since(), expected).at(member))
     }
 
     fn missing_entry(&self, member: MemberId) -> Option<Obligation> {
-        let (index, committed_at) = self.watch.oracle.first_unstored(member)?;
+        let (index, committed_at) = self.observers.oracle().first_unstored(member)?;
         let expected = format!("member {member} to store entry {index}");
         Some(Obligation::new(Property::L3, committed_at, expected).at(member))
     }
 
     fn next_expiry(&self, primary: MemberId) -> Option<Obligation> {
-        let deadlines = self.watch.oracle.latest_deadlines(primary);
+        let deadlines = self.observers.oracle().latest_deadlines(primary);
         let (lease, deadline) = deadlines.min_by_key(|(_, deadline)| *deadline)?;
         let expected = format!("the expired lease {lease} to be revoked");
         let since = self.true_time(primary, deadline);
@@ -75,7 +71,7 @@ impl World {
     }
 
     fn undeleted_keys(&self, member: MemberId) -> Option<Obligation> {
-        (self.machines.of(member).undeleted_leases > 0).then(|| {
+        self.machines.storage(member).has_undeleted_keys().then(|| {
             let expected = format!("the host of member {member} to delete keys of ended leases");
             Obligation::new(Property::L11, Duration::ZERO, expected).at(member)
         })
@@ -83,8 +79,8 @@ impl World {
 
     /// A client that has died blocks the others until its lease expires.
     fn unfinished_recipe(&self, primary: MemberId) -> Option<Obligation> {
-        let Pending { text, lease } = self.pending_recipe()?;
-        let state = self.watch.oracle.agreed_state();
+        let (recipes, state) = (self.clients.recipes()?, self.observers.oracle().agreed_state());
+        let Pending { text, lease } = recipes.pending(state)?;
         let queued = state.holders.iter().filter(|(item, _)| item.key().starts_with(QUEUES));
         let ttl = queued.map(|(_, lease)| state.leases[lease].ttl.as_duration()).max();
         let blocked =
@@ -97,8 +93,8 @@ impl World {
 
     /// When a member's clock showed this, or will, at its present rate.
     fn true_time(&self, member: MemberId, reading: lessor::Instant) -> Duration {
-        let shown = self.clock(member).read(self.now);
-        let ahead = self.now.saturating_add(reading.saturating_since(shown));
+        let shown = self.clock(member).read(self.now());
+        let ahead = self.now().saturating_add(reading.saturating_since(shown));
         ahead.saturating_sub(shown.saturating_since(reading))
     }
 }

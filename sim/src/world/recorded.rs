@@ -11,14 +11,14 @@ use lessor::{
     MemberInput, Output, Proposal, Request, RequestError, Response, Role, Snapshot, Term, Ticket,
 };
 
-use super::watch::Watch;
+use super::parts::observers::Observers;
 use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
 use crate::judge::{Asker, Event, Kind};
 use crate::model::clock::Clock;
 use crate::model::text;
 use crate::model::{HostData, State};
-use crate::record::events::{Detail, EventLog};
+use crate::record::events::Detail;
 use crate::record::report::{Panic, Report};
 use crate::record::trace::Focus;
 use crate::scenario::{Fault, MemberClock, Script};
@@ -35,7 +35,7 @@ pub struct Recording {
 pub(crate) struct Recorded {
     recording: Recording,
     scenario: Script,
-    watch: Watch,
+    observers: Observers,
     /// Virtual time since the recording began.
     now: Duration,
     clock: Clock,
@@ -53,13 +53,11 @@ pub(crate) struct Recorded {
     /// Requests without an answer: the number of the call, what it asks, and since when.
     calls: BTreeMap<Ticket, (u64, Request, Duration)>,
     asked: u64,
-    acknowledged: u64,
     /// How many inputs were told again, and how many outputs were said again.
     inputs: u64,
     outputs: u64,
     /// What a reader should know besides.
     notes: Vec<String>,
-    panic: Option<Panic>,
 }
 
 impl Recording {
@@ -117,7 +115,7 @@ impl Recorded {
         let offset = Duration::from_nanos(start.now.as_nanos());
         scenario.clocks.members = vec![MemberClock { member: MEMBER, offset, drift_ppm: 0 }];
         Ok(Self {
-            watch: Watch::new(&scenario),
+            observers: Observers::new(&scenario),
             scenario,
             recording: recording.clone(),
             now: Duration::ZERO,
@@ -131,23 +129,21 @@ impl Recorded {
             proposed: BTreeSet::new(),
             calls: BTreeMap::new(),
             asked: 0,
-            acknowledged: 0,
             inputs: 0,
             outputs: 0,
             notes: Vec::new(),
-            panic: None,
         })
     }
 
     /// Has it show more than what is always shown.
     pub(crate) fn look_at(&mut self, focus: &Focus) {
-        self.watch.recorder.look_at(focus);
+        self.observers.recorder_mut().look_at(focus);
     }
 
     /// Has it write its events as data.
     pub(crate) fn record_events(&mut self, detail: &Detail) {
         self.look_at(&detail.focus());
-        self.watch.events = Some(Box::new(EventLog::new(&(&self.scenario).into(), detail.clone())));
+        self.observers.record_events(&self.scenario, detail);
     }
 
     /// Replays all of it, up to the first thing that is wrong.
@@ -157,8 +153,8 @@ impl Recorded {
             let Ok(mut reader) = Reader::new(bytes) else { continue };
             for record in reader.by_ref() {
                 self.record(record);
-                if !self.watch.oracle.violations().is_empty() {
-                    return self.watch.recorder.finish(self.now);
+                if !self.observers.oracle().violations().is_empty() {
+                    return self.observers.recorder_mut().finish(self.now);
                 }
             }
             if reader.unread() > 0 {
@@ -168,7 +164,7 @@ impl Recorded {
                 ));
             }
         }
-        self.watch.recorder.finish(self.now);
+        self.observers.recorder_mut().finish(self.now);
     }
 
     /// The replay has ended in a panic.
@@ -176,38 +172,16 @@ impl Recorded {
         if !panic.is_of_testbed() {
             self.emit(None, self.clock.read(self.now), Kind::Panicked(&panic.to_string()));
         }
-        self.panic = Some(panic);
+        self.observers.set_panic(panic);
     }
 
     /// How it went.
-    #[must_use]
     pub(crate) fn report(&mut self) -> Report {
-        let violations = self.watch.oracle.violations().to_vec();
-        let judged = self.watch.oracle.judged().clone();
-        let hidden =
-            judged.iter().filter(|(_, count)| *count == 0).map(|(property, _)| property.id());
-        let mut report = Report {
-            name: self.recording.name.clone(),
-            seed: 0,
-            may_miss: true,
-            stopped_at: None,
-            virtual_time: self.now,
-            violations,
-            deviation: self.watch.oracle.deviation(),
-            unmet: Vec::new(),
-            without_effect: Vec::new(),
-            faults: BTreeMap::new(),
-            acknowledged: self.acknowledged,
-            marks: self.watch.coverage.counts(),
-            reach: self.watch.coverage.reach().clone(),
-            hidden: hidden.collect(),
-            panic: self.panic.clone(),
-            judged: judged.clone(),
-            trace: self.watch.recorder.trace().clone(),
-            events: None,
-        };
-        report.events =
-            self.watch.events.take().map(|log| log.finish(&(&self.scenario).into(), &report));
+        let mut report = self.observers.report(&self.scenario, self.now);
+        let unchecked = report.judged.iter().filter(|(_, count)| *count == 0);
+        report.hidden = unchecked.map(|(property, _)| property.id()).collect();
+        (report.seed, report.may_miss) = (0, true);
+        report.events = self.observers.take_events(&self.scenario, &report);
         report
     }
 
@@ -282,7 +256,7 @@ impl Recorded {
         let at = text::span(self.now);
         self.notes
             .push(format!("at {at} {why}: from there on only outputs and panics are checked"));
-        self.watch.oracle.knows_no_log();
+        self.observers.oracle_mut().knows_no_log();
         if self.member.is_none() {
             self.clock = Clock::that_shows(now, self.now);
         }
@@ -411,7 +385,9 @@ impl Recorded {
             Output::Confirm(question) => self.emit(Some(MEMBER), now, Kind::Confirm(*question)),
             Output::Answer { ticket, answer } => {
                 if let Some((call, request, sent)) = self.calls.remove(ticket) {
-                    self.acknowledged += u64::from(answer.is_ok());
+                    if answer.is_ok() {
+                        self.observers.acknowledge();
+                    }
                     let mut answer = answer.clone();
                     // What a host has replied is in no recording, so it is what the model would.
                     if let Ok(Response::Host { index, reply }) = &mut answer {
@@ -472,7 +448,7 @@ impl Recorded {
             let (call, request, again) = (0, &Request::Revoke { id: *id }, false);
             let kind = Kind::Asked { call, by: SOMEBODY, request, again };
             let (now, clock) = (self.now, Instant::ZERO);
-            self.watch.judge(&Event { now, member: None, clock, kind });
+            self.observers.judge(&Event { now, member: None, clock, kind });
         }
     }
 
@@ -484,13 +460,13 @@ impl Recorded {
 
     fn emit(&mut self, member: Option<MemberId>, clock: Instant, kind: Kind<'_>) {
         let event = Event { now: self.now, member, clock, kind };
-        self.watch.judge(&event);
+        self.observers.judge(&event);
         if let Kind::Handled { member, .. } = &event.kind {
             self.primary = member.is_primary();
         }
         let role = if self.primary { 'P' } else { 'F' };
         let clock = member.map(|_| self.clock);
-        self.watch.write(&event, member.map(|member| (member, role)), clock);
+        self.observers.write(&event, member.map(|member| (member, role)), clock);
     }
 }
 

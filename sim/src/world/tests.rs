@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
+use super::parts::observers::Unseen;
 use super::report::NEEDS_HANDLE;
 use super::{HostAction, World};
 use crate::env::packet::Content;
@@ -55,7 +56,8 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
     let ids = Property::ALL.map(Property::id);
     assert!(ids.iter().all(|id| hidden.contains(id) || crate::compat::successor(id).is_some()));
     assert!(MARKS.iter().all(|(_, mark, _)| hidden.contains(mark)));
-    world.findings.unseen.clear();
+    world.observers.reveal(Unseen::Inside);
+    world.observers.reveal(Unseen::Log);
     assert_eq!(world.report().hidden, BTreeSet::from(of_other_parts));
     world.has_no_handle();
     let hidden = world.report().hidden;
@@ -77,7 +79,7 @@ fn a_message_that_is_slowed_down_comes_later_and_whole() {
     let (from, to) = (MemberId(1), MemberId(2));
     let mut world = World::new(&Script { members: 2, ..scenario() });
     let by = Duration::from_secs(1);
-    world.injected.lasting.begin(0, Fault::Delay { from, to, by: Span(by), span: None });
+    world.faults.active_mut().begin(0, Fault::Delay { from, to, by: Span(by), span: None });
     world.post(Content::Bytes { from, to, bytes: vec![1] });
     world.set_now(Duration::from_millis(500));
     world.post(Content::Bytes { from, to, bytes: vec![2] });

@@ -6,17 +6,13 @@ use std::time::Duration;
 use lessor::driver::WatchEvent;
 use lessor::{Item, LeaseId, LogIndex};
 
-use crate::generate::draw_recipes;
-use crate::judge::ClusterEvent;
+use crate::model::State;
 use crate::model::queue::{Place, Queue};
 use crate::model::recipe::{Call, Method, Outcome, Pending, RecipeEvent};
-use crate::scenario::PartName;
 use crate::scenario::recipe::{CLIENTS, Recipe};
-use crate::world::agenda::ClientDue;
-use crate::world::{ClientTask, HostAction, World};
 
 #[derive(Default)]
-pub(super) struct Recipes {
+pub(crate) struct Recipes {
     scripts: [Script; CLIENTS.len()],
     calls: BTreeMap<u64, Active>,
     last_call: u64,
@@ -41,22 +37,48 @@ struct Active {
     is_holding: bool,
 }
 
-impl World {
+impl Recipes {
+    /// Queues an operation. Returns whether it is the client's first.
+    pub(crate) fn push(&mut self, client: usize, recipe: Recipe) -> bool {
+        self.scripts[client].due.push_back(recipe);
+        !std::mem::replace(&mut self.scripts[client].is_started, true)
+    }
+
+    /// The client's next operation, which then counts as running.
+    pub(crate) fn take(&mut self, client: usize) -> Option<Recipe> {
+        let script = &mut self.scripts[client];
+        script.due.pop_front().inspect(|_| script.running += 1)
+    }
+
+    pub(crate) fn finish(&mut self, client: usize) {
+        // The process may have been killed in this very poll.
+        self.scripts[client].running = self.scripts[client].running.saturating_sub(1);
+    }
+
+    /// How many operations are queued or running.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.scripts.iter().map(|script| script.running + script.due.len()).sum()
+    }
+
+    pub(crate) fn next_call(&mut self) -> u64 {
+        self.last_call += 1;
+        self.last_call
+    }
+
     /// The first built-in client that has not finished its operations, and what it waits for; or else an item that a
     /// running client has left in a queue. Once the faults have ended, this must become `None`.
-    pub(crate) fn pending_recipe(&self) -> Option<Pending> {
-        let recipes = self.clients.recipes.as_ref()?;
+    pub(crate) fn pending(&self, state: &State) -> Option<Pending> {
         // A holder or an observer waits for a timer or for the client's other calls, and a waiter for a holder.
         let rank = |active: &&Active| match &active.call.method {
             method if active.is_holding || matches!(method, Method::Observe(_)) => 2,
             method => u8::from(method.contends_for().is_some()),
         };
-        if let Some(active) = recipes.calls.values().min_by_key(rank) {
+        if let Some(active) = self.calls.values().min_by_key(rank) {
             let Active { client, call, since, is_holding } = active;
             let verb = if *is_holding { "holds" } else { "waits in" };
             let text = format!("{} {verb} {call}, called at {since:.3?}", CLIENTS[*client]);
             let queue = call.method.contends_for().filter(|_| !is_holding);
-            return Some(match queue.and_then(|queue| self.blocker(recipes, queue)) {
+            return Some(match queue.and_then(|queue| self.blocker(state, queue)) {
                 Some(item) => Pending {
                     text: format!("{text}; the queue is held up by {}", item.text),
                     ..item
@@ -65,115 +87,18 @@ impl World {
             });
         }
         let is_busy = |script: &Script| script.running > 0 || !script.due.is_empty();
-        if let Some(client) = recipes.scripts.iter().position(is_busy) {
+        if let Some(client) = self.scripts.iter().position(is_busy) {
             let text = format!("{} has operations that it has not begun", CLIENTS[client]);
             return Some(Pending { text, lease: None });
         }
-        let mut items = Queue::items(&self.watch.oracle.agreed_state().holders);
-        let (queue, _, item, lease) = items.find(|(.., lease)| recipes.owner(**lease).is_some())?;
-        let left = recipes.describe(&queue, item, *lease);
+        let mut items = Queue::items(&state.holders);
+        let (queue, _, item, lease) = items.find(|(.., lease)| self.owner(**lease).is_some())?;
+        let left = self.describe(&queue, item, *lease);
         Some(Pending { text: format!("{queue} has no caller, but still {}", left.text), ..left })
     }
 
-    /// How many operations the built-in clients have yet to finish.
-    pub(in crate::world) fn unfinished_recipes(&self) -> usize {
-        let scripts = self.clients.recipes.iter().flat_map(|recipes| &recipes.scripts);
-        scripts.map(|script| script.running + script.due.len()).sum()
-    }
-
-    /// The item that is most likely to block a waiter: one whose session has left the queue, or else the first.
-    fn blocker(&self, recipes: &Recipes, queue: &Queue) -> Option<Pending> {
-        let has_caller = |lease: LeaseId| {
-            let mut calls = recipes.calls.values().map(|active| &active.call);
-            calls.any(|call| call.lease == Some(lease) && call.method.contends_for() == Some(queue))
-        };
-        let items = Queue::items(&self.watch.oracle.agreed_state().holders);
-        let (_, _, item, lease) = items
-            .filter(|(of, place, ..)| of == queue && !matches!(place, Place::Announcement(..)))
-            .min_by_key(|(_, place, _, lease)| (has_caller(**lease), *place))?;
-        Some(recipes.describe(queue, item, *lease))
-    }
-
-    /// Gives the built-in clients the operations that the seed has from now until the faults end.
-    pub(in crate::world) fn start_recipes(&mut self) -> bool {
-        for (at, recipe) in draw_recipes(&self.scenario, self.now) {
-            self.plan_client(at - self.now, ClientDue::Recipe(Box::new(recipe)));
-        }
-        self.prepare_recipes()
-    }
-
-    /// Hands an operation to its client, which starts with its first. Returns whether the run has built-in clients.
-    pub(in crate::world) fn start_recipe(&mut self, recipe: Recipe) -> bool {
-        self.prepare_recipes();
-        let Some(recipes) = &mut self.clients.recipes else { return false };
-        let client = recipe.client().expect("it was validated");
-        let script = &mut recipes.scripts[client];
-        script.due.push_back(recipe);
-        if !std::mem::replace(&mut script.is_started, true) {
-            self.client_due(ClientDue::Start(client));
-        } else {
-            self.actions.push_back(HostAction::Client(ClientTask::Operate(client)));
-        }
-        true
-    }
-
-    /// Returns whether the run has built-in clients. An application's own clients take their place.
-    pub(super) fn prepare_recipes(&mut self) -> bool {
-        if self.clients.all.is_empty()
-            && *self.clients.names == CLIENTS
-            && self.scenario.has_recipes()
-        {
-            self.clients.recipes = Some(Recipes::default());
-            self.start_clients();
-        }
-        self.clients.recipes.is_some()
-    }
-
-    /// The client's next operation, which then counts as running.
-    pub(crate) fn take_recipe(&mut self, client: usize) -> Option<Recipe> {
-        self.client_pause(client)?;
-        let script = &mut self.clients.recipes.as_mut()?.scripts[client];
-        script.due.pop_front().inspect(|_| script.running += 1)
-    }
-
-    pub(crate) fn finish_recipe(&mut self, client: usize) {
-        if let Some(recipes) = &mut self.clients.recipes {
-            // The process may have been killed in this very poll.
-            let running = &mut recipes.scripts[client].running;
-            *running = running.saturating_sub(1);
-        }
-    }
-
-    pub(crate) fn next_recipe_call(&mut self) -> u64 {
-        let recipes = self.clients.recipes.as_mut().expect("a built-in client runs");
-        recipes.last_call += 1;
-        recipes.last_call
-    }
-
-    /// Whether the checkers can tell why a watch lags. A custom host need not show its snapshots.
-    pub(crate) fn checks_lags(&self) -> bool {
-        self.clients.recipes.is_some() && self.scenario.host == PartName::DRIVER
-    }
-
-    /// Shortens a hold, so that it ends about when the faults do.
-    pub(crate) fn limit_hold(&self, hold: Duration) -> Duration {
-        hold.min(self.scenario.recipes_end().saturating_sub(self.now).max(LATE_HOLD))
-    }
-
-    /// Shows an event in the trace, and then has it checked.
-    pub(crate) fn recipe_event(&mut self, client: usize, event: &RecipeEvent<'_>) {
-        let Some(recipes) = &mut self.clients.recipes else { return };
-        if let Some(text) = recipes.handle_event(self.now, client, event) {
-            self.client_note(client, "operation", &text);
-        }
-        let member = Some(self.clients.all[client].member);
-        self.observe_cluster(member, &ClusterEvent::Recipe(CLIENTS[client], event));
-    }
-}
-
-impl Recipes {
     /// Returns the event's line in the trace.
-    fn handle_event(
+    pub(crate) fn handle_event(
         &mut self,
         now: Duration,
         client: usize,
@@ -228,6 +153,19 @@ impl Recipes {
         }
     }
 
+    /// The item that is most likely to block a waiter: one whose session has left the queue, or else the first.
+    fn blocker(&self, state: &State, queue: &Queue) -> Option<Pending> {
+        let has_caller = |lease: LeaseId| {
+            let mut calls = self.calls.values().map(|active| &active.call);
+            calls.any(|call| call.lease == Some(lease) && call.method.contends_for() == Some(queue))
+        };
+        let items = Queue::items(&state.holders);
+        let (_, _, item, lease) = items
+            .filter(|(of, place, ..)| of == queue && !matches!(place, Place::Announcement(..)))
+            .min_by_key(|(_, place, _, lease)| (has_caller(**lease), *place))?;
+        Some(self.describe(queue, item, *lease))
+    }
+
     fn owner(&self, lease: LeaseId) -> Option<&'static str> {
         let client = self.scripts.iter().position(|script| script.sessions.contains(&lease))?;
         Some(CLIENTS[client])
@@ -251,6 +189,3 @@ impl Recipes {
         }
     }
 }
-
-/// Long enough for a second holder to overlap.
-const LATE_HOLD: Duration = Duration::from_millis(20);

@@ -1,25 +1,31 @@
 //! What happens when, in order; equal times in the order in which they were planned.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use lessor::{MemberId, Request, RequestError, Response};
 
+use super::action::HostAction;
 use crate::env::packet::Packet;
 
 /// What is planned.
 #[derive(Default)]
-pub(super) struct Agenda {
+pub(crate) struct Agenda {
     entries: BTreeMap<Slot, Due>,
     planned: u64,
+    /// When the host will next call `advance` by itself.
+    armed: Duration,
+    /// What the host is to do now.
+    actions: VecDeque<HostAction>,
+    wake_host: Option<Box<dyn Fn() + Send>>,
 }
 
 /// Where on the agenda something is.
-pub(super) type Slot = (Duration, u64);
+pub(crate) type Slot = (Duration, u64);
 
 /// Something on the agenda.
 #[derive(Debug)]
-pub(super) enum Due {
+pub(crate) enum Due {
     Step(usize),
     Expect(usize),
     Lessee(usize),
@@ -49,7 +55,7 @@ pub(super) enum Due {
 }
 
 #[derive(Debug)]
-pub(super) enum ClientDue {
+pub(crate) enum ClientDue {
     Start(usize),
     /// An operation that the `recipes` step has drawn.
     Recipe(Box<crate::scenario::recipe::Recipe>),
@@ -65,30 +71,62 @@ pub(super) enum ClientDue {
 }
 
 impl Agenda {
-    pub(super) fn plan(&mut self, at: Duration, due: Due) -> Slot {
+    pub(crate) fn plan(&mut self, at: Duration, due: Due) -> Slot {
         self.planned += 1;
         let slot = (at, self.planned);
         self.entries.insert(slot, due);
         slot
     }
 
-    pub(super) fn cancel(&mut self, slot: Slot) {
+    /// For entries that any event can cause, while the host sleeps.
+    pub(crate) fn plan_and_wake(&mut self, at: Duration, due: Due) {
+        self.plan(at, due);
+        if let Some(wake) = &self.wake_host {
+            wake();
+        }
+    }
+
+    pub(crate) fn set_waker(&mut self, wake_host: impl Fn() + Send + 'static) {
+        self.wake_host = Some(Box::new(wake_host));
+    }
+
+    pub(crate) fn armed(&self) -> Duration {
+        self.armed
+    }
+
+    pub(crate) fn arm(&mut self, at: Duration) {
+        self.armed = at;
+    }
+
+    pub(crate) fn push_action(&mut self, action: HostAction) {
+        self.actions.push_back(action);
+    }
+
+    pub(crate) fn has_actions(&self) -> bool {
+        !self.actions.is_empty()
+    }
+
+    pub(crate) fn poll_action(&mut self) -> Option<HostAction> {
+        self.actions.pop_front()
+    }
+
+    pub(crate) fn cancel(&mut self, slot: Slot) {
         self.entries.remove(&slot);
     }
 
     /// Drops the messages in flight.
-    pub(super) fn forget_messages(&mut self) {
+    pub(crate) fn forget_messages(&mut self) {
         self.entries.retain(|_, due| !matches!(due, Due::Send(_) | Due::Arrive(..)));
     }
 
     /// The next thing that is due, if one is.
-    pub(super) fn pop_due(&mut self, now: Duration) -> Option<Due> {
+    pub(crate) fn pop_due(&mut self, now: Duration) -> Option<Due> {
         let entry = self.entries.first_entry()?;
         (entry.key().0 <= now).then(|| entry.remove())
     }
 
     /// When the next thing is due.
-    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.entries.keys().next().map(|(at, _)| *at)
     }
 }

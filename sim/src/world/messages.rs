@@ -1,0 +1,239 @@
+//! Carries datagrams and byte streams between members. In a stream, loss costs a retransmission, and a blocked link is a
+//! black hole.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor_raft::simulation::{Activity, describe_message};
+
+use super::parts::agenda::Due;
+use super::{HostAction, Pipe, Readable, World, Written};
+use crate::env::active_faults::Link;
+use crate::env::consensus::Consensus;
+use crate::env::packet::{Content, Packet};
+use crate::judge::health::Part;
+use crate::judge::{ClusterEvent, Disturbance, Kind};
+use crate::scenario::{Fault, PartName};
+
+impl World {
+    /// A custom log sends something to that of another member.
+    pub(crate) fn sends(&mut self, from: MemberId, to: MemberId, bytes: Vec<u8>) {
+        if !self.is_dead(from) {
+            self.post(Content::Bytes { from, to, bytes });
+        }
+    }
+
+    /// Sends a message, or loses it.
+    pub(super) fn post(&mut self, content: Content) {
+        let (packet, link) = self.route(content);
+        let (from, to) = (packet.from(), packet.to());
+        if link.blocked {
+            self.disturb(&packet, Disturbance::Blocked);
+            return self.faults.meets(|fault| fault.blocks(from, to));
+        }
+        let noise = |fault: &Fault| matches!(fault, Fault::Noise { .. });
+        if self.network.loses(link) {
+            self.disturb(&packet, Disturbance::Lost);
+            self.impair(Part::Link { from, to }, Duration::ZERO);
+            return self.faults.meets(noise);
+        }
+        if !link.slower.is_zero() {
+            self.disturb(&packet, Disturbance::Slowed);
+            self.impair(Part::Link { from, to }, link.slower);
+            self.faults.meets(|fault| fault.slows(from, to));
+        }
+        if self.network.doubles(link) {
+            self.disturb(&packet, Disturbance::Doubled);
+            self.faults.meets(noise);
+            self.send(link, packet.clone());
+        }
+        self.send(link, packet);
+    }
+
+    fn send(&mut self, link: Link, packet: Packet) {
+        if link.slower.is_zero() {
+            self.hand_over(packet);
+        } else {
+            self.agenda.plan(self.now() + link.slower, Due::Send(packet));
+        }
+    }
+
+    /// The network gets a message.
+    pub(super) fn hand_over(&mut self, packet: Packet) {
+        if self.is_dead(packet.from()) || self.is_dead(packet.to()) {
+            return self.disturb(&packet, Disturbance::Dead);
+        }
+        let process = self.process_number(packet.to());
+        self.agenda.plan(self.now() + self.network.sample_latency(), Due::Arrive(packet, process));
+    }
+
+    /// Delivers a message, unless the process that it was sent to has ended.
+    pub(super) fn arrive(&mut self, packet: Packet, process: u64) {
+        let receiver = self.machines.process_mut(packet.to());
+        if !receiver.is_started() || receiver.number() != process {
+            return self.disturb(&packet, Disturbance::Dead);
+        }
+        let Some(packet) = receiver.receive(packet) else { return };
+        let is_raft = self.scenario.log_name == PartName::RAFT;
+        self.hear(&packet, |bytes| is_raft.then(|| describe_message(bytes)));
+        match (self.log.consensus_mut(), packet.content) {
+            (Consensus::Modelled(raft), Content::Raft(envelope)) => {
+                raft.received(self.run.now(), envelope);
+            }
+            (_, Content::Bytes { from, to, bytes }) => {
+                self.machines.process_mut(from).reach(to);
+                self.agenda.push_action(HostAction::Receive(from, to, bytes));
+            }
+            (Consensus::Own(_), Content::Raft(_)) => unreachable!("no model sends anything"),
+        }
+        self.settle();
+    }
+
+    /// A member receives a message. Its bytes are decoded only if the trace may show them.
+    fn hear(&mut self, packet: &Packet, decode: impl FnOnce(&[u8]) -> Option<String>) {
+        if let Content::Bytes { to, bytes, .. } = &packet.content
+            && self.observers.recorder_mut().may_show_messages(*to)
+        {
+            self.observers.recorder_mut().decoded = decode(bytes);
+        }
+        self.emit(Some(packet.to()), Kind::Heard(packet));
+    }
+
+    /// Numbers a message, and finds the state of its link.
+    fn route(&mut self, content: Content) -> (Packet, Link) {
+        let packet = self.network.number(content);
+        let (from, to) = (packet.from(), packet.to());
+        let mut link = self.faults.active().link(from, to);
+        self.call_injectors(None, |injector, context| {
+            let before = link;
+            injector.on_message(context, &packet, &mut link);
+            link != before
+        });
+        self.emit(Some(from), Kind::Posted(&packet));
+        // Decoding every message would be slow.
+        if self.scenario.log_name == PartName::RAFT
+            && self.log.leader().is_none()
+            && let Some(Activity::Vote { term, candidate }) = packet.activity()
+        {
+            self.observe_cluster(
+                Some(from),
+                &ClusterEvent::Voted { member: from, term, candidate },
+            );
+        }
+        (packet, link)
+    }
+
+    fn disturb(&mut self, packet: &Packet, disturbance: Disturbance) {
+        let (from, message) = (packet.from(), packet.number);
+        self.emit(Some(from), Kind::Disturbed { message, disturbance });
+    }
+
+    /// How long something takes over the connection of two members, which loses nothing; `None` while the link is
+    /// blocked.
+    pub(crate) fn passage(&self, from: MemberId, to: MemberId) -> Option<Duration> {
+        let link = self.faults.active().link(from, to);
+        let is_open = !link.blocked || self.has_ended();
+        is_open.then(|| self.scenario.network.latency + link.slower)
+    }
+
+    /// The round-trip time of a connection attempt, if it gets a response.
+    pub(crate) fn send_syn(
+        &mut self,
+        from: MemberId,
+        to: MemberId,
+        address: &str,
+    ) -> Option<Duration> {
+        self.faults.meets(|fault| fault.blocks(from, to));
+        let round_trip = self.passage(from, to)? + self.passage(to, from)?;
+        (!self.power_is_off(to) && self.address(to) == address).then_some(round_trip)
+    }
+
+    pub(crate) fn write_stream(&mut self, pipe: &mut Pipe, bytes: &[u8]) -> Written {
+        let (from, to) = pipe.ends();
+        if pipe.is_closed() {
+            return Written::Reset;
+        }
+        let bandwidth = self.bandwidth(from).min(self.bandwidth(to));
+        let mut count = bytes.len().min(pipe.room(bandwidth));
+        if count == 0 || self.is_dead(from) {
+            return Written::Full;
+        }
+        if [from, to].iter().any(|member| self.network.was_reset_after(*member, pipe.opened())) {
+            // In the middle of a frame.
+            count = count.div_ceil(2);
+            pipe.close(self.now());
+        }
+        let content = Content::Bytes { from, to, bytes: bytes[..count].to_vec() };
+        let segment = if from == to {
+            (Duration::from_millis(1), Packet { number: 0, content })
+        } else {
+            self.send_segment(content)
+        };
+        pipe.send(self.now(), count, bandwidth, segment);
+        Written::Bytes(count)
+    }
+
+    /// Returns how long it takes.
+    fn send_segment(&mut self, content: Content) -> (Duration, Packet) {
+        let (packet, link) = self.route(content);
+        let (from, to) = (packet.from(), packet.to());
+        let mut delay = link.slower;
+        // The receiver discards a duplicate.
+        let mut is_noisy = self.network.doubles(link);
+        for attempt in 0..MAX_RETRANSMISSIONS {
+            if !self.network.loses(link) {
+                break;
+            }
+            delay += RETRANSMISSION_TIMEOUT * (1 << attempt);
+            is_noisy = true;
+        }
+        if link.blocked {
+            // An injector's block ends with its callback, so a read would not notice it.
+            let is_lasting = self.faults.active().link(from, to).blocked;
+            delay += RETRANSMISSION_TIMEOUT * if is_lasting { 1 } else { 1 << MAX_RETRANSMISSIONS };
+        }
+        if !delay.is_zero() {
+            self.disturb(&packet, Disturbance::Slowed);
+            self.impair(Part::Link { from, to }, delay);
+        }
+        self.faults.meets(|fault| {
+            fault.blocks(from, to)
+                || fault.slows(from, to)
+                || is_noisy && matches!(fault, Fault::Noise { .. })
+        });
+        (delay + self.network.sample_latency(), packet)
+    }
+
+    pub(crate) fn read_stream<'a>(&mut self, pipe: &'a mut Pipe) -> Readable<'a> {
+        let (from, to) = pipe.ends();
+        if pipe.readable().is_empty() {
+            match pipe.next_arrival() {
+                _ if self.is_dead(to) && from != to => return Readable::Pending(None),
+                Some(at) if at <= self.now() => {}
+                later => return Readable::Pending(later),
+            }
+            if self.faults.active().link(from, to).blocked {
+                return Readable::Pending(Some(self.now() + RETRANSMISSION_TIMEOUT));
+            }
+            let Some(segment) = pipe.pop_segment() else { return Readable::Closed };
+            if from != to {
+                self.hear(&segment, |bytes| Some(pipe.describe(bytes)));
+            }
+            if pipe.receive(segment) && self.machines.process(from).since() <= pipe.opened() {
+                self.machines.process_mut(from).reach(to);
+            }
+        }
+        Readable::Bytes(pipe.readable())
+    }
+
+    /// The writer is gone. A machine without power sends no FIN, which leaves the connection half-open.
+    pub(crate) fn close_stream(&mut self, pipe: &mut Pipe) {
+        if !self.power_is_off(pipe.ends().0) {
+            pipe.close(self.now() + self.network.sample_latency());
+        }
+    }
+}
+
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+/// Together they outlast the transport's idle timeout.
+const MAX_RETRANSMISSIONS: u32 = 5;

@@ -1,0 +1,290 @@
+//! What operators do to a cluster: configuration, resource limits, membership changes and restores.
+
+use std::time::Duration;
+
+use lessor::backend::Stored;
+use lessor::{LogIndex, MemberId};
+
+use super::inject::HasEffect;
+use super::parts::process::ProcessState;
+use super::{HostAction, World};
+use crate::env::store_edit::is_editable;
+use crate::fault::{Condition, Operation, Tuning};
+use crate::judge::{ClusterEvent, Exchange, Kind};
+use crate::model::HostData;
+use crate::scenario::{Fault, FaultKind, PartName};
+
+/// A store from which a cluster can be bootstrapped.
+pub(crate) struct Restored {
+    pub(crate) file: Vec<u8>,
+    pub(crate) stored: Stored,
+    pub(crate) data: Option<HostData>,
+    /// `None` after `leave_group`.
+    pub(crate) backup_index: Option<LogIndex>,
+    /// The source's applied index when the copy was requested.
+    pub(crate) persisted: LogIndex,
+}
+
+impl World {
+    pub(crate) fn tuning(&self) -> Tuning {
+        self.deployment.tuning()
+    }
+
+    /// Those that found the group.
+    pub(crate) fn founders(&self) -> Vec<MemberId> {
+        self.deployment.founders().to_vec()
+    }
+
+    /// Whether members run the transport and RPC of `lessor-raft`. Otherwise their logs exchange datagrams.
+    pub(crate) fn has_streams(&self) -> bool {
+        self.scenario.runs_raft_host() && !self.tuning().datagrams && self.tuning().legacy.is_none()
+    }
+
+    /// Whether a member that was just removed may stay up for a moment, without changing what the cluster owes.
+    pub(crate) fn lets_removed_member_linger(&self) -> bool {
+        let is_unimpaired = self.health.last_sample().unimpaired_since.is_some();
+        self.tuning().linger && is_unimpaired && self.allows_faults()
+    }
+
+    pub(crate) fn address(&self, member: MemberId) -> String {
+        self.deployment.address(member)
+    }
+
+    pub(crate) fn configured_members(&self, member: MemberId) -> Vec<(MemberId, String)> {
+        self.deployment.configured_members(member, self.machines.ids())
+    }
+
+    pub(super) fn conditions(&self, member: MemberId) -> impl Iterator<Item = Condition> {
+        self.deployment.conditions(self.now(), member)
+    }
+
+    pub(crate) fn refuses_connections(&self, member: MemberId) -> bool {
+        self.conditions(member).any(|condition| condition == Condition::Refusing)
+    }
+
+    pub(crate) fn cannot_spool(&self, member: MemberId) -> bool {
+        self.conditions(member).any(|condition| condition == Condition::SpoolFull)
+    }
+
+    pub(crate) fn descriptor_limit(&self, member: MemberId) -> Option<usize> {
+        let limit = |it| if let Condition::Descriptors(limit) = it { Some(limit) } else { None };
+        self.conditions(member).filter_map(limit).min()
+    }
+
+    /// In bytes per second and connection.
+    pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
+        let limit = |it| if let Condition::Bandwidth(rate) = it { Some(rate.get()) } else { None };
+        self.conditions(member).filter_map(limit).min().unwrap_or(100 << 20)
+    }
+
+    /// Returns whether it applies to this run.
+    pub(super) fn operate(
+        &mut self,
+        member: MemberId,
+        operation: Operation,
+        until: Duration,
+    ) -> bool {
+        match operation {
+            Operation::DrawRecipes => return self.start_recipes(),
+            Operation::Recipe(recipe) => return self.start_recipe(recipe),
+            Operation::Client(fault) => return self.inject_at_clients(fault),
+            // All members must agree, so only before the first one starts.
+            Operation::Tune(tuning) if self.agenda.armed().is_zero() => {
+                self.deployment.tune(tuning);
+            }
+            Operation::Tune(_) => return false,
+            Operation::Impose(condition)
+                if self.has_streams()
+                    || matches!(condition, Condition::DiskThroughput(_) | Condition::SpoolFull) =>
+            {
+                self.machines.storage_mut(member).take_written();
+                self.deployment.impose(member, condition, until);
+            }
+            Operation::Impose(_) => return false,
+            Operation::SendSnapshot(to) => {
+                return self.log.modelled().map(|raft| raft.send_snapshot_next(to)).is_some();
+            }
+            Operation::EditStore(edit) => {
+                return is_editable(&self.scenario)
+                    && self.machines.disk_is_free(member)
+                    && self.machines.storage_mut(member).edit(edit);
+            }
+            _ if !self.has_streams() => return false,
+            Operation::ResetConnections => self.network.reset_connections(self.now(), member),
+            Operation::Move => self.deployment.change_address(member),
+            Operation::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
+            Operation::MakeMistakes => self.agenda.push_action(HostAction::MakeMistakes(member)),
+            Operation::SendOversized => self.agenda.push_action(HostAction::SendOversized(member)),
+        }
+        true
+    }
+
+    // Membership.
+
+    /// The operator removes a member from the group. Before that it may return with an empty disk, or one on which
+    /// is what was copied earlier.
+    pub(super) fn leave(
+        &mut self,
+        fault: &Fault,
+        member: MemberId,
+        loses_disk: bool,
+        gets_copy: bool,
+    ) -> HasEffect {
+        let (mut after, mut words) = (Duration::ZERO, "is to leave the group");
+        if gets_copy && !self.machines.peers_detect_rollback(member) {
+            return HasEffect::Never;
+        }
+        if loses_disk && self.machines.process(member).state() != ProcessState::Gone {
+            self.end_process(member);
+            self.exchange_disk(member, if gets_copy { Exchange::Older } else { Exchange::Empty });
+            self.machines.storage_mut(member).lose_log();
+            self.restart(member);
+            (after, words) = (UNTIL_REPLACED, "has lost its disk, and is to leave the group");
+        }
+        self.change_group(fault, member, false, after, words)
+    }
+
+    pub(super) fn change_group(
+        &mut self,
+        fault: &Fault,
+        member: MemberId,
+        joins: bool,
+        after: Duration,
+        words: &str,
+    ) -> HasEffect {
+        if self.machines.process(member).state() == ProcessState::Gone {
+            return HasEffect::Never;
+        }
+        self.tell(Some(member), fault, words);
+        self.request_change(member, joins, after);
+        HasEffect::Later
+    }
+
+    fn request_change(&mut self, member: MemberId, joins: bool, after: Duration) {
+        self.deployment.begin_change(member, joins);
+        self.health.reconfigure(self.now());
+        self.agenda.push_action(HostAction::ChangeGroup { member, joins, after });
+    }
+
+    /// The group has taken a member in, or let it go, whose machine is not needed any more then.
+    pub(crate) fn group_changed(&mut self, member: MemberId, joins: bool) {
+        self.health.reconfigure(self.now());
+        self.deployment.complete_change(member, joins);
+        if joins {
+            self.emit(Some(member), Kind::GroupChanged { joins });
+            self.faults.has_effect(FaultKind::Join);
+        } else if self.machines.process(member).state() != ProcessState::Gone {
+            self.emit(Some(member), Kind::GroupChanged { joins });
+            self.faults.has_effect(FaultKind::Leave);
+            self.end_process(member);
+            self.machines.process_mut(member).decommission();
+        }
+        self.update_health();
+    }
+
+    // Restores.
+
+    /// When the cluster was last restored from a backup; zero if it never was.
+    pub(crate) fn restored_at(&self) -> Duration {
+        self.observers.oracle().restored_at()
+    }
+
+    /// The first store to open after a restore defines the log. An empty one waits for a restored one that may yet open.
+    pub(crate) fn awaits_restore(&self, member: MemberId) -> bool {
+        let has = |member, disk| self.machines.storage(member).exchanged() == Some(disk);
+        let may_open = |other: &MemberId| self.allows_faults() || self.is_in_core(*other);
+        self.deployment.is_restoring()
+            && has(member, Exchange::Empty)
+            && self.members().filter(may_open).any(|other| has(other, Exchange::Older))
+    }
+
+    pub(crate) fn persisted(&self, member: MemberId, is_backup: bool) -> LogIndex {
+        let oracle = self.observers.oracle();
+        if is_backup {
+            oracle.persisted(member).unwrap_or_default()
+        } else {
+            oracle.recoverable(member)
+        }
+    }
+
+    /// An index that the cluster has not reached.
+    pub(crate) fn unused_index(&self) -> LogIndex {
+        LogIndex(self.observers.oracle().last_committed().0 + 1_000)
+    }
+
+    /// How a store differs from the log, unless it has the log's state at some index from `least` up to its own. The
+    /// entries beyond that may be no-ops that were never committed.
+    fn difference_from_log(
+        &self,
+        stored: &Stored,
+        data: Option<&HostData>,
+        least: LogIndex,
+    ) -> Option<String> {
+        let mut last = None;
+        for index in least.0..=stored.applied.min(self.observers.oracle().last_committed()).0 {
+            let state = self.observers.oracle().state_at(LogIndex(index));
+            let of_host =
+                data.filter(|data| **data != state.host).map(|_| "other host data".to_owned());
+            last = Some(state.difference(&stored.snapshot).map(|it| it.to_string()).or(of_host)?);
+        }
+        last
+    }
+
+    /// Checks the store. Unless this is a dry run, all members then end: `founder` bootstraps a new cluster from it, and
+    /// the others join with empty disks.
+    pub(crate) fn rebuild(
+        &mut self,
+        founder: MemberId,
+        restored: Result<Restored, String>,
+        dry_run: bool,
+    ) {
+        if !self.allows_faults()
+            || self.scenario.store != PartName::REDB
+            || !self.deployment.changing().is_empty()
+        {
+            return;
+        }
+        let Restored { file, stored, data, backup_index, persisted } = match restored {
+            Ok(restored) => restored,
+            Err(error) => {
+                return self.observe_cluster(Some(founder), &ClusterEvent::RestoreFailed(&error));
+            }
+        };
+        if let Some(backup_index) = backup_index {
+            let (expected, stored) = (&self.observers.oracle().state_at(backup_index), &stored);
+            self.observe_cluster(
+                Some(founder),
+                &ClusterEvent::Restored { stored, expected, persisted },
+            );
+        } else {
+            let difference = self.difference_from_log(&stored, data.as_ref(), persisted);
+            let (applied, difference) = (stored.applied, difference.as_deref());
+            let left = ClusterEvent::LeftGroup { applied, persisted, difference };
+            self.observe_cluster(Some(founder), &left);
+        }
+        if dry_run {
+            return;
+        }
+        self.machines.storage_mut(founder).import_backup(file);
+        for member in self.members() {
+            self.end_process(member);
+            self.deployment.reset_address(member);
+            let disk = if member == founder { Exchange::Older } else { Exchange::Empty };
+            self.exchange_disk(member, disk);
+        }
+        self.deployment.bootstrap(founder);
+        self.scenario.config.salt_ids(self.machines.draw_for_disk());
+        self.settle();
+        self.begin_log_anew(&stored, data.as_ref());
+        for member in self.members() {
+            self.restart(member);
+            if member != founder {
+                self.faults.ordered(FaultKind::Join, 1);
+                self.request_change(member, true, Duration::ZERO);
+            }
+        }
+    }
+}
+
+/// How long the operator takes to replace a member that lost its disk.
+const UNTIL_REPLACED: Duration = Duration::from_secs(6);

@@ -1,0 +1,133 @@
+//! Requests in flight.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::{MemberId, Request};
+
+use super::agenda::Slot;
+use crate::judge::Asker;
+
+#[derive(Default)]
+pub(crate) struct Calls {
+    in_flight: BTreeMap<u64, Call>,
+    last_id: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) caller: Caller,
+    pub(crate) request: Request,
+    pub(crate) member: MemberId,
+    /// The number of the member's process.
+    pub(crate) process: u64,
+    pub(crate) sent: Duration,
+    /// Its timeout on the agenda.
+    pub(crate) timer: Option<Slot>,
+    pub(crate) route: Route,
+}
+
+/// What has happened to a call in flight.
+#[derive(Debug, Default)]
+pub(crate) struct Route {
+    /// Whether the request or its response was dropped.
+    pub(crate) lost: bool,
+    /// Whether the member has forwarded it to the leader.
+    pub(crate) forwarded: bool,
+    /// The member to which an RPC is carrying it.
+    in_transit: Option<MemberId>,
+}
+
+/// Who asks: a step, a lessee of a herd, or an expectation, by its position.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Caller {
+    Step(usize),
+    Lessee(usize),
+    Expect(usize),
+    /// An application's client, and the number of its request.
+    Client(usize, u64),
+    /// A probe of the audit.
+    Probe(usize),
+    /// The audit, to promote a standalone member.
+    Operator,
+}
+
+/// How events name a caller.
+pub(crate) enum Origin {
+    Herd,
+    Expectation,
+    Named { name: Option<String>, member: Option<MemberId>, line: usize },
+}
+
+impl Origin {
+    pub(crate) fn named(name: &str) -> Self {
+        Self::Named { name: Some(name.to_owned()), member: None, line: 0 }
+    }
+
+    /// Only a herd's events show the outcome.
+    pub(crate) fn asker(&self, outcome: &'static str) -> Asker<'_> {
+        match self {
+            Self::Herd => Asker::Herd { outcome },
+            Self::Expectation => Asker::Expectation,
+            Self::Named { name, member, line } => {
+                Asker::Step { lessee: name.as_deref(), member: *member, line: *line }
+            }
+        }
+    }
+}
+
+impl Calls {
+    pub(crate) fn len(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    pub(crate) fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub(crate) fn insert(&mut self, id: u64, call: Call) {
+        self.in_flight.insert(id, call);
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<&Call> {
+        self.in_flight.get(&id)
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) -> Option<Call> {
+        self.in_flight.remove(&id)
+    }
+
+    /// The oldest request that has reached one of these members, and awaits its response.
+    pub(crate) fn oldest_at(&self, members: &[MemberId]) -> Option<&Call> {
+        self.in_flight.values().find(|call| !call.route.lost && members.contains(&call.member))
+    }
+
+    pub(crate) fn lose(&mut self, id: u64) -> Option<&Call> {
+        let call = self.in_flight.get_mut(&id)?;
+        call.route.lost = true;
+        Some(call)
+    }
+
+    /// The member forwards a call: by RPC to this leader, or else directly.
+    pub(crate) fn forward(&mut self, id: u64, by_rpc_to: Option<MemberId>) {
+        if let Some(Call { route, .. }) = self.in_flight.get_mut(&id) {
+            (route.forwarded, route.in_transit) = (true, by_rpc_to.or(route.in_transit));
+        }
+    }
+
+    /// A request arrives by RPC. Returns the ID of the oldest call that matches, or else a new one.
+    pub(crate) fn receive_rpc(&mut self, member: MemberId, request: &Request) -> u64 {
+        let known = self.in_flight.iter_mut().find_map(|(id, call)| {
+            call.route
+                .in_transit
+                .take_if(|to| *to == member && call.request == *request)
+                .map(|_| *id)
+        });
+        known.unwrap_or_else(|| self.next_id())
+    }
+}

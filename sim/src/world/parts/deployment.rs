@@ -1,0 +1,163 @@
+//! How the members are deployed: membership, addresses and resource limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lessor::MemberId;
+use rand_chacha::rand_core::Rng;
+
+use super::random::Stream;
+use crate::fault::{Condition, Tuning};
+use crate::scenario::Script;
+
+pub(crate) struct Deployment {
+    tuning: Tuning,
+    founders: Vec<MemberId>,
+    /// Those known to vote: founders and added members whose removal was not requested.
+    voters: BTreeSet<MemberId>,
+    /// Those whose addition or removal is in progress.
+    changing: Vec<MemberId>,
+    /// Those whose removal was requested.
+    leaving: BTreeSet<MemberId>,
+    /// Each with its end.
+    conditions: Vec<(MemberId, Condition, Duration)>,
+    /// How often each member's address has changed.
+    moves: BTreeMap<MemberId, u32>,
+    /// Whether an address may be unreplicated, because the cluster has not been healthy for long since it changed.
+    has_new_address: bool,
+    /// Whether the next store that opens defines the log.
+    is_restoring: bool,
+}
+
+impl Deployment {
+    pub(crate) fn new(scenario: &Script) -> Self {
+        let mut random = Stream::Tuning.of(scenario.seed);
+        // So low that small runs split messages, fill windows and need snapshots.
+        let (keep, max_log_bytes) =
+            (20 + random.next_u64() % 200, (256 << 10) << (random.next_u64() % 8));
+        Self {
+            tuning: Tuning { max_log_bytes, keep, datagrams: false, legacy: None, linger: false },
+            founders: scenario.founders().collect(),
+            voters: scenario.founders().collect(),
+            changing: Vec::new(),
+            leaving: BTreeSet::new(),
+            conditions: Vec::new(),
+            moves: BTreeMap::new(),
+            has_new_address: true,
+            is_restoring: false,
+        }
+    }
+
+    pub(crate) fn tuning(&self) -> Tuning {
+        self.tuning
+    }
+
+    pub(crate) fn tune(&mut self, tuning: Tuning) {
+        self.tuning = tuning;
+    }
+
+    pub(crate) fn founders(&self) -> &[MemberId] {
+        &self.founders
+    }
+
+    pub(crate) fn voters(&self) -> &BTreeSet<MemberId> {
+        &self.voters
+    }
+
+    pub(crate) fn changing(&self) -> &[MemberId] {
+        &self.changing
+    }
+
+    pub(crate) fn is_leaving(&self, member: MemberId) -> bool {
+        self.leaving.contains(&member)
+    }
+
+    pub(crate) fn begin_change(&mut self, member: MemberId, joins: bool) {
+        self.voters.remove(&member);
+        self.changing.push(member);
+        self.leaving.extend((!joins).then_some(member));
+        self.has_new_address = true;
+    }
+
+    pub(crate) fn complete_change(&mut self, member: MemberId, joins: bool) {
+        let position = self.changing.iter().position(|other| *other == member);
+        self.changing.remove(position.expect("it was requested"));
+        if joins && !self.changing.contains(&member) {
+            self.voters.insert(member);
+        }
+    }
+
+    /// Starts a new cluster of one member.
+    pub(crate) fn bootstrap(&mut self, founder: MemberId) {
+        (self.founders, self.voters) = (vec![founder], [founder].into());
+    }
+
+    pub(crate) fn reset_address(&mut self, member: MemberId) {
+        self.moves.remove(&member);
+    }
+
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.is_restoring
+    }
+
+    pub(crate) fn begin_restore(&mut self) {
+        self.is_restoring = true;
+    }
+
+    /// Returns whether a restore was in progress.
+    pub(crate) fn complete_restore(&mut self) -> bool {
+        std::mem::take(&mut self.is_restoring)
+    }
+
+    pub(crate) fn address(&self, member: MemberId) -> String {
+        address(member, self.moves.get(&member).copied().unwrap_or(0))
+    }
+
+    pub(crate) fn change_address(&mut self, member: MemberId) {
+        *self.moves.entry(member).or_default() += 1;
+        self.has_new_address = true;
+    }
+
+    pub(crate) fn addresses_replicated(&mut self) {
+        self.has_new_address = false;
+    }
+
+    /// An operator lists current addresses until the cluster has had time to replicate them. After that a voter lists
+    /// only the founders, at their first addresses, and depends on the log.
+    pub(crate) fn configured_members(
+        &self,
+        member: MemberId,
+        all: impl Iterator<Item = MemberId>,
+    ) -> Vec<(MemberId, String)> {
+        let is_current = self.has_new_address || !self.voters.contains(&member);
+        // A founder's list defines the cluster.
+        let lists_all = is_current && !self.founders.contains(&member);
+        all.filter(|id| lists_all || *id == member || self.founders.contains(id))
+            .map(|id| {
+                (id, if is_current || id == member { self.address(id) } else { address(id, 0) })
+            })
+            .collect()
+    }
+
+    pub(crate) fn impose(&mut self, member: MemberId, condition: Condition, until: Duration) {
+        self.conditions.push((member, condition, until));
+    }
+
+    pub(crate) fn heal(&mut self) {
+        self.conditions.clear();
+    }
+
+    pub(crate) fn conditions(
+        &self,
+        now: Duration,
+        member: MemberId,
+    ) -> impl Iterator<Item = Condition> {
+        let active =
+            self.conditions.iter().filter(move |(of, _, until)| *of == member && now < *until);
+        active.map(|(_, condition, _)| *condition)
+    }
+}
+
+fn address(member: MemberId, moves: u32) -> String {
+    format!("10.0.{moves}.{member}:7400")
+}

@@ -1,0 +1,186 @@
+//! The faults of a run, built-in and registered: which are active, and which have had an effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use crate::env::active_faults::Lasting;
+use crate::fault::{Context, Injector, Operation, Registry};
+use crate::record::report::FaultCount;
+use crate::scenario::{Fault, FaultKind, Injection};
+
+#[derive(Default)]
+pub(crate) struct Faults {
+    active: Lasting,
+    registry: Registry,
+    injectors: Vec<RunningInjector>,
+    /// By name, how often each fault was injected, and had an effect.
+    counts: BTreeMap<&'static str, FaultCount>,
+    /// The report's lines for faults that had none.
+    without_effect: Vec<String>,
+    /// The members that a step has made campaign, until they win or lose.
+    candidates: BTreeSet<MemberId>,
+}
+
+/// The registered fault of a step.
+pub(crate) struct RunningInjector {
+    step: usize,
+    name: &'static str,
+    member: MemberId,
+    until: Duration,
+    actions: usize,
+    /// Its line in `without_effect`, until it has an effect.
+    no_effect: Option<String>,
+    injector: Box<dyn Injector>,
+}
+
+impl Faults {
+    /// The built-in faults that have begun and not ended.
+    pub(crate) fn active(&self) -> &Lasting {
+        &self.active
+    }
+
+    pub(crate) fn active_mut(&mut self) -> &mut Lasting {
+        &mut self.active
+    }
+
+    pub(crate) fn counts(&self) -> &BTreeMap<&'static str, FaultCount> {
+        &self.counts
+    }
+
+    pub(crate) fn without_effect(&self) -> &[String] {
+        &self.without_effect
+    }
+
+    pub(crate) fn had_no_effect(&mut self, line: String) {
+        self.without_effect.push(line);
+    }
+
+    /// A fault of this kind was ordered this often.
+    pub(crate) fn ordered(&mut self, kind: FaultKind, times: u64) {
+        self.count(kind.name()).ordered += times;
+    }
+
+    /// How often this kind has had an effect.
+    pub(crate) fn effective(&self, kind: FaultKind) -> u64 {
+        self.counts.get(kind.name()).map_or(0, |count| count.effective)
+    }
+
+    /// A fault of this kind has had an effect.
+    pub(crate) fn has_effect(&mut self, kind: FaultKind) {
+        self.count(kind.name()).effective += 1;
+    }
+
+    /// A member campaigns, by the order of a step or by itself.
+    pub(crate) fn campaigns(&mut self, candidate: MemberId, is_ordered: bool) {
+        self.candidates.remove(&candidate);
+        if is_ordered {
+            self.candidates.insert(candidate);
+        }
+    }
+
+    /// A campaign has ended.
+    pub(crate) fn election_ends(&mut self, candidate: MemberId, is_elected: bool) {
+        if self.candidates.remove(&candidate) && is_elected {
+            self.has_effect(FaultKind::Elect);
+        }
+    }
+
+    /// Those of this kind that last, of this member, have had an effect.
+    pub(crate) fn meets_member(&mut self, kind: FaultKind, member: MemberId) {
+        self.meets(|fault| fault.is(kind, member));
+    }
+
+    /// These of the faults that last have had an effect.
+    pub(crate) fn meets(&mut self, which: impl Fn(&Fault) -> bool) {
+        for kind in self.active.meet(which) {
+            self.has_effect(kind);
+        }
+    }
+
+    pub(crate) fn set_registry(&mut self, registry: Registry) {
+        self.registry = registry;
+    }
+
+    /// The step is reported with the line `no_effect` until its injector has an effect.
+    pub(crate) fn start_injector(
+        &mut self,
+        now: Duration,
+        step: usize,
+        injection: &Injection,
+        no_effect: String,
+    ) {
+        let (name, injector) = self.registry.build(injection).expect("it was validated");
+        let until = injection.span.map_or(Duration::MAX, |span| now.saturating_add(span.0));
+        self.count(name).ordered += 1;
+        self.had_no_effect(no_effect.clone());
+        let (member, no_effect) = (injection.member, Some(no_effect));
+        self.injectors.push(RunningInjector {
+            step,
+            name,
+            member,
+            until,
+            actions: 0,
+            no_effect,
+            injector,
+        });
+    }
+
+    pub(crate) fn has_injectors(&self) -> bool {
+        !self.injectors.is_empty()
+    }
+
+    /// Lends out the injectors that still run, so that the events they cause do not call them again.
+    pub(crate) fn take_injectors(&mut self, now: Duration) -> Vec<RunningInjector> {
+        self.injectors.retain(|running| now < running.until && running.actions < MAX_ACTIONS);
+        std::mem::take(&mut self.injectors)
+    }
+
+    pub(crate) fn return_injectors(&mut self, injectors: Vec<RunningInjector>) {
+        self.injectors = injectors;
+    }
+
+    pub(crate) fn injector_had_effect(&mut self, running: &mut RunningInjector) {
+        if let Some(line) = running.no_effect.take() {
+            self.count(running.name).effective += 1;
+            self.without_effect.retain(|other| *other != line);
+        }
+    }
+
+    fn count(&mut self, name: &'static str) -> &mut FaultCount {
+        self.counts.entry(name).or_default()
+    }
+}
+
+impl RunningInjector {
+    pub(crate) fn step(&self) -> usize {
+        self.step
+    }
+
+    pub(crate) fn until(&self) -> Duration {
+        self.until
+    }
+
+    /// Returns the result of `call`, and the context with what the injector wants done.
+    pub(crate) fn call(
+        &mut self,
+        now: Duration,
+        members: u8,
+        call: impl FnOnce(&mut dyn Injector, &mut Context) -> bool,
+    ) -> (bool, Context) {
+        let (member, actions) = (self.member, Vec::new());
+        let mut context =
+            Context { now, member, members, actions, operation: None, wake_after: None };
+        let result = call(&mut *self.injector, &mut context);
+        if let Some(Operation::Recipe(_)) = context.operation {
+            // A run has dozens, and each running injector is called with every event.
+            self.until = now;
+        }
+        self.actions += context.actions.len();
+        (result, context)
+    }
+}
+
+/// Ends an injector that reacts to its own actions, which would stop virtual time.
+const MAX_ACTIONS: usize = 10_000;

@@ -1,0 +1,162 @@
+//! The members' machines, each with a process, storage and a clock.
+
+use std::time::Duration;
+
+use lessor::{Instant, MemberId};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng;
+
+use super::process::{Process, ProcessState};
+use super::random::Stream;
+use super::storage::Storage;
+use crate::model::clock::Clock;
+use crate::scenario::Script;
+
+pub(crate) struct Machines {
+    all: Vec<Machine>,
+    disk_random: ChaCha8Rng,
+    store_random: ChaCha8Rng,
+}
+
+struct Machine {
+    process: Process,
+    storage: Storage,
+    clock: Clock,
+    /// The most that the clock showed to this process before a step.
+    highest_reading: Instant,
+}
+
+impl Machines {
+    pub(crate) fn new(scenario: &Script) -> Self {
+        let Script { clocks, seed, members, .. } = scenario;
+        let all = (1..=(*members).into()).map(MemberId).map(|member| Machine {
+            process: Process::default(),
+            storage: Storage::new(scenario.log_is_in_store()),
+            clock: Clock::new(clocks.offset(member), clocks.drift_ppm(member)),
+            highest_reading: Instant::ZERO,
+        });
+        let (disk_random, store_random) = (Stream::Disks.of(*seed), Stream::Stores.of(*seed));
+        Self { all: all.collect(), disk_random, store_random }
+    }
+
+    pub(crate) fn reseed(&mut self, seed: u64) {
+        (self.disk_random, self.store_random) = (Stream::Disks.of(seed), Stream::Stores.of(seed));
+    }
+
+    pub(crate) fn draw_for_disk(&mut self) -> u64 {
+        self.disk_random.next_u64()
+    }
+
+    pub(crate) fn draw_for_store(&mut self) -> u64 {
+        self.store_random.next_u64()
+    }
+
+    pub(crate) fn process(&self, member: MemberId) -> &Process {
+        &self.all[position(member)].process
+    }
+
+    pub(crate) fn process_mut(&mut self, member: MemberId) -> &mut Process {
+        &mut self.all[position(member)].process
+    }
+
+    pub(crate) fn storage(&self, member: MemberId) -> &Storage {
+        &self.all[position(member)].storage
+    }
+
+    pub(crate) fn storage_mut(&mut self, member: MemberId) -> &mut Storage {
+        &mut self.all[position(member)].storage
+    }
+
+    pub(crate) fn clock(&self, member: MemberId) -> Clock {
+        self.all[position(member)].clock
+    }
+
+    /// All members, including those that have left the group.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = MemberId> + use<> {
+        (1..).map(MemberId).take(self.all.len())
+    }
+
+    /// The members that have not left the group.
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
+        self.ids().filter(|member| self.process(*member).state() != ProcessState::Gone)
+    }
+
+    /// How many members have not left the group.
+    pub(crate) fn len(&self) -> usize {
+        self.members().count()
+    }
+
+    /// Whether there is such a member, and it serves requests.
+    pub(crate) fn is_up(&self, member: MemberId) -> bool {
+        self.all.get(position(member)).is_some_and(|machine| machine.process.is_up())
+    }
+
+    /// Whether there is such a member, and it has a process.
+    pub(crate) fn is_started(&self, member: MemberId) -> bool {
+        self.all.get(position(member)).is_some_and(|machine| machine.process.is_started())
+    }
+
+    pub(crate) fn first_up(&self) -> Option<MemberId> {
+        self.ids().find(|member| self.is_up(*member))
+    }
+
+    /// The first member after this one that serves requests; itself if no other does.
+    pub(crate) fn next_up(&self, member: MemberId) -> Option<MemberId> {
+        self.ids().skip(position(member) + 1).find(|it| self.is_up(*it)).or(self.first_up())
+    }
+
+    /// Whether the member has no engine, nor a commit that one has left behind.
+    pub(crate) fn disk_is_free(&self, member: MemberId) -> bool {
+        !self.process(member).is_started() && !self.storage(member).is_committing()
+    }
+
+    /// Whether the member has restarted since its disk and log were backed up, and all peers have since received a
+    /// message from it. Otherwise no peer can tell the backup from the original.
+    pub(crate) fn peers_detect_rollback(&self, member: MemberId) -> bool {
+        let process = self.process(member);
+        self.storage(member).has_log_backup_before(process.number())
+            && self.members().all(|other| other == member || process.has_reached(other))
+    }
+
+    pub(crate) fn boot(&mut self, now: Duration, member: MemberId) {
+        let machine = &mut self.all[position(member)];
+        machine.process.boot(now);
+        machine.storage.inherit_commits();
+        machine.highest_reading = Instant::ZERO;
+    }
+
+    pub(crate) fn exit(&mut self, member: MemberId) {
+        // It may not have persisted the messages that it has received.
+        for machine in self.all.iter_mut().filter(|it| it.process.state() != ProcessState::Gone) {
+            machine.process.forget_peer(member);
+        }
+        self.process_mut(member).exit();
+    }
+
+    /// Cancels what a killed process had in progress.
+    pub(crate) fn cancel_work(&mut self, member: MemberId) {
+        self.storage_mut(member).cancel_commits();
+        self.process_mut(member).starve_until(Duration::ZERO);
+    }
+
+    /// Returns whether the rate has changed.
+    pub(crate) fn set_clock_rate(&mut self, now: Duration, member: MemberId, ppm: i32) -> bool {
+        self.all[position(member)].clock.set_rate(now, ppm)
+    }
+
+    pub(crate) fn step_clock(&mut self, now: Duration, member: MemberId, by: Duration, back: bool) {
+        let Machine { clock, highest_reading, .. } = &mut self.all[position(member)];
+        *highest_reading = clock.read(now).max(*highest_reading);
+        clock.step(now, by, back);
+    }
+
+    /// For how long the process's time will stand still, because its clock has stepped back.
+    pub(crate) fn clock_deficit(&self, now: Duration, member: MemberId) -> Duration {
+        let machine = &self.all[position(member)];
+        machine.highest_reading.saturating_since(machine.clock.read(now))
+    }
+}
+
+fn position(member: MemberId) -> usize {
+    usize::try_from(member.0.wrapping_sub(1)).unwrap_or(usize::MAX)
+}

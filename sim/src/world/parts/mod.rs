@@ -1,0 +1,22 @@
+//! The parts of the world. Each keeps its own state private, and none knows the world.
+
+pub(super) mod action;
+pub(super) mod agenda;
+pub(super) mod audit;
+pub(super) mod calls;
+pub(super) mod clients;
+pub(super) mod deployment;
+pub(super) mod faults;
+pub(super) mod health;
+pub(super) mod herds;
+pub(super) mod log;
+pub(super) mod machines;
+pub(super) mod network;
+pub(super) mod observers;
+pub(super) mod pipe;
+pub(super) mod process;
+mod random;
+pub(super) mod recipes;
+pub(super) mod run;
+pub(super) mod steps;
+pub(super) mod storage;

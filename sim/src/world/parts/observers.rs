@@ -1,0 +1,204 @@
+//! The consumers of events: the oracle, coverage, the trace and the event log, and what they have found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use crate::judge::oracle::Oracle;
+use crate::judge::{ClusterEvent, Event, Finding, Kind};
+use crate::model::clock::Clock;
+use crate::record::coverage::Coverage;
+use crate::record::events::{Detail, EventLog, Seen};
+use crate::record::recorder::{Recorder, WithRole};
+use crate::record::report::{Panic, Report, Unmet};
+use crate::scenario::{PartName, Script};
+
+pub(crate) struct Observers {
+    oracle: Oracle,
+    coverage: Coverage,
+    recorder: Recorder,
+    events: Option<Box<EventLog>>,
+    /// Counts the events, except those that a member in a busy loop causes too.
+    progress: u64,
+    /// What the members' hosts do not show.
+    unseen: BTreeSet<Unseen>,
+    acknowledged: u64,
+    unmet: Vec<Unmet>,
+    panic: Option<Panic>,
+}
+
+/// What a host need not show.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Unseen {
+    /// What goes in and out of its member.
+    Inside,
+    /// What its log says: it takes none.
+    Log,
+    /// A handle of the product.
+    Handle,
+}
+
+impl Observers {
+    pub(crate) fn new(scenario: &Script) -> Self {
+        let mut oracle = Oracle::new(&scenario.config, &scenario.clocks, scenario.twins);
+        if scenario.log_name == PartName::LOCAL {
+            oracle.log_is_local();
+        }
+        if scenario.host != PartName::DRIVER {
+            oracle.tap_is_optional();
+        }
+        if scenario.log_is_in_store() {
+            oracle.log_makes_durable();
+        }
+        Self {
+            oracle,
+            coverage: Coverage::new(&scenario.config),
+            recorder: Recorder::new(&scenario.herds),
+            events: None,
+            progress: 0,
+            // Until a host shows them.
+            unseen: BTreeSet::from([Unseen::Inside, Unseen::Log]),
+            acknowledged: 0,
+            unmet: Vec::new(),
+            panic: None,
+        }
+    }
+
+    pub(crate) fn oracle(&self) -> &Oracle {
+        &self.oracle
+    }
+
+    pub(crate) fn oracle_mut(&mut self) -> &mut Oracle {
+        &mut self.oracle
+    }
+
+    pub(crate) fn recorder_mut(&mut self) -> &mut Recorder {
+        &mut self.recorder
+    }
+
+    pub(crate) fn progress(&self) -> u64 {
+        self.progress
+    }
+
+    pub(crate) fn sees(&self, what: Unseen) -> bool {
+        !self.unseen.contains(&what)
+    }
+
+    pub(crate) fn reveal(&mut self, what: Unseen) {
+        self.unseen.remove(&what);
+    }
+
+    /// A member's host serves without a driver's handle.
+    pub(crate) fn hide_handle(&mut self) {
+        self.unseen.insert(Unseen::Handle);
+        self.oracle.has_own_hosts();
+    }
+
+    pub(crate) fn record_events(&mut self, scenario: &Script, detail: &Detail) {
+        self.events = Some(Box::new(EventLog::new(&scenario.into(), detail.clone())));
+    }
+
+    /// Something happens.
+    pub(crate) fn judge(&mut self, event: &Event<'_>) {
+        self.progress += u64::from(!matches!(event.kind, Kind::Input(_) | Kind::Handled { .. }));
+        self.coverage.observe(event, &self.oracle);
+        self.oracle.observe(event);
+    }
+
+    /// The same event, once it is judged: on this member, with its role and its clock.
+    pub(crate) fn write(
+        &mut self,
+        event: &Event<'_>,
+        member: Option<WithRole>,
+        clock: Option<Clock>,
+    ) {
+        let shown = self.recorder.trace().lines().len();
+        self.recorder.observe(event, member, &self.oracle);
+        if let Some(events) = &mut self.events {
+            let lines = &self.recorder.trace().lines()[shown..];
+            events.observe(event, &Seen { clock, lines, oracle: &self.oracle });
+        }
+    }
+
+    pub(crate) fn observe_cluster(
+        &mut self,
+        now: Duration,
+        member: Option<MemberId>,
+        event: &ClusterEvent<'_>,
+    ) {
+        self.oracle.observe_cluster(now, member, event);
+        self.write_violations(now);
+    }
+
+    pub(crate) fn report_violation(&mut self, now: Duration, finding: Finding) {
+        self.oracle.report(now, finding);
+        self.write_violations(now);
+    }
+
+    /// Adds a line to the trace and to a client's lane.
+    pub(crate) fn note_client(
+        &mut self,
+        now: Duration,
+        name: &str,
+        what: &'static str,
+        text: &str,
+        until: Option<Duration>,
+    ) {
+        let text = text.replace(char::is_control, " ");
+        let kind = if what == "fault" { what } else { "client" };
+        self.recorder.record(now, None, kind, format!("{name}: {text}"));
+        if let Some(events) = &mut self.events {
+            events.client(now, name, what, &text, until);
+        }
+    }
+
+    /// Counts a request that has succeeded.
+    pub(crate) fn acknowledge(&mut self) {
+        self.acknowledged += 1;
+    }
+
+    pub(crate) fn add_unmet(&mut self, unmet: Unmet) {
+        self.unmet.push(unmet);
+    }
+
+    pub(crate) fn set_panic(&mut self, panic: Panic) {
+        self.panic = Some(panic);
+    }
+
+    /// The findings, in a report that says nothing of faults or hidden properties.
+    pub(crate) fn report(&self, scenario: &Script, virtual_time: Duration) -> Report {
+        Report {
+            name: scenario.name.clone(),
+            seed: scenario.seed,
+            may_miss: scenario.may_miss,
+            stopped_at: None,
+            virtual_time,
+            violations: self.oracle.violations().to_vec(),
+            deviation: self.oracle.deviation(),
+            unmet: self.unmet.clone(),
+            without_effect: Vec::new(),
+            faults: BTreeMap::new(),
+            acknowledged: self.acknowledged,
+            marks: self.coverage.counts(),
+            reach: self.coverage.reach().clone(),
+            hidden: BTreeSet::new(),
+            panic: self.panic.clone(),
+            judged: self.oracle.judged().clone(),
+            trace: self.recorder.trace().clone(),
+            events: None,
+        }
+    }
+
+    /// Finishes the event log, if there is one.
+    pub(crate) fn take_events(&mut self, scenario: &Script, report: &Report) -> Option<String> {
+        Some(self.events.take()?.finish(&scenario.into(), report))
+    }
+
+    /// Writes the violations that no event has caused.
+    fn write_violations(&mut self, now: Duration) {
+        if let Some(events) = &mut self.events {
+            events.violations(now, &self.oracle);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! One direction of a TCP connection: ordered, with finite bandwidth and buffers.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor_raft::simulation::StreamDescriber;
+
+use crate::env::packet::{Content, Packet};
+
+/// One direction of a connection.
+pub(crate) struct Pipe {
+    from: MemberId,
+    to: MemberId,
+    in_flight: VecDeque<(Duration, Packet)>,
+    received: VecDeque<u8>,
+    /// Written and not yet read.
+    buffered: usize,
+    /// When the link has sent all that was written.
+    idle_at: Duration,
+    opened: Duration,
+    /// Only the side that dials sends Raft messages, after its handshake.
+    is_from_dialer: bool,
+    has_handshake: bool,
+    /// Gets bytes only if the trace may show them.
+    describer: StreamDescriber,
+    /// When the end of the stream arrives.
+    closes_at: Option<Duration>,
+}
+
+pub(crate) enum Written {
+    Bytes(usize),
+    Full,
+    Reset,
+}
+
+pub(crate) enum Readable<'a> {
+    Bytes(&'a [u8]),
+    /// Nothing, until this time or the next write.
+    Pending(Option<Duration>),
+    Closed,
+}
+
+impl Pipe {
+    pub(crate) fn new(now: Duration, from: MemberId, to: MemberId, is_from_dialer: bool) -> Self {
+        let (in_flight, received) = (VecDeque::new(), VecDeque::new());
+        Self {
+            from,
+            to,
+            in_flight,
+            received,
+            buffered: 0,
+            idle_at: now,
+            opened: now,
+            is_from_dialer,
+            has_handshake: false,
+            describer: StreamDescriber::new(is_from_dialer),
+            closes_at: None,
+        }
+    }
+
+    pub(crate) fn next_arrival(&self) -> Option<Duration> {
+        self.in_flight.front().map(|(at, _)| *at).or(self.closes_at)
+    }
+
+    /// Removes bytes that were read.
+    pub(crate) fn consume(&mut self, count: usize) {
+        self.received.drain(..count);
+        self.buffered -= count;
+    }
+
+    pub(crate) fn ends(&self) -> (MemberId, MemberId) {
+        (self.from, self.to)
+    }
+
+    pub(crate) fn opened(&self) -> Duration {
+        self.opened
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closes_at.is_some()
+    }
+
+    pub(crate) fn close(&mut self, at: Duration) {
+        self.closes_at.get_or_insert(at);
+    }
+
+    /// How many bytes the next write may have.
+    pub(crate) fn room(&self, bandwidth: u32) -> usize {
+        let capacity = (bandwidth as usize / 4).clamp(16, BUFFER_BYTES);
+        capacity.saturating_sub(self.buffered).min(capacity / 4)
+    }
+
+    /// Queues a segment of `count` bytes, which arrives `delay` after the link has transmitted it.
+    pub(crate) fn send(
+        &mut self,
+        now: Duration,
+        count: usize,
+        bandwidth: u32,
+        (delay, packet): (Duration, Packet),
+    ) {
+        self.buffered += count;
+        self.idle_at = self.idle_at.max(now) + Duration::from_secs(count as u64) / bandwidth;
+        self.in_flight.push_back((self.idle_at + delay, packet));
+    }
+
+    pub(crate) fn pop_segment(&mut self) -> Option<Packet> {
+        self.in_flight.pop_front().map(|(_, packet)| packet)
+    }
+
+    pub(crate) fn describe(&mut self, bytes: &[u8]) -> String {
+        self.describer.describe(bytes)
+    }
+
+    /// Makes a segment readable. Returns whether it carries a Raft message on an open connection.
+    pub(crate) fn receive(&mut self, segment: Packet) -> bool {
+        let Content::Bytes { bytes, .. } = segment.content else {
+            unreachable!("a stream has bytes")
+        };
+        let is_message =
+            std::mem::replace(&mut self.has_handshake, true) && bytes.len() > KEEPALIVE_BYTES;
+        self.received = bytes.into();
+        is_message && self.is_from_dialer && !self.is_closed()
+    }
+
+    pub(crate) fn readable(&mut self) -> &[u8] {
+        self.received.make_contiguous()
+    }
+}
+
+const KEEPALIVE_BYTES: usize = 4;
+const BUFFER_BYTES: usize = 256 << 10;

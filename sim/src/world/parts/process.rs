@@ -1,0 +1,160 @@
+//! The life cycle of a member's process.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use crate::env::packet::Packet;
+
+#[derive(Default)]
+pub(crate) struct Process {
+    state: ProcessState,
+    /// Counts the machine's processes.
+    number: u64,
+    /// When it last began to start or to stop.
+    since: Duration,
+    /// While it is paused, the messages that have arrived.
+    paused: Option<Vec<Packet>>,
+    /// Why it is about to exit.
+    failure: Option<Failure>,
+    /// Whether it has resigned, and not campaigned since.
+    resigned: bool,
+    /// The peers that have received a message from it.
+    reached: BTreeSet<MemberId>,
+    /// When its engine's last wait for a CPU ends.
+    starved_until: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum ProcessState {
+    #[default]
+    Down,
+    /// The member has left the group.
+    Gone,
+    /// It has started, and serves no requests yet.
+    Opening,
+    Up,
+    /// It was asked to stop, and still serves requests.
+    Stopping,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    Write,
+    Log,
+}
+
+impl Process {
+    pub(crate) fn state(&self) -> ProcessState {
+        self.state
+    }
+
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(crate) fn since(&self) -> Duration {
+        self.since
+    }
+
+    pub(crate) fn is_started(&self) -> bool {
+        !matches!(self.state, ProcessState::Down | ProcessState::Gone)
+    }
+
+    /// Whether it serves requests.
+    pub(crate) fn is_up(&self) -> bool {
+        matches!(self.state, ProcessState::Up | ProcessState::Stopping)
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    pub(crate) fn is_responsive(&self) -> bool {
+        self.is_up() && !self.is_paused()
+    }
+
+    pub(super) fn boot(&mut self, now: Duration) {
+        (self.state, self.since, self.number) = (ProcessState::Opening, now, self.number + 1);
+        (self.resigned, self.failure) = (false, None);
+        self.reached.clear();
+    }
+
+    pub(crate) fn serve(&mut self) {
+        self.state = ProcessState::Up;
+    }
+
+    pub(crate) fn stop(&mut self, now: Duration) {
+        (self.state, self.since) = (ProcessState::Stopping, now);
+    }
+
+    pub(super) fn exit(&mut self) {
+        (self.state, self.paused) = (ProcessState::Down, None);
+    }
+
+    pub(crate) fn decommission(&mut self) {
+        self.state = ProcessState::Gone;
+    }
+
+    pub(crate) fn pause(&mut self) {
+        self.paused.get_or_insert_default();
+    }
+
+    /// Returns the message, unless it is buffered until the pause ends.
+    pub(crate) fn receive(&mut self, packet: Packet) -> Option<Packet> {
+        let Some(inbox) = &mut self.paused else { return Some(packet) };
+        inbox.push(packet);
+        None
+    }
+
+    /// Returns the buffered messages, if the process with this number was paused.
+    pub(crate) fn resume(&mut self, number: u64) -> Option<Vec<Packet>> {
+        if self.number == number && self.is_up() { self.paused.take() } else { None }
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub(crate) fn fail_write(&mut self) {
+        self.failure.get_or_insert(Failure::Write);
+    }
+
+    pub(crate) fn fail_log(&mut self) {
+        self.failure = Some(Failure::Log);
+    }
+
+    /// Returns true once after its log has failed. The process keeps failing.
+    pub(crate) fn take_log_failure(&mut self) -> bool {
+        self.failure == Some(Failure::Log) && self.failure.replace(Failure::Write).is_some()
+    }
+
+    pub(crate) fn has_resigned(&self) -> bool {
+        self.resigned
+    }
+
+    pub(crate) fn set_resigned(&mut self, resigned: bool) {
+        self.resigned = resigned;
+    }
+
+    pub(crate) fn reach(&mut self, peer: MemberId) {
+        self.reached.insert(peer);
+    }
+
+    pub(super) fn has_reached(&self, peer: MemberId) -> bool {
+        self.reached.contains(&peer)
+    }
+
+    pub(super) fn forget_peer(&mut self, peer: MemberId) {
+        self.reached.remove(&peer);
+    }
+
+    pub(crate) fn starved_until(&self) -> Duration {
+        self.starved_until
+    }
+
+    pub(crate) fn starve_until(&mut self, until: Duration) {
+        self.starved_until = until;
+    }
+}

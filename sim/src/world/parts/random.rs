@@ -1,0 +1,24 @@
+//! The RNG streams of a seed. Each part owns the streams that it draws from.
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::SeedableRng;
+
+/// The numbers are part of what a seed means.
+#[derive(Clone, Copy)]
+pub(super) enum Stream {
+    Raft = 1,
+    Disks = 2,
+    Elections = 3,
+    Network = 4,
+    Logs = 5,
+    Stores = 6,
+    Tuning = 7,
+}
+
+impl Stream {
+    pub(super) fn of(self, seed: u64) -> ChaCha8Rng {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        random.set_stream(self as u64);
+        random
+    }
+}

@@ -1,0 +1,101 @@
+//! Virtual time, the phase of a run, and its limits.
+
+use std::time::Duration;
+
+use super::audit::Audit;
+
+#[derive(Default)]
+pub(crate) struct Run {
+    now: Duration,
+    phase: Phase,
+    /// When the run is stopped before its end.
+    until: Option<Duration>,
+    /// Cleared once it has happened.
+    fork: Option<Fork>,
+    audit: Option<Audit>,
+    /// When the audit ended.
+    audited_until: Option<Duration>,
+}
+
+/// A time after which a run continues with another RNG seed.
+#[expect(missing_docs, reason = "the names say it all")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fork {
+    pub at: Duration,
+    pub seed: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Phase {
+    /// Faults are injected.
+    #[default]
+    Faulty,
+    /// The ending has begun: faults are over for its core.
+    Healed,
+    /// The scenario's time is up, and its workload has stopped.
+    Audit,
+    /// The run has ended, or was stopped.
+    Over,
+}
+
+impl Run {
+    pub(crate) fn now(&self) -> Duration {
+        self.now
+    }
+
+    pub(crate) fn set_now(&mut self, now: Duration) {
+        self.now = now;
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    pub(crate) fn until(&self) -> Option<Duration> {
+        self.until
+    }
+
+    pub(crate) fn stop_at(&mut self, until: Option<Duration>) {
+        self.until = until;
+    }
+
+    pub(crate) fn fork_at(&mut self, fork: Fork) {
+        self.fork = Some(fork);
+    }
+
+    /// Returns the new seed once, when the fork is due.
+    pub(crate) fn poll_fork(&mut self) -> Option<u64> {
+        self.fork.take_if(|fork| self.now > fork.at).map(|fork| fork.seed)
+    }
+
+    pub(crate) fn heal(&mut self) {
+        self.phase = Phase::Healed;
+    }
+
+    pub(crate) fn begin_audit(&mut self, bound: Duration) {
+        (self.phase, self.audit) = (Phase::Audit, Some(Audit::new(self.now, bound)));
+    }
+
+    pub(crate) fn audit(&self) -> Option<&Audit> {
+        self.audit.as_ref()
+    }
+
+    pub(crate) fn audit_mut(&mut self) -> Option<&mut Audit> {
+        self.audit.as_mut()
+    }
+
+    /// Stops the run before its end.
+    pub(crate) fn stop(&mut self) {
+        self.phase = Phase::Over;
+    }
+
+    pub(crate) fn end(&mut self) {
+        self.audited_until = self.audit.is_some().then_some(self.now);
+        (self.phase, self.until) = (Phase::Over, None);
+    }
+
+    /// When the run ended, unless it did so at the scenario's duration or with a violation.
+    pub(crate) fn ended_at(&self) -> Option<Duration> {
+        self.until.or(self.audited_until)
+    }
+}

@@ -1,0 +1,284 @@
+//! A machine's disks, their backup, the commits in flight, and the power cut that waits for one.
+
+use std::time::Duration;
+
+use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
+use crate::env::journal::last_record_offset;
+use crate::env::store_edit::Edit;
+use crate::judge::Exchange;
+use crate::scenario::{Crash, CrashWhen, Unsynced};
+
+#[derive(Default)]
+pub(crate) struct Storage {
+    disk: FaultyDisk,
+    /// The disk of a custom log. Power cuts are its only faults.
+    log_disk: FaultyDisk,
+    /// Whether both are one. A commit then writes nothing, and the log's next write makes it durable.
+    synced_by_log: bool,
+    medium: Medium,
+    /// How the disk was exchanged, if its store was not opened since.
+    exchanged: Option<Exchange>,
+    backup: Option<(Vec<u8>, Medium)>,
+    /// The number of the process at the last backup.
+    backed_up_by: u64,
+    /// Whether the log was lost with the disk, so that the member must not continue.
+    has_lost_log: bool,
+    commits: Commits,
+    crash: Option<PendingCrash>,
+    /// Of how many ended leases the host still has keys.
+    undeleted_leases: usize,
+    /// The bytes whose writing was already timed.
+    bytes_timed: u64,
+}
+
+#[derive(Default)]
+struct Commits {
+    in_flight: u32,
+    /// How many of them an aborted engine left to the current one.
+    inherited: u32,
+    /// Whether one has failed, which its engine does not know yet.
+    failed: bool,
+    /// When the operation that counts as a hang ends.
+    hung_until: Duration,
+}
+
+/// The integrity of a disk's contents.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Medium {
+    #[default]
+    Sound,
+    /// Bits have flipped.
+    Corrupt,
+    /// Rows were edited, so that the store must be rejected.
+    Edited,
+    /// The store was rejected for one of the two.
+    Refused,
+}
+
+/// A power cut that waits for the next commit or proposal.
+#[derive(Clone, Copy)]
+struct PendingCrash {
+    step: usize,
+    crash: Crash,
+    seed: u64,
+}
+
+impl Storage {
+    pub(super) fn new(synced_by_log: bool) -> Self {
+        let disk = FaultyDisk::default();
+        let log_disk = if synced_by_log { disk.clone() } else { FaultyDisk::default() };
+        Self { disk, log_disk, synced_by_log, ..Self::default() }
+    }
+
+    pub(crate) fn disk(&self) -> &FaultyDisk {
+        &self.disk
+    }
+
+    pub(crate) fn log_disk(&self) -> &FaultyDisk {
+        &self.log_disk
+    }
+
+    pub(crate) fn medium(&self) -> Medium {
+        self.medium
+    }
+
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.medium != Medium::Sound
+    }
+
+    /// Returns how many bits have flipped.
+    pub(crate) fn flip_bits(&self, pages: u32, is_journal: bool, seed: u64) -> u32 {
+        // After a restore or a failed fsync, the last record need not be in the pages of the last fsync.
+        let end = if is_journal { last_record_offset(&self.disk.copy()) } else { usize::MAX };
+        self.disk.rot_before(end, pages, seed)
+    }
+
+    pub(crate) fn mark_corrupt(&mut self) {
+        if self.medium == Medium::Sound {
+            self.medium = Medium::Corrupt;
+        }
+    }
+
+    /// Returns whether there was a sound store to edit.
+    pub(crate) fn edit(&mut self, edit: Edit) -> bool {
+        let is_edited = !self.disk.power_is_off() && !self.is_corrupt() && edit.apply(&self.disk);
+        if is_edited {
+            self.medium = Medium::Edited;
+        }
+        is_edited
+    }
+
+    /// The engine has failed, while it opened the store or later.
+    pub(crate) fn engine_failed(&mut self, is_opening: bool) {
+        if self.is_corrupt() {
+            self.medium = if is_opening { Medium::Refused } else { Medium::Corrupt };
+        }
+    }
+
+    pub(crate) fn back_up(&mut self, process: u64) {
+        (self.backup, self.backed_up_by) = (Some((self.disk.copy(), self.medium)), process);
+    }
+
+    pub(crate) fn backup(&self) -> Option<&(Vec<u8>, Medium)> {
+        self.backup.as_ref()
+    }
+
+    pub(super) fn has_log_backup_before(&self, process: u64) -> bool {
+        self.backup.is_some() && self.synced_by_log && self.backed_up_by < process
+    }
+
+    /// Replaces the backup with a sound one from elsewhere.
+    pub(crate) fn import_backup(&mut self, file: Vec<u8>) {
+        self.backup = Some((file, Medium::Sound));
+    }
+
+    pub(crate) fn exchange(&mut self, exchange: Exchange) {
+        self.exchanged = Some(exchange);
+        match exchange {
+            Exchange::Empty => {
+                self.disk.replace();
+                self.medium = Medium::Sound;
+            }
+            Exchange::Older => {
+                let (backup, medium) = self.backup.as_ref().expect("the disk was backed up");
+                self.disk.put_back(backup);
+                self.medium = *medium;
+            }
+        }
+    }
+
+    pub(crate) fn exchanged(&self) -> Option<Exchange> {
+        self.exchanged
+    }
+
+    /// The store is opened. Returns how the disk was exchanged since it last was.
+    pub(crate) fn open(&mut self) -> Option<Exchange> {
+        self.exchanged.take()
+    }
+
+    pub(crate) fn has_lost_log(&self) -> bool {
+        self.has_lost_log
+    }
+
+    pub(crate) fn lose_log(&mut self) {
+        self.has_lost_log = true;
+    }
+
+    pub(crate) fn has_undeleted_keys(&self) -> bool {
+        self.undeleted_leases > 0
+    }
+
+    /// Returns the previous number.
+    pub(crate) fn set_undeleted_leases(&mut self, leases: usize) -> usize {
+        std::mem::replace(&mut self.undeleted_leases, leases)
+    }
+
+    /// The bytes written since the last call.
+    pub(crate) fn take_written(&mut self) -> u64 {
+        let written = self.disk.counters().bytes_written;
+        written - std::mem::replace(&mut self.bytes_timed, written)
+    }
+
+    pub(crate) fn hung_until(&self) -> Duration {
+        self.commits.hung_until
+    }
+
+    pub(crate) fn hang_until(&mut self, until: Duration) {
+        self.commits.hung_until = until;
+    }
+
+    pub(crate) fn is_committing(&self) -> bool {
+        self.commits.in_flight > 0
+    }
+
+    /// Whether a commit of the current engine is in flight.
+    pub(crate) fn has_own_commit(&self) -> bool {
+        self.commits.in_flight > self.commits.inherited
+    }
+
+    pub(crate) fn begin_work(&mut self) {
+        self.commits.in_flight += 1;
+    }
+
+    pub(crate) fn end_work(&mut self, is_inherited: bool) {
+        self.commits.in_flight = self.commits.in_flight.saturating_sub(1);
+        self.commits.inherited = self.commits.inherited.saturating_sub(is_inherited.into());
+    }
+
+    pub(super) fn inherit_commits(&mut self) {
+        self.commits.inherited = self.commits.in_flight;
+    }
+
+    pub(super) fn cancel_commits(&mut self) {
+        self.commits = Commits { inherited: self.commits.inherited, ..Commits::default() };
+    }
+
+    /// Triggers a power cut that waits for this commit, now or during it.
+    pub(crate) fn before_commit(&mut self) {
+        self.crash_at(CrashWhen::BeforeCommit);
+        if let Some(PendingCrash { crash, seed, .. }) = self.crash
+            && crash.when == CrashWhen::DuringCommit
+        {
+            let at = FuseAt::Operation(crash.disk_operation);
+            self.disk.set_fuse(Fuse { at, unsynced: crash.unsynced, seed });
+        }
+    }
+
+    /// A commit has succeeded or failed, which is not yet reported.
+    pub(crate) fn after_commit(&mut self, succeeded: bool) {
+        self.commits.failed |= !succeeded && !self.disk.power_is_off();
+        self.crash_at(CrashWhen::AfterCommit);
+        if !self.synced_by_log {
+            self.disk.remove_fuse();
+        }
+    }
+
+    pub(crate) fn take_write_failure(&mut self) -> bool {
+        std::mem::take(&mut self.commits.failed)
+    }
+
+    pub(crate) fn arm_crash(&mut self, step: usize, crash: Crash, seed: u64) {
+        self.crash = Some(PendingCrash { step, crash, seed });
+    }
+
+    /// The step of the power cut that still waits.
+    pub(crate) fn pending_crash(&self) -> Option<usize> {
+        self.crash.map(|pending| pending.step)
+    }
+
+    /// Cuts the power if a crash waits for this moment. Returns whether one did.
+    pub(crate) fn crash_at(&mut self, moment: CrashWhen) -> bool {
+        let due = self.crash.filter(|pending| pending.crash.when == moment);
+        due.inspect(|due| self.cut_power(due.crash.unsynced, due.seed)).is_some()
+    }
+
+    pub(crate) fn cut_power(&self, unsynced: Unsynced, seed: u64) {
+        self.disk.cut_power(unsynced, seed);
+        self.log_disk.cut_power(unsynced, !seed);
+    }
+
+    /// The store's disk has lost power, and the log's follows. Returns the moment that the crash waited for.
+    pub(crate) fn complete_crash(&mut self) -> Option<CrashWhen> {
+        let pending = self.crash.take();
+        let (unsynced, seed) =
+            pending.map_or((Unsynced::Drop, 0), |it| (it.crash.unsynced, it.seed));
+        self.log_disk.cut_power(unsynced, !seed);
+        pending.map(|it| it.crash.when)
+    }
+
+    pub(crate) fn power_on(&self) {
+        self.disk.power_on();
+        self.log_disk.power_on();
+    }
+
+    /// The process loses access to its disks.
+    pub(crate) fn detach_process(&self) {
+        self.disk.kill_process();
+        self.log_disk.kill_process();
+    }
+
+    pub(crate) fn heal(&mut self) {
+        self.crash = None;
+        self.disk.heal();
+    }
+}

@@ -1,0 +1,234 @@
+//! Connects the members to their log, and holds the elections of the modelled one.
+
+use std::time::Duration;
+
+use lessor::backend::Stored;
+use lessor::driver::LogEvent;
+use lessor::{Confirmation, Entry, LogIndex, MemberId, Proposal};
+
+use super::parts::agenda::Due;
+use super::parts::observers::Unseen;
+use super::recorded::bridge;
+use super::{HostAction, World};
+use crate::env::packet::Content;
+use crate::env::raft::{Note, Raft};
+use crate::judge::Kind;
+use crate::model::{HostData, State};
+use crate::scenario::{CrashWhen, FaultKind};
+
+impl World {
+    /// Takes what the log has to say, and hands on what it has for the members.
+    pub(super) fn settle(&mut self) {
+        for note in self.log.consensus_mut().take_notes() {
+            self.note(&note);
+        }
+        let seen = self.observers.oracle().last_committed();
+        let entries: Vec<Entry> = self.log.consensus().committed_after(seen).cloned().collect();
+        for entry in &entries {
+            self.emit(None, Kind::Committed(entry));
+        }
+        while let Some((member, event)) = self.log.consensus_mut().poll_event() {
+            self.agenda.push_action(HostAction::Deliver(member, event));
+        }
+        while let Some(envelope) = self.log.consensus_mut().poll_message() {
+            self.post(Content::Raft(envelope));
+        }
+        self.watch_leader();
+    }
+
+    /// Orders the modelled log about, if the scenario has that.
+    pub(super) fn order(&mut self, order: impl FnOnce(&mut Raft, Duration)) {
+        if let Some(raft) = self.log.modelled() {
+            order(raft, self.run.now());
+        }
+    }
+
+    /// Something happened to the log.
+    fn note(&mut self, note: &Note) {
+        let member = match note {
+            Note::Elected { leader, .. } => {
+                self.faults.election_ends(*leader, true);
+                None
+            }
+            Note::Deposed { .. } => None,
+            Note::Lost { member, .. } => {
+                self.faults.has_effect(FaultKind::Lose);
+                self.health.record_mut().disturb(self.run.now());
+                Some(*member)
+            }
+            Note::Repeated => {
+                self.faults.has_effect(FaultKind::Repeat);
+                None
+            }
+            Note::NotElected { candidate, .. } => {
+                self.faults.election_ends(*candidate, false);
+                None
+            }
+            Note::Overwritten { member, .. }
+            | Note::Installed { member, .. }
+            | Note::Fenced { member, .. } => Some(*member),
+        };
+        self.emit(member, Kind::Log(note));
+        if let Note::Elected { leader, .. } = note {
+            self.check_election(*leader);
+        }
+        if let Note::Elected { .. } | Note::Deposed { .. } = note {
+            self.update_health();
+        }
+    }
+
+    /// A member's driver takes its place in the log.
+    pub(crate) fn log_started(&mut self, member: MemberId, applied: LogIndex) {
+        self.observers.reveal(Unseen::Log);
+        self.log.consensus_mut().stands(member, applied);
+        self.order(|raft, now| raft.start(now, member, applied));
+        self.settle();
+    }
+
+    /// A member proposes.
+    pub(crate) fn proposed(&mut self, member: MemberId, proposal: Proposal) {
+        if self.is_dead(member) {
+            return;
+        }
+        if self.machines.storage_mut(member).crash_at(CrashWhen::BeforePropose) {
+            return self.power_lost(member);
+        }
+        self.emit(Some(member), Kind::Proposed(&proposal));
+        self.order(|raft, now| raft.propose(now, member, proposal));
+        self.settle();
+    }
+
+    /// A member tells its log that everything up to here is durable.
+    pub(crate) fn log_may_drop(&mut self, member: MemberId, applied: LogIndex) {
+        if !self.is_dead(member) && self.observers.sees(Unseen::Inside) {
+            self.emit(Some(member), Kind::MayDrop(applied));
+        }
+    }
+
+    /// A member asks whether it leads.
+    pub(crate) fn confirm_asked(&mut self, member: MemberId, confirmation: Confirmation) {
+        if self.is_dead(member) {
+            return;
+        }
+        self.emit(Some(member), Kind::Confirm(confirmation));
+        self.order(|raft, now| raft.confirm(now, member, confirmation));
+        self.settle();
+    }
+
+    /// A member wants to lead.
+    pub(crate) fn campaigned(&mut self, member: MemberId) {
+        if !self.is_dead(member) {
+            self.machines.process_mut(member).set_resigned(false);
+            self.order(|raft, now| raft.campaign(now, member));
+            self.settle();
+        }
+    }
+
+    /// A member gives up leading.
+    pub(crate) fn resigned(&mut self, member: MemberId) {
+        if !self.is_dead(member) {
+            self.machines.process_mut(member).set_resigned(true);
+            self.order(|raft, now| raft.resign(now, member));
+            self.settle();
+        }
+    }
+
+    /// A custom log hands something to its member.
+    pub(crate) fn handed(&mut self, member: MemberId, event: &LogEvent) {
+        if self.is_dead(member) {
+            return;
+        }
+        match event {
+            LogEvent::Committed(entries) => {
+                for entry in entries {
+                    self.handed_entry(member, entry);
+                }
+            }
+            LogEvent::Role(role) => self.log.consensus_mut().role(member, role),
+            LogEvent::Installed(state) => {
+                self.log.consensus_mut().stands(member, state.applied);
+                self.note(&Note::Installed { member, index: state.applied });
+            }
+            LogEvent::Confirmed { .. } | LogEvent::StateWanted => {}
+        }
+        self.settle();
+    }
+
+    fn handed_entry(&mut self, member: MemberId, entry: &Entry) {
+        let gap = self.log.consensus_mut().hands(member, entry.index);
+        if !gap && entry.index == self.observers.oracle().last_committed().next() {
+            self.count_committed(entry);
+            self.emit(None, Kind::Committed(entry));
+        } else {
+            self.emit(Some(member), Kind::Handed { entry, gap });
+        }
+    }
+
+    /// The next random number for a custom log.
+    pub(crate) fn draw_for_log(&mut self) -> u64 {
+        self.log.draw_for_custom_log()
+    }
+
+    /// All members were restored from this state: what came later in the log is gone.
+    pub(super) fn begin_log_anew(&mut self, stored: &Stored, data: Option<&HostData>) {
+        let Stored { applied, snapshot, .. } = stored;
+        let term = self.log.restore(*applied);
+        self.agenda.forget_messages();
+        self.health.record_mut().disturb(self.run.now());
+        let entries = &bridge(&State::default(), term, *applied, snapshot, data);
+        let config = &self.scenario.config.clone();
+        self.emit(None, Kind::BeganAnew { config, entries });
+        self.restart_clients();
+    }
+
+    /// The leader of the newest term, once it is promoted.
+    pub(super) fn primary(&self) -> Option<MemberId> {
+        self.log.leader().filter(|leader| self.observers.oracle().is_primary(*leader))
+    }
+
+    /// Whether a member leads a majority that it reaches.
+    fn is_led(&self) -> bool {
+        self.log.leader().is_some_and(|leader| self.can_lead(leader))
+    }
+
+    /// Whether a member runs and reaches a majority of those that run.
+    pub(super) fn can_lead(&self, member: MemberId) -> bool {
+        let heard = || self.machines.members().filter(|other| self.hears(member, *other));
+        self.hears(member, member) && 2 * heard().count() > self.machines.len()
+    }
+
+    /// Whether two members run, and messages go both ways between them.
+    pub(super) fn hears(&self, one: MemberId, other: MemberId) -> bool {
+        let runs = |member| self.machines.process(member).is_responsive();
+        runs(one) && runs(other) && (one == other || self.faults.active().connects(one, other))
+    }
+
+    /// Elects a member that can lead in place of a leader that cannot.
+    pub(super) fn hold_election(&mut self) {
+        self.log.clear_election();
+        if self.is_led() {
+            return;
+        }
+        let able = self.members().filter(|member| self.can_lead(*member)).collect();
+        if let Some(candidate) = self.log.draw_candidate(able, !self.allows_faults()) {
+            self.faults.campaigns(candidate, false);
+            self.order(|raft, now| raft.elect(now, candidate));
+        }
+    }
+
+    /// Schedules an election if there is no leader and the scenario has an election timeout. Every ending has one,
+    /// because a peer that was cut off may have a later term and depose the leader.
+    fn watch_leader(&mut self) {
+        let is_healed = !self.allows_faults();
+        let timeout = self.scenario.upkeep.election_timeout;
+        let Some(timeout) = timeout.or(is_healed.then_some(ELECTION_TIMEOUT)) else { return };
+        if self.is_led() {
+            self.log.clear_election();
+        } else if let Some(delay) = self.log.schedule_election(timeout, is_healed) {
+            self.agenda.plan(self.now() + delay, Due::Elect);
+        }
+    }
+}
+
+/// In the ending, a member is elected after this long without a leader, or up to twice as long.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,0 +1,203 @@
+//! What a member does with its disk and its store.
+
+use std::time::Duration;
+
+use lessor::backend::Stored;
+use lessor::{LeaseId, MemberId, StateAt};
+
+use super::World;
+use super::parts::observers::Unseen;
+use super::parts::storage::Medium;
+use crate::env::disk::{Counters, FaultyDisk};
+use crate::fault::Condition;
+use crate::judge::health::Part;
+use crate::judge::{Broken, Exchange, Kind, Property};
+use crate::model::HostData;
+use crate::scenario::FaultKind;
+
+impl World {
+    /// A member's disk.
+    pub(crate) fn disk(&self, member: MemberId) -> FaultyDisk {
+        self.machines.storage(member).disk().clone()
+    }
+
+    /// Where a member's log keeps itself, if it is a custom log.
+    pub(crate) fn log_disk(&self, member: MemberId) -> FaultyDisk {
+        self.machines.storage(member).log_disk().clone()
+    }
+
+    /// The next random number for a new store.
+    pub(crate) fn draw_for_store(&mut self) -> u64 {
+        self.machines.draw_for_store()
+    }
+
+    /// How long a member's disk takes for what it is asked.
+    pub(crate) fn disk_latency(&mut self, member: MemberId) -> Duration {
+        let mut slower = self.faults.active().slower_disk(member) + self.write_time(member);
+        // Only the Raft host has several operations in flight. They queue behind one that hangs.
+        if self.scenario.runs_raft_host() {
+            slower =
+                slower.max(self.machines.storage(member).hung_until().saturating_sub(self.now()));
+        }
+        if !slower.is_zero() {
+            if slower >= HANG {
+                self.machines.storage_mut(member).hang_until(self.run.now() + slower);
+            }
+            self.impair(Part::Disk(member), slower);
+            self.emit(Some(member), Kind::SlowDisk(slower));
+            self.faults.meets_member(FaultKind::SlowDisk, member);
+        }
+        self.scenario.disks.latency + slower
+    }
+
+    /// How long a throttled disk takes for the bytes written since the last call.
+    fn write_time(&mut self, member: MemberId) -> Duration {
+        let limit = |it| if let Condition::DiskThroughput(rate) = it { Some(rate) } else { None };
+        let Some(rate) = self.conditions(member).filter_map(limit).min() else {
+            return Duration::ZERO;
+        };
+        Duration::from_secs(self.machines.storage_mut(member).take_written()) / rate.get()
+    }
+
+    /// A member has read its store; `data` is what its host keeps there, if it has commands.
+    pub(crate) fn loaded(&mut self, member: MemberId, stored: &Stored, data: Option<&HostData>) {
+        self.show_disk(member);
+        if self.deployment.complete_restore() {
+            self.begin_log_anew(stored, data);
+        }
+        let storage = self.machines.storage_mut(member);
+        let (exchanged, rotten) = (storage.open(), storage.is_corrupt());
+        let is_edited = storage.medium() == Medium::Edited;
+        self.emit(Some(member), Kind::Opened { stored, exchanged, rotten });
+        if is_edited {
+            let what =
+                format!("expected member {member} to reject its edited store, but it opened");
+            self.report_violation(Broken::new(Property::S4d, what));
+        }
+        if let Some(data) = data {
+            self.host_has(member, data);
+        }
+    }
+
+    /// The host of a member keeps this, now that its store was opened or got a snapshot.
+    pub(crate) fn host_has(&mut self, member: MemberId, data: &HostData) {
+        if self.machines.storage(member).is_corrupt() || self.power_is_off(member) {
+            return;
+        }
+        let state = self.observers.oracle().durable(member);
+        let differs = state.is_some_and(|state| state.host != *data);
+        self.emit(Some(member), Kind::DataCompared { differs });
+    }
+
+    /// A member's store has this in it, after a commit.
+    pub(crate) fn read_back(&mut self, member: MemberId, state: &StateAt) {
+        let is_sound = !self.machines.storage(member).is_corrupt() && !self.is_dead(member);
+        if is_sound && self.observers.sees(Unseen::Inside) {
+            self.emit(Some(member), Kind::ReadBack(state));
+        }
+    }
+
+    /// A member could not read its store.
+    pub(crate) fn unreadable(&mut self, member: MemberId) {
+        self.show_disk(member);
+        self.emit(Some(member), Kind::Unreadable);
+    }
+
+    /// A member's store could not be opened, and must be as it was.
+    pub(crate) fn store_is_refused(&mut self, member: MemberId, before: Counters) {
+        let after = self.machines.storage(member).disk().counters();
+        if (after.writes, after.set_lens) != (before.writes, before.set_lens) {
+            self.emit(Some(member), Kind::RefusedAndChanged);
+        }
+    }
+
+    /// A member's store was opened a second time, successfully or not.
+    pub(crate) fn opened_again(&mut self, member: MemberId, refusal: Option<&str>) {
+        self.emit(Some(member), Kind::OpenedAgain(refusal));
+        if refusal.is_some() {
+            self.faults.has_effect(FaultKind::OpenAgain);
+        }
+    }
+
+    /// A member is about to commit to its disk, and its power may go right now or on the way.
+    pub(crate) fn before_commit(&mut self, member: MemberId) {
+        self.machines.storage_mut(member).before_commit();
+    }
+
+    /// A member's commit is done or has failed, and its power may go before that is reported.
+    pub(crate) fn after_commit(&mut self, member: MemberId, worked: bool) {
+        self.show_disk(member);
+        self.machines.storage_mut(member).after_commit(worked);
+    }
+
+    /// Whether a commit has to wait for a transaction of the member's host. It cannot begin meanwhile: what
+    /// redb's own lock does when a host has [`database`](lessor::backend::RedbBackend::database) and writes.
+    pub(crate) fn store_is_held(&mut self, member: MemberId) -> bool {
+        let held = self.faults.active().has(FaultKind::HoldStore, member);
+        if held {
+            self.emit(Some(member), Kind::StoreHeld);
+            self.faults.meets_member(FaultKind::HoldStore, member);
+        }
+        held
+    }
+
+    /// Blocking work has begun on a member's machine, or has ended. It outlives an aborted engine.
+    pub(crate) fn blocked(&mut self, member: MemberId, process: u64, begins: bool) {
+        // A dead member's engine is about to be killed with its process, and does not know it yet.
+        if begins && !self.is_dead(member) {
+            self.machines.storage_mut(member).begin_work();
+        } else if !begins {
+            let is_inherited = process != self.process_number(member);
+            self.machines.storage_mut(member).end_work(is_inherited);
+        }
+    }
+
+    /// Whether the work that just ran has failed to write. The engine hears of that only when the work ends.
+    pub(crate) fn take_write_failure(&mut self, member: MemberId) -> bool {
+        self.machines.storage_mut(member).take_write_failure()
+    }
+
+    /// A write to a member's store or log has failed, and the member may not go on.
+    pub(crate) fn write_failed(&mut self, member: MemberId) {
+        self.machines.process_mut(member).fail_write();
+        self.emit(Some(member), Kind::WriteFailed);
+        self.update_health();
+    }
+
+    /// Whether the host of a member refuses to delete the keys of a lease that ends.
+    pub(crate) fn refuses_deletion(&mut self, member: MemberId, lease: LeaseId) -> bool {
+        let refuses = self.faults.active().has(FaultKind::RefuseDeletion, member);
+        if refuses {
+            self.emit(Some(member), Kind::DeletionRefused(lease));
+            self.faults.meets_member(FaultKind::RefuseDeletion, member);
+        }
+        refuses
+    }
+
+    /// The host of a member has looked through its keys: those of so many leases are to be deleted later.
+    pub(crate) fn keys_are_left(&mut self, member: MemberId, leases: usize) {
+        let before = self.machines.storage_mut(member).set_undeleted_leases(leases);
+        self.emit(Some(member), Kind::KeysLeft { leases, before, overdue: false });
+    }
+
+    /// The store of a member tells of how many leases it could not delete the items.
+    pub(crate) fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
+        self.observers.oracle_mut().tells_undeleted(member, leases);
+    }
+
+    /// Gives a member an empty disk, or one with its backup.
+    pub(super) fn exchange_disk(&mut self, member: MemberId, exchange: Exchange) {
+        self.machines.storage_mut(member).exchange(exchange);
+        self.emit(Some(member), Kind::Exchanged(exchange));
+    }
+
+    /// Shows what a member's disk was asked since it was last looked at.
+    pub(super) fn show_disk(&mut self, member: MemberId) {
+        for operation in self.machines.storage(member).disk().take_operations() {
+            self.emit(Some(member), Kind::Disk(operation));
+        }
+    }
+}
+
+/// A disk operation that takes this long is a failure that the cluster must route around.
+const HANG: Duration = Duration::from_secs(5);
