@@ -4,7 +4,7 @@ use lessor::driver::WatchEvent;
 use lessor::{Item, MemberId};
 
 use super::seat::{Service, Services};
-use super::{Shared, TRY_AGAIN, lock};
+use super::{RETRY_DELAY, Shared, lock};
 
 /// Reports the holder of an item at a member until the run ends, across restarts of that member.
 pub(super) async fn watch(
@@ -26,9 +26,9 @@ pub(super) async fn watch(
                     WatchEvent::Detached(_) | WatchEvent::Revoked(..) => None,
                     WatchEvent::Lagged | _ => continue,
                 };
-                shared.tell(|world| world.probe_watched(probe, holder));
+                shared.update(|world| world.probe_watched(probe, holder));
             }
         }
-        shared.time.sleep(TRY_AGAIN).await;
+        shared.time.sleep(RETRY_DELAY).await;
     }
 }

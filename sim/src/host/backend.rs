@@ -16,7 +16,7 @@ pub struct SimBackend {
     shared: Shared,
     member: MemberId,
     store: Box<dyn Backend>,
-    /// How many commits there were in this process.
+    /// The number of commits in this process.
     commits: u64,
     _open: Arc<()>,
 }
@@ -34,7 +34,7 @@ impl SimBackend {
         Ok(Self { shared, member, store, commits: 0, _open: open })
     }
 
-    /// Compares all that is in the store with what should be.
+    /// Compares the store's contents with the model.
     fn read_back(&mut self) {
         // A streaming store would spool its state for the log.
         let has_streams = self.shared.world().has_streams();
@@ -48,7 +48,7 @@ impl SimBackend {
         }
     }
 
-    /// What the host keeps there, if that can be read.
+    /// The host's data, if it can be read.
     fn host_data(&mut self) -> Option<HostData> {
         let data = self.store.host_state().ok()?;
         Some(HostData::decode(&data).unwrap_or_default())
@@ -60,7 +60,7 @@ impl Backend for SimBackend {
         let stored = self.store.load();
         let has_data = stored.is_ok() && self.shared.world().scenario().has_host_commands();
         let data = has_data.then(|| self.host_data()).flatten();
-        self.shared.tell(|world| match &stored {
+        self.shared.update(|world| match &stored {
             Ok(stored) => world.loaded(self.member, stored, data.as_ref()),
             Err(_) => world.unreadable(self.member),
         });
@@ -86,7 +86,7 @@ impl Backend for SimBackend {
             && self.shared.world().scenario().has_host_commands()
             && let Some(data) = self.host_data()
         {
-            self.shared.world().host_has(self.member, &data);
+            self.shared.world().check_host_data(self.member, &data);
         }
         result
     }
@@ -95,7 +95,7 @@ impl Backend for SimBackend {
         self.store.take_replies()
     }
 
-    /// Not by [`load`](Self::load), which tells that a process has begun.
+    /// Avoids [`load`](Self::load), which reports the start of a process.
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
         if self.shared.world().cannot_spool(self.member) {
             return Err(BackendError::other("no space to spool a snapshot"));
@@ -105,7 +105,7 @@ impl Backend for SimBackend {
 
     fn undeleted(&self) -> Vec<Undeleted> {
         let undeleted = self.store.undeleted();
-        self.shared.world().tells_undeleted(self.member, undeleted.len());
+        self.shared.world().report_undeleted(self.member, undeleted.len());
         undeleted
     }
 

@@ -19,19 +19,19 @@ use super::forward::Forwarder;
 use super::metrics::Exporter;
 use super::operator::Operator;
 use super::raft::remedy_of;
-use super::runtime::LesseeClock;
+use super::runtime::HerdClock;
 use super::seat::{Seat, Service, Services};
 use super::testbed::Parts;
-use super::{GLANCE, Shared, TRY_AGAIN, lock, spin};
+use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, spin};
 use crate::judge::Kind;
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
     pub(super) shared: Shared,
-    /// What the scenario names.
+    /// The scenario's host, store and log.
     pub(super) parts: Parts,
     pub(super) nodes: BTreeMap<MemberId, NodeHandle>,
-    /// How each running member's log is told events, and messages of others if it is a custom log.
+    /// Each running member's channels, for the modelled log's events and a custom log's messages.
     pub(super) logs: BTreeMap<MemberId, (EventSender, MessageSender)>,
     /// Filled when a member has opened.
     pub(super) services: Services,
@@ -44,7 +44,7 @@ pub(super) struct Cluster {
     /// The operator's calls that must change nothing, since the last membership change.
     mistakes: Vec<JoinHandle<()>>,
     clients: Supervisor,
-    /// Held by who changes the group, in the order of the steps.
+    /// Serializes membership changes, in the order of their steps.
     operator: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -92,15 +92,15 @@ impl Cluster {
         self
     }
 
-    /// Ends all members, and all calls, when the run is over. madsim never frees a task that still waits, and each has
-    /// hold of all that there is: three megabytes a seed.
+    /// Ends all members and calls when the run is over. madsim never frees a waiting task, and each keeps the whole run
+    /// alive: three megabytes per seed.
     pub(super) async fn kill_all(self) {
         let (handle, time) = (madsim::runtime::Handle::current(), self.shared.time.clone());
         lock(&self.calls).clear();
         self.nodes.values().for_each(|node| handle.kill(node.id()));
         self.clients.kill_all();
         lock(&self.shared.raft).clear();
-        self.shared.world().abandon();
+        self.shared.world().cancel();
         drop(self);
         // Any task that sleeps or awaits the end of a fault is done by then.
         time.sleep(Duration::from_secs(3_600)).await;
@@ -112,7 +112,7 @@ impl Cluster {
             HostAction::Client(task) => self.clients.act(task, &self.shared, &self.services),
             HostAction::Boot(member) => self.boot(member),
             HostAction::Kill(member) => {
-                self.serves_no_more(member);
+                self.remove_service(member);
                 self.logs.remove(&member);
                 self.aborted.remove(&member);
                 if let Some(node) = self.nodes.get(&member) {
@@ -121,16 +121,16 @@ impl Cluster {
             }
             HostAction::Abort { member, by_handle } => {
                 let service = self.service(member);
-                self.serves_no_more(member);
+                self.remove_service(member);
                 let running = self.tasks.remove(&member).expect("it is up");
                 if let Some(Service::Handle(handle)) = service.filter(|_| by_handle) {
                     // Its log stays, even past a restart, for an engine that loses it ends anyway.
                     let log = self.logs.get(&member).cloned();
                     handle.abort();
                     let shared = self.shared.clone();
-                    let at_once = AT_ONCE + shared.world().time_to_run(member);
+                    let timeout = ABORT_TIMEOUT + shared.world().time_to_run(member);
                     madsim::task::spawn(async move {
-                        if madsim::time::timeout(at_once, running).await.is_err() {
+                        if madsim::time::timeout(timeout, running).await.is_err() {
                             shared.emit(member, Kind::EndsWrongly("it was aborted, and goes on"));
                         }
                         drop(log);
@@ -153,7 +153,7 @@ impl Cluster {
             HostAction::OpenAgain(member, _) => {
                 let outcome = SimBackend::mount(self.shared.clone(), member, &*self.parts.open);
                 let refusal = outcome.err().map(|error| error.to_string());
-                self.shared.tell(|world| world.opened_again(member, refusal.as_deref()));
+                self.shared.update(|world| world.opened_again(member, refusal.as_deref()));
             }
             HostAction::Subscribe { member, step, leaves } => self.subscribe(member, step, leaves),
             HostAction::Watch { number, member, item } => {
@@ -191,25 +191,25 @@ impl Cluster {
                     Service::Own { .. } => service,
                 });
                 let (shared, calls) = (self.shared.clone(), self.calls.clone());
-                let (waiting, given_up) = oneshot::channel::<()>();
+                let (waiting, cancelled) = oneshot::channel::<()>();
                 lock(&self.calls).insert(call, waiting);
                 madsim::task::spawn(async move {
                     let answer = match service {
                         Some(service) => tokio::select! {
                             biased;
                             answer = service.request(request) => Some(answer),
-                            _ = given_up => return,
+                            _ = cancelled => return,
                         },
                         None => None,
                     };
                     lock(&calls).remove(&call);
-                    shared.tell(|world| world.answered(call, answer));
+                    shared.update(|world| world.handle_response(call, answer));
                 });
             }
-            HostAction::KeepAlive { call, member, lease, lessee } => {
-                self.keep_alive(call, member, lease, lessee);
+            HostAction::KeepAlive { call, member, lease, client } => {
+                self.keep_alive(call, member, lease, client);
             }
-            HostAction::GiveUp(call) => {
+            HostAction::Cancel(call) => {
                 lock(&self.calls).remove(&call);
             }
             HostAction::ChangeGroup { member, joins, after } => {
@@ -250,12 +250,11 @@ impl Cluster {
         Operator { shared: self.shared.clone(), services: self.services.clone() }
     }
 
-    /// Who answers for a member, if it runs.
     fn service(&self, member: MemberId) -> Option<Service> {
         lock(&self.services).get(&member).cloned()
     }
 
-    /// The product's handle of a member, if it runs and has one.
+    /// The driver's handle of a member, if it runs and has one.
     fn handle(&self, member: MemberId) -> Option<Handle> {
         match self.service(member)? {
             Service::Handle(handle) => Some(handle),
@@ -263,7 +262,7 @@ impl Cluster {
         }
     }
 
-    /// A handle of this member for one call, which goes on to the member that leads if the scenario says so.
+    /// A handle for one call, which forwards to the leader if the scenario enables that.
     fn forwarding(&self, handle: Handle, from: MemberId, call: u64) -> Handle {
         if !self.shared.world().scenario().forwards {
             return handle;
@@ -275,43 +274,43 @@ impl Cluster {
         handle.downgrade().upgrade().expect("there is a strong one")
     }
 
-    fn serves_no_more(&self, member: MemberId) {
+    fn remove_service(&self, member: MemberId) {
         lock(&self.services).remove(&member);
     }
 
-    /// Keeps a lease alive until its guard has lost it or is dropped; the guard goes by the clock of a lessee.
-    pub(super) fn keep_alive(&self, call: u64, member: MemberId, lease: LeaseId, lessee: usize) {
+    /// Keeps a lease alive until its guard loses it or is dropped. The guard runs on the client's clock.
+    pub(super) fn keep_alive(&self, call: u64, member: MemberId, lease: LeaseId, client: usize) {
         let handle = self.handle(member).map(|handle| self.forwarding(handle, member, call));
         let (shared, calls) = (self.shared.clone(), self.calls.clone());
-        let (waiting, mut given_up) = oneshot::channel::<()>();
+        let (waiting, mut cancelled) = oneshot::channel::<()>();
         lock(&self.calls).insert(call, waiting);
         madsim::task::spawn(async move {
-            let clock = LesseeClock::new(shared.clone(), lessee);
+            let clock = HerdClock::new(shared.clone(), client);
             let kept = match handle {
                 Some(handle) => tokio::select! {
                     biased;
                     kept = handle.keep_alive_on(clock.clone(), lease) => Some(kept),
-                    _ = &mut given_up => return,
+                    _ = &mut cancelled => return,
                 },
                 None => None,
             };
             match kept {
                 Some(Ok((mut guard, renewing))) => {
                     madsim::task::spawn(renewing);
-                    shared.tell(|world| world.kept(call));
+                    shared.update(|world| world.guard_started(call));
                     clock.unobserved(async { check_guard(&guard, &clock, false) }).await;
                     let why = tokio::select! {
                         biased;
                         why = clock.unobserved(guard.lost()) => why,
-                        _ = given_up => return,
+                        _ = cancelled => return,
                     };
                     clock.unobserved(async { check_guard(&guard, &clock, true) }).await;
-                    shared.tell(|world| world.lost(lessee, call, &why));
+                    shared.update(|world| world.guard_lost(client, call, &why));
                 }
                 Some(Err(error)) => {
-                    shared.tell(|world| world.answered(call, Some(Err(error))));
+                    shared.update(|world| world.handle_response(call, Some(Err(error))));
                 }
-                None => shared.tell(|world| world.answered(call, None)),
+                None => shared.update(|world| world.handle_response(call, None)),
             }
             lock(&calls).remove(&call);
         });
@@ -325,16 +324,16 @@ impl Cluster {
         madsim::task::spawn(async move {
             let Ok(mut expired) = handle.expired().await else { return };
             drop(handle);
-            while shared.world().subscriber_sleeps(step) {
-                shared.time.sleep(GLANCE).await;
+            while shared.world().subscriber_stalls(step) {
+                shared.time.sleep(POLL_INTERVAL).await;
             }
             while !leaves && let Some(batch) = expired.recv().await {
-                shared.tell(|world| world.batch_taken(member, process, step, &batch));
+                shared.update(|world| world.batch_taken(member, process, step, &batch));
             }
             if !leaves {
                 // If the engine has ended, the world knows it by then.
-                shared.time.sleep(TRY_AGAIN).await;
-                shared.tell(|world| world.stream_ended(member, process));
+                shared.time.sleep(RETRY_DELAY).await;
+                shared.update(|world| world.stream_ended(member, process));
             }
         });
     }
@@ -373,11 +372,11 @@ impl Cluster {
             let running = spin::detect(shared.clone(), member, exporter.export(host.run(seat)));
             let outcome = scheduled(&shared, member, running).await;
             if let Some(remedy) = outcome.as_ref().err().and_then(remedy_of) {
-                shared.tell(|world| world.remedy_named(member, process, remedy));
+                shared.update(|world| world.report_remedy(member, process, remedy));
             }
             let outcome = outcome.map_err(|error| error.to_string());
             let shown = exporter.shown();
-            shared.tell(|world| world.process_ended(member, process, outcome, shown.as_ref()));
+            shared.update(|world| world.process_ended(member, process, outcome, shown.as_ref()));
         });
         self.tasks.insert(member, running);
         self.nodes.insert(member, node);
@@ -385,15 +384,14 @@ impl Cluster {
 }
 
 /// Panics unless a guard's other methods agree with its deadline and with `lost`, which S18 checks.
-fn check_guard(guard: &KeepAlive, clock: &LesseeClock, is_lost: bool) {
+fn check_guard(guard: &KeepAlive, clock: &HerdClock, is_lost: bool) {
     let left = guard.deadline().saturating_since(clock.now());
     let expected = if is_lost { Duration::ZERO } else { left };
     assert_eq!(guard.remaining(), expected, "a guard's remaining time");
     assert_eq!(guard.is_valid(), !expected.is_zero(), "a guard's validity");
 }
 
-/// Runs the task of a member's engine. While the member is starved, it waits for a processor each time that it
-/// is woken.
+/// Runs the task of a member's engine. While the member is starved, each wake-up waits for a CPU.
 async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Output = T>) -> T {
     let (mut task, mut wait) = (pin!(task), None);
     poll_fn(|cx| {
@@ -406,7 +404,7 @@ async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Outpu
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let span = shared.world().processor_wait(member);
+            let span = shared.world().cpu_wait(member);
             wait = (!span.is_zero()).then(|| Box::pin(shared.time.sleep(span)));
         }
         if let Some(waits) = &mut wait {
@@ -419,5 +417,5 @@ async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Outpu
     .await
 }
 
-/// An engine that is aborted has ended by then, as it waits for nothing but a processor.
-const AT_ONCE: Duration = Duration::from_millis(100);
+/// An aborted engine must exit within this time, since it waits for nothing but a CPU.
+const ABORT_TIMEOUT: Duration = Duration::from_millis(100);

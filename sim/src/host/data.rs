@@ -6,12 +6,12 @@ use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTra
 
 use crate::model::HostData;
 
-/// Under no key: all of it.
+/// One row, with all of the data.
 const DATA: TableDefinition<(), &[u8]> = TableDefinition::new("host.data");
 
 struct Data;
 
-/// Has a store carry out the commands of the simulated host.
+/// Makes a store execute the simulated host's commands.
 pub(super) fn in_store(store: RedbBackend) -> RedbBackend {
     store.host_tables(Data).range_deleter(|write, delete| {
         let deleted = change(write, |data| data.delete(&delete.items));

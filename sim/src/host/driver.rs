@@ -1,4 +1,4 @@
-//! The host that ships: the product's own driver.
+//! The default host, which runs lessor's own driver.
 
 use lessor::driver::Driver;
 

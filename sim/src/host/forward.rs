@@ -7,7 +7,7 @@ use lessor::{MemberId, Request, RequestError, Response};
 use tokio::sync::oneshot;
 
 use super::seat::Services;
-use super::{GLANCE, Shared, lock};
+use super::{POLL_INTERVAL, Shared, lock};
 use crate::judge::{ClusterEvent, Kind};
 
 /// Forwards one call, and reports its progress.
@@ -15,7 +15,7 @@ use crate::judge::{ClusterEvent, Kind};
 pub(super) struct Forwarder {
     pub(super) shared: Shared,
     pub(super) services: Services,
-    /// The member that was asked.
+    /// The member that received the request.
     pub(super) from: MemberId,
     pub(super) call: u64,
     pub(super) rpc: Option<Arc<dyn Forward>>,
@@ -27,9 +27,9 @@ impl Forward for Forwarder {
     fn forward(&self, leader: MemberId, request: Request) -> Forwarded<'_> {
         if let Some(rpc) = &self.rpc {
             return Box::pin(async move {
-                let sent = self.shared.tell(|world| world.forwarding_begins(self.call, leader));
+                let sent = self.shared.update(|world| world.forwarding_begins(self.call, leader));
                 let answer = rpc.forward(leader, request.clone()).await;
-                self.shared.tell(|world| {
+                self.shared.update(|world| {
                     let (member, request, answer) = (self.from, &request, &answer);
                     let returned = ClusterEvent::ForwardReturned { member, leader, sent };
                     world.observe_cluster(Some(member), &returned);
@@ -61,7 +61,7 @@ impl Forwarder {
             return;
         }
         let Some(service) = lock(&self.services).get(&leader).cloned() else { return };
-        self.shared.tell(|world| world.forwarded(self.call, leader, &request));
+        self.shared.update(|world| world.forwarded(self.call, leader, &request));
         let given_up = async {
             reply.closed().await;
             self.travel(self.from, leader).await;
@@ -84,9 +84,9 @@ impl Forwarder {
 
     async fn travel(&self, from: MemberId, to: MemberId) {
         loop {
-            let passage = self.shared.world().passage(from, to);
-            self.shared.time.sleep(passage.unwrap_or(GLANCE)).await;
-            if passage.is_some() {
+            let latency = self.shared.world().link_latency(from, to);
+            self.shared.time.sleep(latency.unwrap_or(POLL_INTERVAL)).await;
+            if latency.is_some() {
                 return;
             }
         }

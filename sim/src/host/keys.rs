@@ -21,9 +21,9 @@ use crate::model::Store;
 
 /// The keys of the host, each with the index at which a lease got it.
 const KEYS: TableDefinition<&[u8], u64> = TableDefinition::new("host.keys");
-/// Under no key: the index of a snapshot that is about to replace everything.
+/// One row: the index of a snapshot that is about to replace everything.
 const REPLACED_AT: TableDefinition<(), u64> = TableDefinition::new("host.replaced-at");
-/// Under no key: `KeyedStore::tidied`, since those keys are still gone after a restart.
+/// One row: `KeyedStore::tidied`, since those keys are still gone after a restart.
 const TIDIED: TableDefinition<(), u64> = TableDefinition::new("host.tidied");
 
 /// The store of a member, and the keys of its host.
@@ -31,7 +31,7 @@ pub(super) struct KeyedStore {
     store: RedbBackend,
     database: Arc<Database>,
     host: KeyHost,
-    /// What leases hold, by what was committed.
+    /// The items that leases hold, according to the commits.
     held: Store,
     applied: LogIndex,
     turns: Turns,
@@ -40,7 +40,7 @@ pub(super) struct KeyedStore {
     tidied: usize,
 }
 
-/// The host of a member, as far as it is asked to delete keys.
+/// The part of a member's host that deletes keys.
 #[derive(Clone)]
 pub(super) struct KeyHost {
     shared: Shared,
@@ -91,7 +91,7 @@ impl KeyHost {
             return RedbBackend::with_storage(disk.mount());
         }
         if mount.len().is_ok_and(|len| len == 0) && salt().is_multiple_of(8) {
-            // An earlier version has made it, whose stores have no salt.
+            // Simulates a store of an earlier version, which has no salt.
             disk.name_temporary();
             drop(RedbBackend::with_storage(disk.mount())?);
             disk.name_store();
@@ -99,7 +99,7 @@ impl KeyHost {
         let before = disk.counters();
         let store = finish(RedbBackend::open_in(mount, Path::new(Mount::STORE), salt));
         store.inspect_err(|error| {
-            // What the system refuses may have been begun.
+            // A failed operation may have been partly done.
             if !matches!(error, BackendError::Io { .. }) {
                 self.shared.world().store_is_refused(self.member, before);
             }
@@ -170,7 +170,7 @@ impl KeyedStore {
             replaced = replaced_at.remove(())?.is_some_and(|at| at.value() <= applied);
             let is_held = |key: &[u8]| self.held.items.contains_key(key);
             keys.retain(|key, since| since <= applied && !replaced || is_held(key))?;
-            // What is held though it was to be detached.
+            // Items that are still held, although they were to be detached.
             let later = keys.iter()?.filter_map(Result::ok).filter(|row| row.1.value() > applied);
             for key in later.map(|row| row.0.value().to_vec()).collect::<Vec<_>>() {
                 keys.insert(&*key, applied)?;
@@ -223,7 +223,7 @@ impl KeyedStore {
             Ok(keys) => {
                 for (item, lease) in self.held.items.iter().filter(|_| each) {
                     if keys.get(item.key())?.is_none() {
-                        self.is_wrong(
+                        self.report_mismatch(
                             &format!("key {item} is gone, but lease {lease} has it"),
                             Some(*lease),
                         );
@@ -240,14 +240,14 @@ impl KeyedStore {
             let what = format!(
                 "the host has {count} keys, but leases have {held} and {left} are to be deleted"
             );
-            self.is_wrong(&what, None);
+            self.report_mismatch(&what, None);
         }
         let leases = self.store.undeleted().len();
-        self.host.shared.tell(|world| world.keys_are_left(self.host.member, leases));
+        self.host.shared.update(|world| world.keys_remaining(self.host.member, leases));
         Ok(())
     }
 
-    fn is_wrong(&self, what: &str, lease: Option<LeaseId>) {
+    fn report_mismatch(&self, what: &str, lease: Option<LeaseId>) {
         self.host.shared.emit(self.host.member, Kind::KeysWrong { what, lease });
     }
 }
@@ -297,30 +297,33 @@ impl Backend for KeyedStore {
         if lock(&self.host.asked).is_empty()
             && let Some(Undeleted { lease, .. }) = self.store.undeleted().first()
         {
-            self.is_wrong("expected a retry to call the range deleter, got no call", Some(*lease));
+            self.report_mismatch(
+                "expected a retry to call the range deleter, got no call",
+                Some(*lease),
+            );
         }
         for lease in std::mem::take(&mut *lock(&self.host.asked)) {
             if let Some(other) = self.turns.is_tried(lease) {
                 let what = format!(
                     "the keys of lease {lease} are tried again, and those of lease {other} were not"
                 );
-                self.is_wrong(&what, Some(other));
+                self.report_mismatch(&what, Some(other));
             }
         }
         self.compare(true).map_err(failed)
     }
 }
 
-/// When each lease had its turn whose keys are to be deleted.
+/// Tracks the deletion attempts for each lease whose keys remain.
 #[derive(Default)]
 struct Turns {
     count: u64,
-    /// The latest turn of each, and since when it waits for the next.
+    /// The last attempt for each lease, and since when it waits for the next.
     of: BTreeMap<LeaseId, (Option<u64>, u64)>,
 }
 
 impl Turns {
-    /// The keys of these leases are to be tried.
+    /// Starts a round of attempts for these leases.
     fn begin(&mut self, undeleted: BTreeSet<LeaseId>) {
         self.of.retain(|lease, _| undeleted.contains(lease));
         for lease in undeleted {
@@ -328,7 +331,7 @@ impl Turns {
         }
     }
 
-    /// It is the turn of this lease. Returns one that has waited since before its last turn, if there is one.
+    /// Records an attempt for this lease. Returns a lease that has waited since before its previous attempt, if any.
     fn is_tried(&mut self, lease: LeaseId) -> Option<LeaseId> {
         self.count += 1;
         let (last, _) = self.of.insert(lease, (Some(self.count), self.count))?;
@@ -338,7 +341,7 @@ impl Turns {
     }
 }
 
-/// What the host itself could not do fails the store, as the disk has failed under both.
+/// An error of the host fails the store, since both use the same disk.
 fn failed(error: redb::Error) -> BackendError {
     BackendError::other(error)
 }
@@ -353,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn canary_a_lease_that_is_passed_over_is_found() {
+    fn canary_skipped_lease() {
         let lease = |number| LeaseId::new(number).expect("not zero");
         let mut turns = Turns::default();
         let mut tries = |undeleted: &[i64], tried: &[i64]| {

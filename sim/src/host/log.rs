@@ -26,7 +26,7 @@ pub(super) enum Source {
 }
 
 impl SimLog {
-    /// The log, if it is a custom log: the modelled one the world tells itself.
+    /// The custom log, if there is one. The world drives the modelled log itself.
     fn own(&mut self) -> Option<&mut dyn AnyLog> {
         match &mut self.source {
             Source::Modelled(_) => None,
@@ -37,22 +37,24 @@ impl SimLog {
 
 impl Log for SimLog {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
-        self.shared.tell(|world| world.log_started(self.member, applied));
+        self.shared.update(|world| world.log_started(self.member, applied));
         self.own().map_or(Ok(()), |log| log.start(applied))
     }
 
     fn propose(&mut self, proposal: Proposal) {
         match &mut self.source {
-            Source::Modelled(_) => self.shared.tell(|world| world.proposed(self.member, proposal)),
+            Source::Modelled(_) => {
+                self.shared.update(|world| world.proposed(self.member, proposal));
+            }
             Source::Own(log) => {
-                self.shared.tell(|world| world.proposed(self.member, proposal.clone()));
+                self.shared.update(|world| world.proposed(self.member, proposal.clone()));
                 log.propose(proposal);
             }
         }
     }
 
     fn confirm(&mut self, confirmation: Confirmation) {
-        self.shared.tell(|world| world.confirm_asked(self.member, confirmation));
+        self.shared.update(|world| world.read_index_sent(self.member, confirmation));
         if let Some(log) = self.own() {
             log.confirm(confirmation);
         }
@@ -60,21 +62,21 @@ impl Log for SimLog {
 
     fn applied(&mut self, applied: LogIndex) {
         // It has no effect, so no task is woken.
-        self.shared.world().log_may_drop(self.member, applied);
+        self.shared.world().log_may_compact(self.member, applied);
         if let Some(log) = self.own() {
             log.applied(applied);
         }
     }
 
     fn campaign(&mut self) {
-        self.shared.tell(|world| world.campaigned(self.member));
+        self.shared.update(|world| world.campaigned(self.member));
         if let Some(log) = self.own() {
             log.campaign();
         }
     }
 
     fn resign(&mut self) {
-        self.shared.tell(|world| world.resigned(self.member));
+        self.shared.update(|world| world.resigned(self.member));
         if let Some(log) = self.own() {
             log.resign();
         }
@@ -93,8 +95,8 @@ impl Log for SimLog {
             }
             Source::Own(log) => {
                 let event = log.next().await;
-                self.shared.tell(|world| match &event {
-                    Ok(event) => world.handed(self.member, event),
+                self.shared.update(|world| match &event {
+                    Ok(event) => world.log_delivered(self.member, event),
                     Err(_) => world.write_failed(self.member),
                 });
                 event
@@ -160,9 +162,9 @@ impl<L: Log> AnyLog for L {
     }
 }
 
-/// Where a custom log runs at a member: everything that it may touch.
+/// The resources of a custom log on one member's machine.
 ///
-/// It has no task of its own: what it does, it does when its member calls it or awaits its next event.
+/// The log has no task of its own. It runs only when its member calls it or awaits its next event.
 pub struct LogSeat {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
@@ -170,31 +172,30 @@ pub struct LogSeat {
 }
 
 impl LogSeat {
-    /// The number of the member.
+    /// The member's ID.
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.member
     }
 
-    /// The numbers of all members that found the group.
+    /// The IDs of the members that bootstrap the group.
     pub fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
         self.shared.world().founders().into_iter()
     }
 
-    /// Time and threads, by the clock of this machine.
+    /// A runtime on this machine's clock.
     #[must_use]
     pub fn runtime(&self) -> SimRuntime {
         SimRuntime { shared: self.shared.clone(), member: self.member }
     }
 
-    /// The log's own disk. It loses its power with the machine, and what was not synced then; it is neither
-    /// full nor exchanged, and does not rot.
+    /// The log's own disk. A power cut loses its unsynced writes. It is never full, replaced or corrupted.
     #[must_use]
     pub fn disk(&self) -> Mount {
         self.shared.world().log_disk(self.member).mount()
     }
 
-    /// The file with the leases of this member, if the log is to be in it.
+    /// The member's lease database, if the log is stored in it.
     pub(super) fn store(&self) -> Option<Arc<Database>> {
         lock(&self.shared.files).get(&self.member)?.upgrade()
     }
@@ -210,14 +211,14 @@ impl LogSeat {
         Network::new(self.shared.clone(), self.member, inbox)
     }
 
-    /// A random number, which follows from the seed of the scenario.
+    /// A random number, determined by the scenario's seed.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.shared.world().draw_for_log()
     }
 }
 
-/// A member's end of the network, which loses, delays, repeats and reorders what is sent.
+/// A member's endpoint on a network that drops, delays, duplicates and reorders messages.
 pub struct Network {
     shared: Shared,
     member: MemberId,
@@ -233,10 +234,10 @@ impl Network {
 
     /// Sends a message to another member. It may be lost.
     pub fn send(&self, to: MemberId, bytes: Vec<u8>) {
-        self.shared.tell(|world| world.sends(self.member, to, bytes));
+        self.shared.update(|world| world.log_sends(self.member, to, bytes));
     }
 
-    /// The next message, and who sent it. Dropping the future loses none.
+    /// Receives the next message, with its sender. It is cancel-safe.
     pub async fn recv(&mut self) -> (MemberId, Vec<u8>) {
         match self.inbox.recv().await {
             Some(received) => received,

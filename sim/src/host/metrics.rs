@@ -12,12 +12,12 @@ use metrics::{
 use super::lock;
 use crate::model::{Metric, Metrics};
 
-/// Keeps what the engine of one process shows, if it shows anything.
+/// Collects the metrics of one process's engine, if it exports any.
 #[derive(Clone, Default)]
 pub(super) struct Exporter(Arc<Mutex<Option<Metrics>>>);
 
 impl Exporter {
-    /// What it shows now.
+    /// The current values.
     pub(super) fn shown(&self) -> Option<Metrics> {
         *lock(&self.0)
     }
@@ -28,7 +28,7 @@ impl Exporter {
         poll_fn(|cx| with_local_recorder(self, || task.as_mut().poll(cx))).await
     }
 
-    /// Those that the log of a member has beside its engine are not kept.
+    /// The log's metrics are not collected.
     fn register(&self, key: &Key) -> Option<Arc<Shown>> {
         let metric = key.name().parse().ok()?;
         lock(&self.0).get_or_insert_default();

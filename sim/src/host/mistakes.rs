@@ -35,11 +35,11 @@ impl Operator {
         self.report(AdminCall::AddRemoved(member), leader).await;
     }
 
-    /// Asks whichever member listens at the address of `at` for its roster.
+    /// Requests the roster of whichever member listens at the address of `at`.
     async fn report_roster(&self, at: MemberId) {
         let (sent, admin) = (self.shared.now(), self.admin_of(at, GROUP, MemberId(0)));
         let Some(Ok(roster)) = self.within_timeout(admin.roster()).await else { return };
-        self.shared.tell(|world| {
+        self.shared.update(|world| {
             let addresses = Vec::from_iter(world.members().map(|it| (it, world.address(it))));
             let (roster, addresses) = (&roster, &*addresses);
             world.observe_cluster(Some(at), &ClusterEvent::Roster { at, sent, roster, addresses });
@@ -50,7 +50,7 @@ impl Operator {
         let sent = self.shared.now();
         let result = self.within_timeout(self.call(call, at)).await.unwrap_or(Err(None));
         let returned = ClusterEvent::AdminReturned { call, at, sent, result };
-        self.shared.tell(|world| world.observe_cluster(Some(at), &returned));
+        self.shared.update(|world| world.observe_cluster(Some(at), &returned));
     }
 
     async fn call(&self, call: AdminCall, at: MemberId) -> CallResult {
@@ -62,13 +62,13 @@ impl Operator {
             AdminCall::AddRemoved(member) => admin.add(member).await,
             AdminCall::RemoveItself => admin.remove(at).await,
             AdminCall::RemoveUnknown => admin.remove(UNKNOWN).await,
-            AdminCall::WrongGroup => return self.ask_status(at, "other", at).await,
+            AdminCall::WrongGroup => return self.request_status(at, "other", at).await,
             AdminCall::ReadRefusal => {
                 let error = self.admin_of(at, "other", at).status().await.err().ok_or(None)?;
                 let names_group = |it: &Refusal| it.is_other_group() && !it.is_other_protocol();
                 return Refusal::of(&error).is_some_and(names_group).then_some(()).ok_or(None);
             }
-            AdminCall::WrongMember => return self.ask_status(at, GROUP, UNKNOWN).await,
+            AdminCall::WrongMember => return self.request_status(at, GROUP, UNKNOWN).await,
             AdminCall::WrongProtocol => return self.speak_wrong_protocol(at).await,
             AdminCall::Flood => return self.flood(at).await,
             AdminCall::AskIfRemoved => {
@@ -80,7 +80,7 @@ impl Operator {
             .map_err(|error| if let AdminError::Group(error) = error { Some(error) } else { None })
     }
 
-    async fn ask_status(&self, at: MemberId, group: &str, member: MemberId) -> CallResult {
+    async fn request_status(&self, at: MemberId, group: &str, member: MemberId) -> CallResult {
         self.admin_of(at, group, member).status().await.map(drop).map_err(|_| None)
     }
 
@@ -112,9 +112,9 @@ impl Operator {
             self.shared.time.sleep(Duration::from_millis(1)).await;
             join_all((0..FLOOD_CONNECTIONS).map(|_| self.connect(at))).await
         };
-        let (during, _others) = join(self.ask_status(at, GROUP, at), others).await;
+        let (during, _others) = join(self.request_status(at, GROUP, at), others).await;
         during?;
-        self.ask_status(at, GROUP, at).await?;
+        self.request_status(at, GROUP, at).await?;
         tokio::select! {
             biased;
             _closed = oldest.read_u8() => Ok(()),

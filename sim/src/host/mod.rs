@@ -1,5 +1,4 @@
-//! Runs a world under madsim: one node a member, each with the parts that the scenario names, over a
-//! disk that can fail. It decides nothing.
+//! Runs scenarios under madsim. Each member is a node with the scenario's host, store and log, on a disk that can fail.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -63,36 +62,35 @@ pub use self::tap::Tap;
 pub use self::testbed::{Host, HostError, Testbed, UnknownPart};
 pub use crate::env::disk::Mount;
 
-/// How a scenario is to be replayed. None of it changes what happens, but for the end.
+/// Options of a replay. Only `fork` changes what happens, and only `until` and `give_up` change when it ends.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// What is shown besides what always is.
+    /// The events to add to the trace.
     pub focus: Focus,
-    /// A moment of virtual time at which to stop, without a verdict about the end.
+    /// The virtual time at which to stop, without the final checks.
     pub until: Option<Duration>,
     /// A time after which the RNGs use another seed.
     pub fork: Option<Fork>,
-    /// Whether events are written as data, and which. It adds to what is shown.
+    /// Enables the event log, with this detail. Its focus replaces `focus`.
     pub events: Option<Detail>,
-    /// Set by the caller to cancel the run: the report then says nothing.
+    /// Set it to cancel the run, whose report is then meaningless.
     pub give_up: Option<Arc<AtomicBool>>,
 }
 
 impl Testbed {
-    /// Replays a scenario from its seed, on a fresh thread, and says how it went.
+    /// Replays a scenario from its seed, on a new thread.
     ///
     /// A panic ends the run and is part of the report, instead of being printed.
     ///
     /// # Panics
     ///
-    /// If the scenario names a part that this testbed does not have; ask [`validate`](Self::validate).
+    /// If the scenario names a part that this testbed does not have. [`validate`](Self::validate) checks for that.
     #[must_use]
     pub fn replay(&self, scenario: &Scenario) -> Report {
         self.replay_with(scenario, &Options::default())
     }
 
-    /// Replays a scenario, and if something is wrong once more, to see all of the lease or the member that
-    /// it is about.
+    /// Replays a scenario. If it fails, replays it again with a full trace of the lease or member concerned.
     ///
     /// # Panics
     ///
@@ -107,8 +105,8 @@ impl Testbed {
         self.replay_with(scenario, &Options { focus, ..Options::default() })
     }
 
-    /// The events of a run as data (docs/EVENTS.md), from a second replay: the first, of which this is the
-    /// report, says what is worth the detail.
+    /// Replays a scenario again, and returns its event log (docs/EVENTS.md). `first` is the report of the first replay,
+    /// and selects the events that are logged in detail.
     ///
     /// # Panics
     ///
@@ -150,9 +148,9 @@ impl Testbed {
         catch_panics();
         world.set_checkers(self.checkers());
         match &options.events {
-            None => world.look_at(&options.focus),
+            None => world.set_focus(&options.focus),
             Some(detail) => {
-                world.look_at(&detail.focus());
+                world.set_focus(&detail.focus());
                 world.record_events(detail);
             }
         }
@@ -173,7 +171,7 @@ impl Testbed {
         let application = self.application.clone();
         let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
         let watched = pulse.clone();
-        // Hash keys and generators of a thread are drawn once: a fresh thread has fresh ones.
+        // Hash keys and RNGs are thread-local, so each replay needs a new thread.
         let thread = std::thread::spawn(move || {
             let _is_running = is_running;
             PANIC.set(Some(None));
@@ -223,11 +221,11 @@ impl Testbed {
     }
 }
 
-/// Replays the recording of a real engine, and says how it went and, in sentences, what was replayed.
+/// Replays the recording of a real engine. Returns the report, and the lines of a summary.
 ///
 /// # Errors
 ///
-/// A sentence, if it is no recording.
+/// A message for the user, if the recording does not begin with a member's state.
 ///
 /// # Panics
 ///
@@ -240,7 +238,7 @@ pub fn replay_recording(
     catch_panics();
     let mut recorded = Recorded::new(recording)?;
     match &options.events {
-        None => recorded.look_at(&options.focus),
+        None => recorded.set_focus(&options.focus),
         Some(detail) => recorded.record_events(detail),
     }
     let recorded = Arc::new(Mutex::new(recorded));
@@ -260,11 +258,11 @@ pub fn replay_recording(
 }
 
 thread_local! {
-    /// On a thread that replays: the first panic, when there was one.
+    /// `Some` on a replay's thread, with its first panic.
     static PANIC: RefCell<Option<Option<Panic>>> = const { RefCell::new(None) };
 }
 
-/// Has panics of threads that replay kept for the report; those of others are printed as ever.
+/// Installs a hook that keeps the panics of replays for their reports, and prints all others.
 fn catch_panics() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
@@ -284,7 +282,7 @@ fn catch_panics() {
     });
 }
 
-/// The world, as every task of the simulation has it.
+/// The state that all tasks of the simulation share.
 #[derive(Clone)]
 struct Shared(Arc<SharedState>);
 
@@ -298,12 +296,12 @@ impl std::ops::Deref for Shared {
 
 struct SharedState {
     world: Arc<Mutex<World>>,
-    /// Wakes the one task that does what the world wants.
+    /// Wakes the task that executes the world's actions.
     changed: Arc<Notify>,
     /// Wakes sleepers, whose remaining time depends on the rate of a clock.
     clock_rate_changed: Notify,
     time: Time,
-    /// The files with leases in which the logs are too, while they are open.
+    /// The open databases that hold both a member's leases and its log.
     files: Mutex<BTreeMap<MemberId, Weak<Database>>>,
     /// The store that each engine opened last; dead once it is closed.
     stores: Mutex<BTreeMap<MemberId, Weak<()>>>,
@@ -316,7 +314,7 @@ struct SharedState {
 }
 
 impl Shared {
-    /// To be called inside the simulation, of which it keeps the time.
+    /// Call it inside the simulation, whose clock it captures.
     fn new(world: Arc<Mutex<World>>, cancelled: Arc<AtomicBool>, pulse: Arc<Pulse>) -> Self {
         Self(Arc::new(SharedState {
             world,
@@ -341,7 +339,7 @@ impl Shared {
         cancelled
     }
 
-    /// The world, which knows the time.
+    /// Locks the world, and updates its time.
     fn world(&self) -> MutexGuard<'_, World> {
         let (mut world, now) = (lock(&self.world), self.now());
         self.pulse.beat(now);
@@ -354,25 +352,25 @@ impl Shared {
         self.time.elapsed()
     }
 
-    /// Tells the world something at this moment.
-    fn tell<T>(&self, tell: impl FnOnce(&mut World) -> T) -> T {
+    /// Changes the world, and wakes the main task if that gives it work.
+    fn update<T>(&self, update: impl FnOnce(&mut World) -> T) -> T {
         let mut world = self.world();
-        let told = tell(&mut world);
+        let result = update(&mut world);
         if world.needs_host() {
             self.changed.notify_one();
         }
-        told
+        result
     }
 
     fn emit(&self, member: MemberId, kind: Kind<'_>) {
-        self.tell(|world| world.emit(Some(member), kind));
+        self.update(|world| world.emit(Some(member), kind));
     }
 
-    /// Returns when a clock of the world has come to a moment.
+    /// Sleeps until one of the world's clocks reaches `deadline`.
     async fn sleep_until(self, deadline: Instant, clock: impl Fn(&World) -> Clock + Send) {
         // A clock step wakes no task.
         loop {
-            // A timer that is due again and again would never let go.
+            // A timer that is always due would never yield.
             if self.check_cancelled() || self.world().has_ended() {
                 std::future::pending::<()>().await;
             }
@@ -395,6 +393,6 @@ fn lock<T>(world: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Poll interval when waiting on a lasting state.
-const GLANCE: Duration = Duration::from_millis(20);
-/// After this time a host tries again to open a store that is open, or looks again what became of an engine.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The delay before a host retries a locked store, or checks whether an engine has exited.
+const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -41,7 +41,7 @@ impl Operator {
                     if !joins && was_listed && self.shared.world().lets_removed_member_linger() {
                         self.verify_removal(at, member).await;
                     }
-                    return self.shared.tell(|world| world.group_changed(member, joins));
+                    return self.shared.update(|world| world.group_changed(member, joins));
                 }
             }
             self.shared.time.sleep(TIMEOUT / 10).await;
@@ -100,7 +100,8 @@ impl Operator {
                 let what = format!(
                     "expected a log with the edit {edit:?} to be rejected, but it was read"
                 );
-                self.shared.tell(|world| world.report_violation(Broken::new(Property::S4d, what)));
+                self.shared
+                    .update(|world| world.report_violation(Broken::new(Property::S4d, what)));
             }
         }
         disk.put_back(&copy);
@@ -113,7 +114,7 @@ impl Operator {
             Ok(Restored { file: disk.copy(), stored, data, backup_index, persisted })
         };
         let restored = restore().map_err(|error| error.to_string());
-        self.shared.tell(|world| world.rebuild(member, restored, dry_run));
+        self.shared.update(|world| world.rebuild(member, restored, dry_run));
     }
 
     /// Sends a request just over the default limit. A checker fails if it is proposed.

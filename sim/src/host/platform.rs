@@ -25,7 +25,7 @@ pub(super) struct SimPlatform {
     process: Option<(NodeHandle, u64)>,
 }
 
-/// Who listens at an address, and the queue of its incoming connections.
+/// The listener at an address, and the queue of its incoming connections.
 pub(super) type Listening = (MemberId, mpsc::UnboundedSender<Socket>);
 
 impl SimPlatform {
@@ -96,7 +96,7 @@ impl Platform for SimPlatform {
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
         work();
         if self.shared.world().power_is_off(self.member) {
-            self.shared.tell(|world| world.power_lost(self.member));
+            self.shared.update(|world| world.power_lost(self.member));
             return Box::pin(pending());
         }
         self.sleep(Duration::ZERO)
@@ -108,7 +108,7 @@ impl Platform for SimPlatform {
 
     fn observe_request(&self, request: &Request) -> Option<Callback> {
         let (shared, member, request) = (self.shared.clone(), self.member, request.clone());
-        let call = shared.tell(|world| world.remote_request(member, &request));
+        let call = shared.update(|world| world.remote_request(member, &request));
         let call = RemoteCall { shared, member, call, request, is_cancelled: true };
         Some(Box::new(move || call.complete()))
     }

@@ -38,7 +38,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     startup.settings.keep = tuning.keep;
     let database = match seat.store() {
         Some(store) => store,
-        // It also begins anew a file that a loss of power left half created.
+        // It also recreates a file that a power cut left half created.
         None => RedbBackend::with_storage(seat.disk())?.database(),
     };
     let mut process = lock(&shared.raft).remove(&member).unwrap_or_default();
@@ -61,7 +61,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     madsim::task::spawn(async move {
         while let Ok((stats, status)) = group.inspect().await {
             let sample = ClusterEvent::Sample { member, stats, status: &status };
-            shared.tell(|world| world.observe_cluster(Some(member), &sample));
+            shared.update(|world| world.observe_cluster(Some(member), &sample));
             shared.time.sleep(SAMPLE_INTERVAL).await;
         }
     });

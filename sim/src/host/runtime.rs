@@ -1,4 +1,4 @@
-//! The clocks of members and lessees as runtimes.
+//! Runtimes on the clocks of members and of herds' clients.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lessor::driver::{Runtime, simulation};
 use lessor::{Instant, MemberId};
 
-use super::{GLANCE, Shared, spin};
+use super::{POLL_INTERVAL, Shared, spin};
 
-/// Time and threads of a member: virtual, with a clock of its own, and one thread.
+/// A member's runtime: virtual time on its own clock, and one thread.
 #[derive(Clone)]
 pub struct SimRuntime {
     pub(super) shared: Shared,
@@ -63,12 +63,12 @@ impl Runtime for SimRuntime {
                 madsim::task::yield_now().await;
             }
             while shared.world().store_is_held(member) {
-                shared.time.sleep(GLANCE).await;
+                shared.time.sleep(POLL_INTERVAL).await;
             }
             let result = work();
             if shared.world().power_is_off(member) {
-                // A machine without power does not come to know of it.
-                shared.tell(|world| world.power_lost(member));
+                // A machine without power never sees the result.
+                shared.update(|world| world.power_lost(member));
                 std::future::pending::<()>().await;
             }
             let has_failed = shared.world().take_write_failure(member);
@@ -92,17 +92,17 @@ impl Runtime for SimRuntime {
     }
 }
 
-/// Time as a lessee has it, on a clock of its own.
+/// The clock of a herd's client.
 #[derive(Clone)]
-pub(super) struct LesseeClock {
+pub(super) struct HerdClock {
     shared: Shared,
-    lessee: usize,
+    client: usize,
     muted: Arc<AtomicBool>,
 }
 
-impl LesseeClock {
-    pub(super) fn new(shared: Shared, lessee: usize) -> Self {
-        Self { shared, lessee, muted: Arc::default() }
+impl HerdClock {
+    pub(super) fn new(shared: Shared, client: usize) -> Self {
+        Self { shared, client, muted: Arc::default() }
     }
 
     /// Runs a future without reporting its clock reads. S18 dates each renew by the last reported read, so only
@@ -119,17 +119,17 @@ impl LesseeClock {
     }
 }
 
-impl Runtime for LesseeClock {
+impl Runtime for HerdClock {
     fn now(&self) -> Instant {
         if self.muted.load(Ordering::Relaxed) {
-            return self.shared.world().lessee_clock(self.lessee).read(self.shared.now());
+            return self.shared.world().herd_clock(self.client).read(self.shared.now());
         }
-        self.shared.world().guard_looks(self.lessee)
+        self.shared.world().read_guard_clock(self.client)
     }
 
     fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
-        let lessee = self.lessee;
-        self.shared.clone().sleep_until(deadline, move |world| world.lessee_clock(lessee))
+        let client = self.client;
+        self.shared.clone().sleep_until(deadline, move |world| world.herd_clock(client))
     }
 
     fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static

@@ -1,4 +1,4 @@
-//! Where a host runs a member: everything that it may touch.
+//! The resources that the simulator gives a host.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,19 +16,20 @@ use super::metrics::Exporter;
 use super::runtime::SimRuntime;
 use super::tap::Tap;
 use super::testbed::{HostError, Parts};
-use super::{Shared, TRY_AGAIN, lock};
+use super::{RETRY_DELAY, Shared, lock};
 use crate::env::disk::Mount;
 use crate::judge::Kind;
 
-/// A machine of the simulation, as the host of a member sees it.
+/// A simulated machine, on which a [`Host`](super::Host) runs one member.
 ///
-/// A host takes its settings, its clock, its store and its log from here, shows what its member is told and
-/// says, and says who answers requests. It need not take all of it: what it does not show is not judged.
+/// The host gets its configuration, clock, store and log from here. It reports its member's inputs and outputs to the
+/// [tap](Self::tap), and starts [serving](Self::serve) requests. It need not use all of these, but properties that
+/// depend on an unused one are not checked.
 pub struct Seat {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
     pub(super) parts: Parts,
-    /// Where the member's log takes its events, if it is the modelled one, and its messages, if not.
+    /// The receivers for the modelled log's events, and for a custom log's messages.
     pub(super) ends: Option<Ends>,
     pub(super) services: Services,
     pub(super) stop: Arc<Notify>,
@@ -37,39 +38,37 @@ pub struct Seat {
 
 pub(super) type Ends = (mpsc::UnboundedReceiver<LogEvent>, Inbox);
 
-/// Who answers for each member that runs.
+/// The request handler of each running member.
 pub(super) type Services = Arc<Mutex<BTreeMap<MemberId, Service>>>;
 
-/// Who answers for a member.
+/// A member's request handler.
 #[derive(Clone)]
 pub(super) enum Service {
     Handle(Handle),
-    Own { ask: Arc<AskFn>, stop: Arc<Notify> },
+    Own { handler: Arc<RequestFn>, stop: Arc<Notify> },
 }
 
-type Answering = Pin<Box<dyn Future<Output = Result<Response, CallError>> + Send>>;
-pub(super) type AskFn = dyn Fn(Request) -> Answering + Send + Sync;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, CallError>> + Send>>;
+pub(super) type RequestFn = dyn Fn(Request) -> ResponseFuture + Send + Sync;
 
 impl Service {
-    /// Asks for something.
     pub(super) async fn request(&self, request: Request) -> Result<Response, CallError> {
         match self {
             Self::Handle(handle) => call(handle, request).await,
-            Self::Own { ask, .. } => ask(request).await,
+            Self::Own { handler, .. } => handler(request).await,
         }
     }
 
-    /// Asks it to stop.
     pub(super) async fn stop(&self) {
         match self {
-            // How it ended its host says.
+            // The host reports the result when it exits.
             Self::Handle(handle) => drop(handle.stop().await),
             Self::Own { stop, .. } => stop.notify_one(),
         }
     }
 }
 
-/// Makes a request by the method that a lessee would call.
+/// Sends a request through the method that a client would call.
 async fn call(handle: &Handle, request: Request) -> Result<Response, CallError> {
     let granted = |Granted { id, ttl, index }| Response::Granted { id, ttl, index };
     let applied = |index| Response::Applied { index };
@@ -96,52 +95,51 @@ async fn call(handle: &Handle, request: Request) -> Result<Response, CallError> 
         Request::LeaseOf { item } => handle.lease_of(item).await.map(Response::LeaseOf),
         Request::Promote => handle.promote().await.map(done),
         Request::Demote => handle.demote().await.map(done),
-        // Its method tells less than the answer that is judged.
+        // Its method returns only part of the response, and the checkers need all of it.
         Request::TimeToLive { .. } => handle.request(request).await,
     }
 }
 
 impl Seat {
-    /// The number of the member, from 1 on.
+    /// The member's ID. IDs start at 1.
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.member
     }
 
-    /// The settings of the member.
+    /// The member's configuration.
     #[must_use]
     pub fn config(&self) -> Config {
         self.shared.world().config(self.member).clone()
     }
 
-    /// Time and threads, by the clock of this machine.
+    /// A runtime on this machine's clock.
     #[must_use]
     pub fn runtime(&self) -> SimRuntime {
         SimRuntime { shared: self.shared.clone(), member: self.member }
     }
 
-    /// The store that the scenario names, on the disk of this machine. While an earlier engine still has it
-    /// open, this waits.
+    /// Opens the scenario's store on this machine's disk. Waits while an earlier engine still has it open.
     ///
     /// # Errors
     ///
-    /// Why it cannot be opened.
+    /// If the store cannot be opened, for example because the disk is corrupt.
     pub async fn open_backend(&self) -> Result<SimBackend, BackendError> {
         while self.shared.world().awaits_restore(self.member) {
-            self.shared.time.sleep(TRY_AGAIN).await;
+            self.shared.time.sleep(RETRY_DELAY).await;
         }
         loop {
             match SimBackend::mount(self.shared.clone(), self.member, &*self.parts.open) {
                 Err(BackendError::Locked { .. }) => {
                     self.shared.emit(self.member, Kind::LockedOut);
-                    self.shared.time.sleep(TRY_AGAIN).await;
+                    self.shared.time.sleep(RETRY_DELAY).await;
                 }
                 opened => return opened,
             }
         }
     }
 
-    /// The disk itself, for a host that keeps its leases in no [`Backend`](lessor::backend::Backend).
+    /// The raw disk, for a host that stores its leases without a [`Backend`](lessor::backend::Backend).
     #[must_use]
     pub fn disk(&self) -> Mount {
         self.shared.world().disk(self.member).mount()
@@ -151,7 +149,7 @@ impl Seat {
     ///
     /// # Errors
     ///
-    /// Why a custom log cannot be opened. The modelled one always can.
+    /// If a custom log cannot be opened. The modelled log never fails to open.
     ///
     /// # Panics
     ///
@@ -169,8 +167,8 @@ impl Seat {
         Ok(SimLog { shared, member, source })
     }
 
-    /// The network between the members, for a host that replicates its leases by itself. If it uses the
-    /// [log](Self::log), that has the network.
+    /// The network between the members, for a host that replicates its leases itself. Otherwise the [log](Self::log)
+    /// owns the network.
     ///
     /// # Panics
     ///
@@ -181,7 +179,7 @@ impl Seat {
         Network::new(self.shared.clone(), self.member, inbox)
     }
 
-    /// What the host shows its member's inputs and outputs to.
+    /// The observer to which the host reports its member's inputs and outputs.
     #[must_use]
     pub fn tap(&self) -> Tap {
         let (shared, exporter) = (self.shared.clone(), self.exporter.clone());
@@ -189,31 +187,31 @@ impl Seat {
         Tap { shared, member: self.member, process, exporter }
     }
 
-    /// From now on this handle answers the requests that are sent to the member.
+    /// Starts serving the member's requests with `handle`.
     pub fn serve(&self, handle: Handle) {
         self.serve_by(Service::Handle(super::raft::serve(&self.shared, self.member, handle)));
     }
 
-    /// From now on this answers the requests that are sent to the member. A dropped future is a request that
-    /// the caller has abandoned. Guards ([`KeepAlive`](lessor::driver::KeepAlive)) and subscribers of expired
-    /// leases need a [`Handle`], so they get no answer.
-    pub fn serve_with<A>(&self, ask: impl Fn(Request) -> A + Send + Sync + 'static)
+    /// Starts serving the member's requests with `handler`. The future is dropped if the caller abandons its request.
+    /// Guards ([`KeepAlive`](lessor::driver::KeepAlive)) and subscribers of expired leases need a [`Handle`], so they
+    /// get no response.
+    pub fn serve_with<A>(&self, handler: impl Fn(Request) -> A + Send + Sync + 'static)
     where
         A: Future<Output = Result<Response, CallError>> + Send + 'static,
     {
         self.shared.world().has_no_handle();
-        let ask = Arc::new(move |request| Box::pin(ask(request)) as Answering);
-        self.serve_by(Service::Own { ask, stop: self.stop.clone() });
+        let handler = Arc::new(move |request| Box::pin(handler(request)) as ResponseFuture);
+        self.serve_by(Service::Own { handler, stop: self.stop.clone() });
     }
 
-    /// Returns when a host that serves by itself is asked to stop; it then ends as soon as all that it has
-    /// promised is durable.
+    /// Completes when a host that uses [`serve_with`](Self::serve_with) is asked to stop. It must then exit as soon as
+    /// all that it has acknowledged is durable.
     pub async fn stopped(&self) {
         self.stop.notified().await;
     }
 
     fn serve_by(&self, service: Service) {
         lock(&self.services).insert(self.member, service);
-        self.shared.tell(|world| world.booted(self.member));
+        self.shared.update(|world| world.booted(self.member));
     }
 }

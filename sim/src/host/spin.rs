@@ -29,7 +29,7 @@ pub(super) async fn detect<T>(
             let (now, progress) = (shared.now(), shared.world().progress());
             let is_stuck = |(then, before)| before == progress && now < then + WINDOW;
             if last.replace((now, progress)).is_some_and(is_stuck) {
-                shared.tell(|world| world.spins(member, POLLS));
+                shared.update(|world| world.spins(member, POLLS));
                 // madsim returns only once no task is runnable.
                 is_parked = true;
             }

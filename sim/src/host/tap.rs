@@ -1,4 +1,4 @@
-//! Shows the world what goes in and out of a member.
+//! Reports a member's inputs and outputs to the world.
 
 use lessor::driver::Observer;
 use lessor::{Instant, Member, MemberId, MemberInput, Output};
@@ -7,12 +7,11 @@ use super::Shared;
 use super::metrics::Exporter;
 use crate::world::World;
 
-/// Shows the testbed everything that a member is told and says.
+/// Reports a member's inputs and outputs to the testbed.
 ///
-/// A host calls [`before`](Observer::before) and [`after`](Observer::after) around each
-/// [`Member::handle_input`], [`output`](Observer::output) with each output before it does it, and
-/// [`idle`](Observer::idle) when there is none left.
-/// Properties of what a member does inside are judged by this alone.
+/// A host calls [`before`](Observer::before) and [`after`](Observer::after) around each [`Member::handle_input`],
+/// [`output`](Observer::output) before it executes an output, and [`idle`](Observer::idle) when no output is left. The
+/// properties of a member's internals are checked only through these calls.
 pub struct Tap {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
@@ -32,11 +31,11 @@ impl Tap {
 
 impl Observer for Tap {
     fn before(&mut self, clock: Instant, input: &MemberInput) {
-        self.show(|world| world.before(self.member, clock, input));
+        self.show(|world| world.before_input(self.member, clock, input));
     }
 
     fn after(&mut self, clock: Instant, member: &Member) {
-        self.show(|world| world.after(self.member, clock, member));
+        self.show(|world| world.after_input(self.member, clock, member));
     }
 
     fn output(&mut self, output: &Output) {

@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the watchdog watches another thread")]
-    fn a_run_hangs_where_its_clock_stops_unless_it_has_ended() {
+    fn watchdog_detects_stopped_clock() {
         let (pulse, (sender, running), at) = (Pulse::default(), channel(), Duration::from_secs(7));
         let watch = || pulse.watch(&running, Duration::from_millis(40));
         let ((end, ended), (beat, has_beaten)) = (channel::<()>(), channel());

@@ -118,7 +118,7 @@ impl World {
             ClientDue::Recipe(recipe) => drop(self.start_recipe(*recipe)),
             ClientDue::Arrive { client, id, request } => match self.client_member(client) {
                 None => self.client_answered(client, id, NO_LEADER),
-                member => self.ask(Caller::Client(client, id), member, request, false),
+                member => self.send_request(Caller::Client(client, id), member, request, false),
             },
             // The member has stopped, not the client.
             ClientDue::Respond(id, Err(RequestError::Stopped)) => self.respond(id, NO_LEADER),
@@ -195,7 +195,7 @@ impl World {
 
     pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
         if let Some(fault) = self.clients.trigger(client, window) {
-            self.strike_client(client, &fault);
+            self.inject_client_fault(client, &fault);
         }
     }
 
@@ -236,12 +236,12 @@ impl World {
         if fault.on.is_some() {
             self.clients.arm(fault);
         } else {
-            self.strike_client(client, &fault);
+            self.inject_client_fault(client, &fault);
         }
         true
     }
 
-    fn strike_client(&mut self, client: usize, fault: &ClientFault) {
+    fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
         let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
         let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
         if lasts.is_zero() || !self.clients.get(client).is_up() {

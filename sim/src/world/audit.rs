@@ -128,7 +128,7 @@ impl World {
     pub(super) fn send_probe(&mut self, number: usize) {
         let request = self.run.audit().and_then(|audit| audit.probe_request(number));
         if let Some((member, request)) = request {
-            self.ask(Caller::Probe(number), Some(member), request, false);
+            self.send_request(Caller::Probe(number), Some(member), request, false);
         }
     }
 
@@ -175,7 +175,7 @@ impl World {
         let member = MemberId(1);
         if self.scenario.log_name == PartName::LOCAL && self.machines.process(member).has_resigned()
         {
-            self.ask(Caller::Operator, Some(member), Request::Promote, false);
+            self.send_request(Caller::Operator, Some(member), Request::Promote, false);
         }
     }
 

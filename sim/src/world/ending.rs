@@ -34,14 +34,14 @@ impl World {
             self.heal_core();
         }
         // A log that is slower than the request timeout lets no request succeed.
-        self.order(|raft, _| raft.set_delays(DELAYS));
+        self.with_modelled_log(|raft, _| raft.set_delays(DELAYS));
         // A process's time stands still until its clock has made up for a backward step.
         for member in self.core() {
             if self.machines.clock_deficit(self.now(), member) > LONGEST_STANDSTILL {
                 self.end_process(member);
             }
         }
-        self.settle();
+        self.drain_log();
     }
 
     /// Heals the core, and cuts off all others for ever.
@@ -50,7 +50,7 @@ impl World {
         self.network.heal();
         self.deployment.heal();
         let ended = self.faults.active_mut().end_for(&core);
-        self.are_over(&ended, OverBy::Ending);
+        self.emit_faults_ended(&ended, OverBy::Ending);
         let others = self.members().filter(|member| !core.contains(member));
         for (number, member) in others.enumerate() {
             let step = self.steps.len() + number;
@@ -58,14 +58,14 @@ impl World {
                 let fault = Fault::Isolate { member, span: None };
                 self.emit(None, Kind::Ordered { step, fault: &fault });
                 self.faults.active_mut().begin(step, fault);
-                self.faults.ordered(FaultKind::Isolate, 1);
+                self.faults.count_injected(FaultKind::Isolate, 1);
                 // It may have been the leader.
                 self.health.record_mut().disturb(self.run.now());
             }
         }
         self.faults_changed();
         for member in core {
-            self.order(|raft, _| raft.lose_nothing(member));
+            self.with_modelled_log(|raft, _| raft.lose_nothing(member));
             self.machines.storage_mut(member).heal();
             let (process, started) = (self.process_number(member), !self.is_dead(member));
             self.resume(member, process);
@@ -91,7 +91,7 @@ impl World {
         let core = self.core();
         let running = core.iter().filter(|member| self.machines.is_started(**member)).count();
         let primary = self.primary().filter(|primary| self.can_lead(*primary));
-        let hears = |member: &MemberId| primary.is_some_and(|it| self.hears(it, *member));
+        let hears = |member: &MemberId| primary.is_some_and(|it| self.are_connected(it, *member));
         let log = self.scenario.log;
         let change = log.commit + log.apply + log.confirm + self.scenario.disks.latency;
         let end = End {

@@ -10,7 +10,7 @@ use crate::record::report::Unmet;
 use crate::scenario::{AtMoment, Expectation};
 
 impl World {
-    pub(super) fn expect(&mut self, position: usize) {
+    pub(super) fn check_expectation_at(&mut self, position: usize) {
         let Expectation::At { member, what, .. } = self.scenario.expects[position].what.clone()
         else {
             return;
@@ -22,7 +22,7 @@ impl World {
         let (met, found) = match &what {
             AtMoment::Remaining { lease, .. } => {
                 let request = Request::Lookup { id: *lease };
-                return self.ask(Caller::Expect(position), Some(member), request, false);
+                return self.send_request(Caller::Expect(position), Some(member), request, false);
             }
             AtMoment::Present(id, present) => {
                 let found = if lease(id).is_some() { "present" } else { "absent" };
@@ -38,7 +38,7 @@ impl World {
                 (found == *holder, format!("{item} is held by {words}"))
             }
             AtMoment::Primary(expected) => {
-                // A deposed one that is cut off does not know; the log does.
+                // A deposed primary that is cut off still believes that it leads, so ask the log.
                 let leader = self.primary();
                 let words =
                     leader.map_or("no member".to_owned(), |leader| format!("member {leader}"));
@@ -49,10 +49,10 @@ impl World {
                 (found == *count, format!("there are {found} leases"))
             }
         };
-        self.judge_expectation(position, met, &found);
+        self.record_expectation(position, met, &found);
     }
 
-    pub(super) fn judge_remaining(
+    pub(super) fn check_remaining(
         &mut self,
         position: usize,
         answer: &Result<Response, RequestError>,
@@ -69,10 +69,10 @@ impl World {
             }
             Ok(_) | Err(_) => false,
         };
-        self.judge_expectation(position, met, &text::answer(answer));
+        self.record_expectation(position, met, &text::answer(answer));
     }
 
-    fn judge_expectation(&mut self, position: usize, met: bool, found: &str) {
+    fn record_expectation(&mut self, position: usize, met: bool, found: &str) {
         let expect = &self.scenario.expects[position];
         let (line, lease) = (expect.line, expect.what.lease());
         if met {
@@ -80,11 +80,11 @@ impl World {
         }
         let (secs, millis) = (self.now().as_secs(), self.now().subsec_millis());
         let words = format!("line {line}: at {secs}.{millis:03} {found}, which was not expected");
-        self.is_not_met(found, Unmet { line, at: self.now(), lease, words });
+        self.record_unmet(found, Unmet { line, at: self.now(), lease, words });
     }
 
-    /// What is expected of how many leases expire at a time.
-    fn judge_expired(&mut self) {
+    /// Checks the expected numbers of expired leases per interval.
+    fn check_expired(&mut self) {
         for expect in self.scenario.expects.clone() {
             if let Expectation::Expired { from, to, every, at_least, at_most } = expect.what {
                 let mut start = from;
@@ -100,7 +100,7 @@ impl World {
                         let found = format!("{count} leases expired from {start} to {end}");
                         let words = format!("line {}: {found}", expect.line);
                         let (line, at) = (expect.line, self.now());
-                        self.is_not_met(&found, Unmet { line, at, lease: None, words });
+                        self.record_unmet(&found, Unmet { line, at, lease: None, words });
                     }
                     start = end;
                 }
@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    fn is_not_met(&mut self, found: &str, unmet: Unmet) {
+    fn record_unmet(&mut self, found: &str, unmet: Unmet) {
         self.emit(None, Kind::Expected { found, met: false, line: unmet.line, lease: unmet.lease });
         self.observers.add_unmet(unmet);
     }
@@ -116,9 +116,9 @@ impl World {
     /// Checks what the scenario expects of its whole duration.
     pub(super) fn check_expectations(&mut self) {
         for (found, unmet) in self.steps.unexpected_answers(self.now()) {
-            self.is_not_met(&found, unmet);
+            self.record_unmet(&found, unmet);
         }
-        self.judge_expired();
+        self.check_expired();
         for step in self.machines.ids().filter_map(|id| self.machines.storage(id).pending_crash()) {
             let location = self.steps.location(step);
             self.faults.had_no_effect(format!("{location}: no commit triggered the crash"));

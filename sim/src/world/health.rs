@@ -25,7 +25,7 @@ impl World {
         }
     }
 
-    /// A fault without a duration strikes this part, or delays one of its operations.
+    /// Records that a fault without a duration hits this part, or delays one of its operations.
     pub(super) fn impair(&mut self, part: Part, delay: Duration) {
         self.health.record_mut().impair(part, self.run.now().saturating_add(delay));
         if self.scenario.runs_raft_host() && !self.health.last_sample().quorum.is_empty() {
@@ -33,7 +33,7 @@ impl World {
         }
     }
 
-    /// A fault strikes the whole cluster.
+    /// Records a fault that affects the whole cluster.
     pub(super) fn disturb_cluster(&mut self) {
         self.health.record_mut().disturb(self.run.now());
         self.update_health();
@@ -81,7 +81,7 @@ impl World {
             self.deployment.is_leaving(member) && !self.machines.storage(member).has_lost_log()
         };
         let is_alone = |member: &MemberId| {
-            !members.iter().any(|other| other != member && self.hears(*member, *other))
+            !members.iter().any(|other| other != member && self.are_connected(*member, *other))
         };
         let current = Health {
             is_removal_due: matches!(*changing, [member] if is_leaving(member))
@@ -131,7 +131,10 @@ impl World {
         let is_degraded = |leader: MemberId| {
             !quorum.contains(&leader)
                 && !hands_over(leader)
-                && self.machines.members().any(|other| other != leader && self.hears(leader, other))
+                && self
+                    .machines
+                    .members()
+                    .any(|other| other != leader && self.are_connected(leader, other))
         };
         if 2 * quorum.len() <= self.machines.members().filter(may_vote).count()
             || self.log.leader().is_some_and(is_degraded)

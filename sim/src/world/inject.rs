@@ -22,17 +22,17 @@ use crate::scenario::{
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HasEffect {
     Now,
-    /// It waits for something, and counts when that comes.
+    /// The fault counts when an operation hits it.
     Later,
     Never,
 }
 
 impl World {
-    /// A fault that a step orders.
-    pub(super) fn fault(&mut self, step: usize, fault: &Fault) {
-        self.faults.ordered(fault.kind(), fault.times());
+    /// Injects the built-in fault of a step.
+    pub(super) fn inject_fault(&mut self, step: usize, fault: &Fault) {
+        self.faults.count_injected(fault.kind(), fault.times());
         self.emit(None, Kind::Ordered { step, fault });
-        let members = &self.struck_by(fault);
+        let members = &self.target_states(fault);
         let effect =
             if self.is_applicable(fault) { self.apply(step, fault) } else { HasEffect::Never };
         if effect != HasEffect::Never {
@@ -49,7 +49,7 @@ impl World {
             }
         }
         if let Some(Span(span)) = fault.span() {
-            self.agenda.plan(self.now() + span, Due::Over(step));
+            self.agenda.plan(self.now() + span, Due::FaultEnds(step));
         }
     }
 
@@ -87,17 +87,17 @@ impl World {
             Fault::Elect { member } => {
                 self.health.record_mut().disturb(self.run.now());
                 self.faults.campaigns(member, true);
-                self.order(|raft, now| raft.elect(now, member));
+                self.with_modelled_log(|raft, now| raft.elect(now, member));
                 HasEffect::Later
             }
             Fault::Depose {} => {
                 self.health.record_mut().disturb(self.run.now());
-                self.order(Raft::depose);
+                self.with_modelled_log(Raft::depose);
                 HasEffect::Now
             }
             Fault::Crash(crash) => self.crash(step, fault, crash),
             Fault::Kill { member } => {
-                self.tell(Some(member), fault, "process killed");
+                self.emit_fault(Some(member), fault, "process killed");
                 self.end_process(member);
                 HasEffect::Now
             }
@@ -106,7 +106,7 @@ impl World {
                 HasEffect::Now
             }
             Fault::Stop { member } => {
-                self.tell(Some(member), fault, "asked to stop");
+                self.emit_fault(Some(member), fault, "asked to stop");
                 self.agenda.push_action(HostAction::Stop(member));
                 self.machines.process_mut(member).stop(self.run.now());
                 self.health.record_mut().impair(Part::Process(member), self.run.now());
@@ -116,7 +116,7 @@ impl World {
             Fault::Starve { member, by, .. } => {
                 let by = text::span(by.0);
                 let words = format!("CPU starvation delays each wake-up by {by}");
-                self.begin(step, Some(member), fault, &words)
+                self.activate_now(step, Some(member), fault, &words)
             }
             Fault::Isolate { member, .. } => {
                 self.disturb_links(step, fault, &format!("member {member} is cut off"))
@@ -146,21 +146,21 @@ impl World {
                 self.activate(step, Some(member), fault, &words)
             }
             Fault::FullDisk { member, .. } => {
-                self.begin(step, Some(member), fault, "its disk is full")
+                self.activate_now(step, Some(member), fault, "its disk is full")
             }
             Fault::FailSync { member, count, unsynced } => {
-                self.tell(Some(member), fault, &format!("fsyncs to fail: {count}"));
+                self.emit_fault(Some(member), fault, &format!("fsyncs to fail: {count}"));
                 let seed = self.machines.draw_for_disk();
                 self.machines.storage(member).disk().fail_syncs(count, unsynced, seed);
                 HasEffect::Later
             }
-            Fault::Rot { member, pages } => self.rot(fault, member, pages),
+            Fault::Rot { member, pages } => self.corrupt_disk(fault, member, pages),
             Fault::ReplaceDisk { member } => {
                 self.exchange_disk(member, Exchange::Empty);
                 HasEffect::Now
             }
             Fault::CopyDisk { member } => {
-                self.tell(Some(member), fault, "its disk is backed up");
+                self.emit_fault(Some(member), fault, "its disk is backed up");
                 let process = self.process_number(member);
                 self.machines.storage_mut(member).back_up(process);
                 HasEffect::Now
@@ -171,9 +171,9 @@ impl World {
             }
             Fault::Restore { member } => self.restore(fault, member),
             Fault::Abort { member, by_handle } => {
-                self.tell(Some(member), fault, "its engine is aborted");
+                self.emit_fault(Some(member), fault, "its engine is aborted");
                 self.agenda.push_action(HostAction::Abort { member, by_handle });
-                self.down(member);
+                self.process_exited(member);
                 HasEffect::Now
             }
             Fault::OpenAgain { member } => {
@@ -182,7 +182,7 @@ impl World {
             }
             Fault::FailLog { member } => {
                 self.machines.process_mut(member).fail_log();
-                self.tell(Some(member), fault, "its log fails");
+                self.emit_fault(Some(member), fault, "its log fails");
                 self.agenda.push_action(HostAction::EndLog(member));
                 HasEffect::Later
             }
@@ -199,31 +199,40 @@ impl World {
                 self.activate(step, Some(member), fault, "a host transaction blocks commits")
             }
             Fault::RefuseDeletion { member, .. } => {
-                self.begin(step, Some(member), fault, "its host does not delete keys")
+                self.activate_now(step, Some(member), fault, "its host does not delete keys")
             }
             Fault::LoseRequests { member, .. } => {
-                self.begin(step, Some(member), fault, "client requests to it are dropped")
+                self.activate_now(step, Some(member), fault, "client requests to it are dropped")
             }
             Fault::LoseAnswers { member, .. } => {
-                self.begin(step, Some(member), fault, "its responses to clients are dropped")
+                self.activate_now(step, Some(member), fault, "its responses to clients are dropped")
             }
             Fault::Jump { member, by } => self.jump(fault, member, by),
             Fault::Drift { member, ppm, .. } => {
-                self.begin(step, Some(member), fault, &format!("its clock runs {ppm} ppm faster"));
+                self.activate_now(
+                    step,
+                    Some(member),
+                    fault,
+                    &format!("its clock runs {ppm} ppm faster"),
+                );
                 if self.machines.is_up(member) {
-                    self.faults.meets(|begun| begun == fault);
+                    self.faults.count_hit(|begun| begun == fault);
                 }
                 HasEffect::Later
             }
             Fault::Repeat { member, count } => {
                 let words = format!("appends and responses to duplicate: {count}");
-                self.tell(Some(member), fault, &words);
-                self.order(|raft, _| raft.repeat(member, u64::from(count)));
+                self.emit_fault(Some(member), fault, &words);
+                self.with_modelled_log(|raft, _| raft.repeat(member, u64::from(count)));
                 HasEffect::Later
             }
             Fault::Lose { member, loss, count } => {
-                self.tell(Some(member), fault, &format!("{} to be lost: {count}", loss.words()));
-                self.order(|raft, _| raft.lose(member, loss, u64::from(count)));
+                self.emit_fault(
+                    Some(member),
+                    fault,
+                    &format!("{} to be lost: {count}", loss.words()),
+                );
+                self.with_modelled_log(|raft, _| raft.lose(member, loss, u64::from(count)));
                 HasEffect::Later
             }
             Fault::Join { member } => {
@@ -235,8 +244,8 @@ impl World {
         }
     }
 
-    /// What the members are doing that a fault is about to strike.
-    fn struck_by(&self, fault: &Fault) -> Vec<Situation> {
+    /// The states of the members that a fault is about to hit.
+    fn target_states(&self, fault: &Fault) -> Vec<Situation> {
         let deposed = self.log.leader().filter(|_| matches!(fault, Fault::Depose {}));
         let members = fault.members().into_iter().chain(deposed);
         members.map(|member| self.situation(member)).collect()
@@ -256,16 +265,15 @@ impl World {
         Situation::Running(self.role(member), doing)
     }
 
-    /// A fault that lasts has lasted long enough.
-    pub(super) fn over(&mut self, step: usize) {
+    /// Ends a fault whose duration has elapsed.
+    pub(super) fn expire_fault(&mut self, step: usize) {
         if let Some(fault) = self.faults.active_mut().end(step) {
             self.emit(None, Kind::Over { step, fault: &fault, why: OverBy::Time });
             self.faults_changed();
         }
     }
 
-    /// Faults that lasted are over.
-    pub(super) fn are_over(&mut self, faults: &[(usize, Fault)], why: OverBy) {
+    pub(super) fn emit_faults_ended(&mut self, faults: &[(usize, Fault)], why: OverBy) {
         for (step, fault) in faults {
             self.emit(None, Kind::Over { step: *step, fault, why });
         }
@@ -273,7 +281,7 @@ impl World {
 
     /// Applies the lasting faults to links, disks and clocks.
     pub(super) fn faults_changed(&mut self) {
-        self.order(Raft::reconnected);
+        self.with_modelled_log(Raft::reconnected);
         for member in self.members() {
             let full = self.faults.active().has(FaultKind::FullDisk, member);
             let ppm = self.scenario.clocks.drift_ppm(member);
@@ -292,8 +300,7 @@ impl World {
         self.update_health();
     }
 
-    /// Tells of a fault, in words.
-    pub(super) fn tell(&mut self, member: Option<MemberId>, fault: &Fault, words: &str) {
+    pub(super) fn emit_fault(&mut self, member: Option<MemberId>, fault: &Fault, words: &str) {
         self.emit(member, Kind::Fault { fault, words });
     }
 
@@ -305,13 +312,13 @@ impl World {
         fault: &Fault,
         words: &str,
     ) -> HasEffect {
-        self.tell(member, fault, words);
+        self.emit_fault(member, fault, words);
         self.faults.active_mut().begin(step, fault.clone());
         HasEffect::Later
     }
 
     /// The same for a fault that must be applied to links, disks or clocks at once.
-    fn begin(
+    fn activate_now(
         &mut self,
         step: usize,
         member: Option<MemberId>,
@@ -331,16 +338,16 @@ impl World {
             self.power_lost(member);
         } else {
             let words = format!("will lose power {}", when_in_words(crash));
-            self.tell(Some(member), fault, &words);
+            self.emit_fault(Some(member), fault, &words);
             self.machines.storage_mut(member).arm_crash(step, crash, seed);
         }
         HasEffect::Later
     }
 
     fn pause(&mut self, fault: &Fault, member: MemberId, span: Duration) -> HasEffect {
-        self.tell(Some(member), fault, &format!("is paused for {}", text::span(span)));
+        self.emit_fault(Some(member), fault, &format!("is paused for {}", text::span(span)));
         self.machines.process_mut(member).pause();
-        self.order(|raft, now| raft.pause(now, member, true));
+        self.with_modelled_log(|raft, now| raft.pause(now, member, true));
         self.agenda.push_action(HostAction::Pause(member));
         let process = self.machines.process(member).number();
         self.agenda.plan(self.now() + span, Due::Resume(member, process));
@@ -355,7 +362,7 @@ impl World {
         power_fails: bool,
     ) -> HasEffect {
         let words = format!("{engines} engines create a store concurrently, {count} times");
-        self.tell(None, fault, &words);
+        self.emit_fault(None, fault, &words);
         for _ in 0..count {
             let creation = create_at_once(engines, power_fails, self.machines.draw_for_disk());
             self.emit(None, Kind::CreatedAtOnce(&creation));
@@ -368,28 +375,28 @@ impl World {
         match fault.span() {
             Some(Span(span)) => {
                 let words = format!("{words} for {}", text::span(span));
-                self.begin(step, None, fault, &words)
+                self.activate_now(step, None, fault, &words)
             }
-            None => self.begin(step, None, fault, words),
+            None => self.activate_now(step, None, fault, words),
         }
     }
 
     fn heal(&mut self, fault: &Fault, member: Option<MemberId>) -> HasEffect {
         let healed = self.faults.active_mut().heal(member);
-        self.are_over(&healed, OverBy::Heal);
+        self.emit_faults_ended(&healed, OverBy::Heal);
         let words = member.map_or("all links work".to_owned(), |member| {
             format!("the links of member {member} work")
         });
-        self.tell(None, fault, &words);
+        self.emit_fault(None, fault, &words);
         self.faults_changed();
         HasEffect::Now
     }
 
-    fn rot(&mut self, fault: &Fault, member: MemberId, pages: u32) -> HasEffect {
+    fn corrupt_disk(&mut self, fault: &Fault, member: MemberId, pages: u32) -> HasEffect {
         let (seed, is_journal) =
             (self.machines.draw_for_disk(), self.scenario.store == PartName::JOURNAL);
         let flipped = self.machines.storage(member).flip_bits(pages, is_journal, seed);
-        self.tell(Some(member), fault, &format!("disk corruption: {flipped} bits flipped"));
+        self.emit_fault(Some(member), fault, &format!("disk corruption: {flipped} bits flipped"));
         if flipped == 0 {
             return HasEffect::Never;
         }
@@ -401,13 +408,13 @@ impl World {
         let Some((copy, Medium::Sound)) = self.machines.storage(member).backup().cloned() else {
             return HasEffect::Never;
         };
-        self.tell(Some(member), fault, "all members are restored from its backup");
+        self.emit_fault(Some(member), fault, "all members are restored from its backup");
         for member in self.members() {
             self.end_process(member);
             self.machines.storage_mut(member).import_backup(copy.clone());
             self.exchange_disk(member, Exchange::Older);
         }
-        // Ids that were picked since the copy was made must not come again.
+        // IDs that were generated since the backup must not be reused.
         self.scenario.config.salt_ids(self.machines.draw_for_disk());
         self.deployment.begin_restore();
         for member in self.members() {
@@ -419,7 +426,7 @@ impl World {
     fn jump(&mut self, fault: &Fault, member: MemberId, by: Signed) -> HasEffect {
         let (step, Signed { span: Span(by), back }) = (Some(by), by);
         let (way, span) = (if back { "back" } else { "ahead" }, text::span(by));
-        self.tell(Some(member), fault, &format!("its clock steps {way} by {span}"));
+        self.emit_fault(Some(member), fault, &format!("its clock steps {way} by {span}"));
         self.impair(Part::Process(member), Duration::ZERO);
         self.machines.step_clock(self.now(), member, by, back);
         let ppm = self.clock(member).ppm();

@@ -20,7 +20,7 @@ impl World {
         self.machines.clock(member)
     }
 
-    /// The number of this process of a member.
+    /// The number of the member's current process.
     pub(crate) fn process_number(&self, member: MemberId) -> u64 {
         self.machines.process(member).number()
     }
@@ -29,7 +29,7 @@ impl World {
         !self.is_dead(member) && self.process_number(member) == process && !self.has_ended()
     }
 
-    /// Whether a member's machine or process is gone, while its driver does not know yet.
+    /// Whether a member has no process. Its driver may not have noticed yet.
     pub(super) fn is_dead(&self, member: MemberId) -> bool {
         !self.machines.is_started(member)
     }
@@ -45,7 +45,7 @@ impl World {
         if self.machines.ids().all(|member| self.machines.is_up(member)) {
             self.log.bootstrap(self.now());
         }
-        self.settle();
+        self.drain_log();
     }
 
     pub(super) fn restart(&mut self, member: MemberId) {
@@ -65,17 +65,17 @@ impl World {
         }
         self.emit(Some(member), Kind::Resumed);
         self.agenda.push_action(HostAction::Resume(member));
-        self.order(|raft, now| raft.pause(now, member, false));
+        self.with_modelled_log(|raft, now| raft.pause(now, member, false));
         self.update_health();
     }
 
-    /// How long a member's engine waits for a processor, now that it is woken.
-    pub(crate) fn processor_wait(&mut self, member: MemberId) -> Duration {
+    /// How long a member's engine waits for a CPU after this wake-up.
+    pub(crate) fn cpu_wait(&mut self, member: MemberId) -> Duration {
         let wait = self.faults.active().starved(member);
         if !wait.is_zero() {
             self.machines.process_mut(member).starve_until(self.run.now() + wait);
             self.health.record_mut().impair(Part::Process(member), self.run.now() + wait);
-            self.faults.meets_member(FaultKind::Starve, member);
+            self.faults.count_hit_at(FaultKind::Starve, member);
         }
         wait
     }
@@ -83,11 +83,10 @@ impl World {
     /// How long until a member's engine runs, if it is woken now. A wait in progress outlasts its fault.
     pub(crate) fn time_to_run(&mut self, member: MemberId) -> Duration {
         let in_progress = self.machines.process(member).starved_until().saturating_sub(self.now());
-        in_progress.max(self.processor_wait(member))
+        in_progress.max(self.cpu_wait(member))
     }
 
-    /// The engine of this process of a member has ended by itself. One that was aborted may do so when the next
-    /// process runs.
+    /// Handles the exit of an engine. An aborted one may exit when the next process already runs.
     pub(crate) fn process_ended(
         &mut self,
         member: MemberId,
@@ -95,17 +94,17 @@ impl World {
         outcome: Result<(), String>,
         shown: Option<&Metrics>,
     ) {
-        // When a run is over, its log is too, and its members end with it.
+        // The end of a run closes the log, which makes the members exit.
         if self.is_dead(member) || self.has_ended() || self.process_number(member) != process {
             return;
         }
         if self.power_is_off(member) {
-            // It went while the store was opened.
+            // The power was lost while the store was being opened.
             return self.power_lost(member);
         }
-        self.shows(member, shown, true);
-        self.show_disk(member);
-        // One that never opened may have met what an aborted engine has left at work.
+        self.check_metrics(member, shown, true);
+        self.emit_disk_operations(member);
+        // An engine that never opened its store may have inherited a commit from an aborted one.
         if self.machines.is_up(member) && self.machines.storage(member).has_own_commit() {
             self.emit(Some(member), Kind::EndsWrongly("its store is at work"));
         }
@@ -122,13 +121,13 @@ impl World {
                 self.emit(Some(member), Kind::EndsWrongly("it ended without being asked to"));
             }
             Ok(()) => self.emit(Some(member), Kind::Stopped),
-            // The others have told it not to go on.
+            // Its log has failed, or its peers have detected that it lost its log.
             Err(_) if log_fails || self.machines.storage(member).has_lost_log() => {}
             Err(error) => self.failed(member, &error),
         }
         self.machines.storage(member).detach_process();
-        self.down(member);
-        self.settle();
+        self.process_exited(member);
+        self.drain_log();
     }
 
     fn failed(&mut self, member: MemberId, error: &str) {
@@ -142,12 +141,12 @@ impl World {
             self.faults.has_effect(FaultKind::FailSync);
         }
         if refused > 0 {
-            self.faults.meets_member(FaultKind::FullDisk, member);
+            self.faults.count_hit_at(FaultKind::FullDisk, member);
         }
     }
 
-    /// A process of a member is about to end with an error.
-    pub(crate) fn remedy_named(&mut self, member: MemberId, process: u64, remedy: Remedy) {
+    /// Reports the remedy for the error with which a process is about to exit.
+    pub(crate) fn report_remedy(&mut self, member: MemberId, process: u64, remedy: Remedy) {
         let storage = self.machines.storage(member);
         if self.is_running(member, process) && !self.power_is_off(member) && !storage.is_corrupt() {
             let has_lost_its_log = storage.has_lost_log();
@@ -161,7 +160,7 @@ impl World {
         self.machines.cancel_work(member);
         self.agenda.push_action(HostAction::Kill(member));
         if self.machines.is_started(member) {
-            self.down(member);
+            self.process_exited(member);
         }
     }
 
@@ -176,30 +175,30 @@ impl World {
             // It also ends a commit that an aborted engine left behind.
             return self.machines.cancel_work(member);
         }
-        self.show_disk(member);
+        self.emit_disk_operations(member);
         self.faults.has_effect(FaultKind::Crash);
         let storage = self.machines.storage_mut(member);
         let (waited, cut) = (storage.complete_crash(), storage.disk().last_cut());
         self.machines.cancel_work(member);
         self.emit(Some(member), Kind::PowerLost { waited, cut });
         self.agenda.push_action(HostAction::Kill(member));
-        self.down(member);
-        self.settle();
+        self.process_exited(member);
+        self.drain_log();
     }
 
-    pub(super) fn down(&mut self, member: MemberId) {
+    pub(super) fn process_exited(&mut self, member: MemberId) {
         self.machines.exit(member);
         let ended = self.faults.active_mut().process_ended(member);
-        self.are_over(&ended, OverBy::Process);
+        self.emit_faults_ended(&ended, OverBy::Process);
         let all_down = self.machines.ids().all(|member| self.is_dead(member));
         self.emit(Some(member), Kind::Down { all: all_down && self.machines.len() > 1 });
         self.log.consensus_mut().crash(self.run.now(), member);
         self.update_health();
         if !self.allows_faults() {
-            self.agenda.plan(self.now() + REVIVAL, Due::Revive(member));
+            self.agenda.plan(self.now() + RESTART_DELAY, Due::Revive(member));
         }
     }
 }
 
 /// After this time a member of the core that ended is started again.
-const REVIVAL: Duration = Duration::from_millis(500);
+const RESTART_DELAY: Duration = Duration::from_millis(500);

@@ -13,13 +13,13 @@ use crate::scenario::FaultKind;
 
 impl World {
     /// A member is about to handle an input.
-    pub(crate) fn before(&mut self, member: MemberId, clock: Instant, input: &MemberInput) {
+    pub(crate) fn before_input(&mut self, member: MemberId, clock: Instant, input: &MemberInput) {
         if self.is_dead(member) {
             return;
         }
         self.observers.reveal(Unseen::Inside);
         if matches!(input, MemberInput::HoldExpired(true)) {
-            self.faults.meets_member(FaultKind::Subscribe, member);
+            self.faults.count_hit_at(FaultKind::Subscribe, member);
         }
         self.emit_at(clock, member, Kind::Input(input));
         if let MemberInput::Request { request: Request::Promote | Request::Demote, .. } = input {
@@ -28,7 +28,7 @@ impl World {
     }
 
     /// A member has handled an input.
-    pub(crate) fn after(&mut self, id: MemberId, clock: Instant, member: &Member) {
+    pub(crate) fn after_input(&mut self, id: MemberId, clock: Instant, member: &Member) {
         if self.is_dead(id) {
             return;
         }
@@ -37,7 +37,7 @@ impl World {
         self.emit_at(clock, id, Kind::Handled { member, was_primary, shows });
     }
 
-    /// A member's host is about to do an output.
+    /// A member's host is about to execute an output.
     pub(crate) fn output(&mut self, member: MemberId, output: &Output) {
         if !self.is_dead(member) {
             let clock = self.clock(member).read(self.now());
@@ -45,35 +45,35 @@ impl World {
         }
     }
 
-    /// A member's host has done all that there was to do, and its metrics show this, if it has any.
+    /// A member's host has drained its outputs. `shown` has its metrics, if it exports any.
     pub(crate) fn idle(&mut self, member: MemberId, shown: Option<&Metrics>) {
         if !self.is_dead(member) {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().idle(self.run.now(), member, clock);
-            self.shows(member, shown, false);
+            self.check_metrics(member, shown, false);
         }
     }
 
-    /// The metrics of a member show this, now that it waits or that its engine has ended.
-    pub(super) fn shows(&mut self, member: MemberId, shown: Option<&Metrics>, ended: bool) {
-        // A host that does not show its member shows nothing to compare them with.
+    /// Checks a member's metrics, when it is idle or its engine has exited.
+    pub(super) fn check_metrics(&mut self, member: MemberId, shown: Option<&Metrics>, ended: bool) {
+        // Without a tap there is nothing to compare them with.
         if let Some(shown) = shown.filter(|_| self.observers.sees(Unseen::Inside)) {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().shows(self.run.now(), member, clock, shown, ended);
         }
     }
 
-    /// A member's host serves without a handle of the product.
+    /// A member's host serves without a driver's handle.
     pub(crate) fn has_no_handle(&mut self) {
         self.observers.hide_handle();
     }
 
-    /// Whether a subscriber that takes nothing goes on doing so.
-    pub(crate) fn subscriber_sleeps(&self, step: usize) -> bool {
+    /// Whether the subscriber of this step is still stalled.
+    pub(crate) fn subscriber_stalls(&self, step: usize) -> bool {
         self.faults.active().lasts(step) && !self.has_ended()
     }
 
-    /// A subscriber has taken a batch, or is told that it missed some.
+    /// A subscriber has received a batch, or an error for missed ones.
     pub(crate) fn batch_taken(
         &mut self,
         member: MemberId,
@@ -90,7 +90,7 @@ impl World {
         self.emit(Some(member), Kind::BatchTaken { subscriber, batch, others_sleep });
     }
 
-    /// The stream of a subscriber ended a moment ago, which watched this process.
+    /// A subscriber's stream from this process has just ended.
     pub(crate) fn stream_ended(&mut self, member: MemberId, process: u64) {
         let current = self.machines.process(member);
         if current.state() == ProcessState::Up && current.number() == process {
@@ -103,7 +103,7 @@ impl World {
         self.observers.progress()
     }
 
-    /// A task of a member was polled so often without any [progress](Self::progress).
+    /// A member's task was polled `polls` times without any [progress](Self::progress).
     pub(crate) fn spins(&mut self, member: MemberId, polls: u32) {
         let what = format!(
             "expected the tasks of member {member} to wait or make progress, but one spins: {polls} polls without an event"

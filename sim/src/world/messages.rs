@@ -16,35 +16,35 @@ use crate::judge::{ClusterEvent, Disturbance, Kind};
 use crate::scenario::{Fault, PartName};
 
 impl World {
-    /// A custom log sends something to that of another member.
-    pub(crate) fn sends(&mut self, from: MemberId, to: MemberId, bytes: Vec<u8>) {
+    /// A custom log sends a datagram to a peer.
+    pub(crate) fn log_sends(&mut self, from: MemberId, to: MemberId, bytes: Vec<u8>) {
         if !self.is_dead(from) {
-            self.post(Content::Bytes { from, to, bytes });
+            self.send_datagram(Content::Bytes { from, to, bytes });
         }
     }
 
-    /// Sends a message, or loses it.
-    pub(super) fn post(&mut self, content: Content) {
+    /// Sends a datagram, subject to the faults of its link.
+    pub(super) fn send_datagram(&mut self, content: Content) {
         let (packet, link) = self.route(content);
         let (from, to) = (packet.from(), packet.to());
         if link.blocked {
-            self.disturb(&packet, Disturbance::Blocked);
-            return self.faults.meets(|fault| fault.blocks(from, to));
+            self.emit_disturbance(&packet, Disturbance::Blocked);
+            return self.faults.count_hit(|fault| fault.blocks(from, to));
         }
         let noise = |fault: &Fault| matches!(fault, Fault::Noise { .. });
         if self.network.loses(link) {
-            self.disturb(&packet, Disturbance::Lost);
+            self.emit_disturbance(&packet, Disturbance::Lost);
             self.impair(Part::Link { from, to }, Duration::ZERO);
-            return self.faults.meets(noise);
+            return self.faults.count_hit(noise);
         }
         if !link.slower.is_zero() {
-            self.disturb(&packet, Disturbance::Slowed);
+            self.emit_disturbance(&packet, Disturbance::Slowed);
             self.impair(Part::Link { from, to }, link.slower);
-            self.faults.meets(|fault| fault.slows(from, to));
+            self.faults.count_hit(|fault| fault.slows(from, to));
         }
-        if self.network.doubles(link) {
-            self.disturb(&packet, Disturbance::Doubled);
-            self.faults.meets(noise);
+        if self.network.duplicates(link) {
+            self.emit_disturbance(&packet, Disturbance::Doubled);
+            self.faults.count_hit(noise);
             self.send(link, packet.clone());
         }
         self.send(link, packet);
@@ -52,16 +52,16 @@ impl World {
 
     fn send(&mut self, link: Link, packet: Packet) {
         if link.slower.is_zero() {
-            self.hand_over(packet);
+            self.transmit(packet);
         } else {
             self.agenda.plan(self.now() + link.slower, Due::Send(packet));
         }
     }
 
-    /// The network gets a message.
-    pub(super) fn hand_over(&mut self, packet: Packet) {
+    /// Schedules a datagram's arrival.
+    pub(super) fn transmit(&mut self, packet: Packet) {
         if self.is_dead(packet.from()) || self.is_dead(packet.to()) {
-            return self.disturb(&packet, Disturbance::Dead);
+            return self.emit_disturbance(&packet, Disturbance::Dead);
         }
         let process = self.process_number(packet.to());
         self.agenda.plan(self.now() + self.network.sample_latency(), Due::Arrive(packet, process));
@@ -71,11 +71,11 @@ impl World {
     pub(super) fn arrive(&mut self, packet: Packet, process: u64) {
         let receiver = self.machines.process_mut(packet.to());
         if !receiver.is_started() || receiver.number() != process {
-            return self.disturb(&packet, Disturbance::Dead);
+            return self.emit_disturbance(&packet, Disturbance::Dead);
         }
         let Some(packet) = receiver.receive(packet) else { return };
         let is_raft = self.scenario.log_name == PartName::RAFT;
-        self.hear(&packet, |bytes| is_raft.then(|| describe_message(bytes)));
+        self.emit_received(&packet, |bytes| is_raft.then(|| describe_message(bytes)));
         match (self.log.consensus_mut(), packet.content) {
             (Consensus::Modelled(raft), Content::Raft(envelope)) => {
                 raft.received(self.run.now(), envelope);
@@ -86,11 +86,11 @@ impl World {
             }
             (Consensus::Own(_), Content::Raft(_)) => unreachable!("no model sends anything"),
         }
-        self.settle();
+        self.drain_log();
     }
 
     /// A member receives a message. Its bytes are decoded only if the trace may show them.
-    fn hear(&mut self, packet: &Packet, decode: impl FnOnce(&[u8]) -> Option<String>) {
+    fn emit_received(&mut self, packet: &Packet, decode: impl FnOnce(&[u8]) -> Option<String>) {
         if let Content::Bytes { to, bytes, .. } = &packet.content
             && self.observers.recorder_mut().may_show_messages(*to)
         {
@@ -123,14 +123,13 @@ impl World {
         (packet, link)
     }
 
-    fn disturb(&mut self, packet: &Packet, disturbance: Disturbance) {
+    fn emit_disturbance(&mut self, packet: &Packet, disturbance: Disturbance) {
         let (from, message) = (packet.from(), packet.number);
         self.emit(Some(from), Kind::Disturbed { message, disturbance });
     }
 
-    /// How long something takes over the connection of two members, which loses nothing; `None` while the link is
-    /// blocked.
-    pub(crate) fn passage(&self, from: MemberId, to: MemberId) -> Option<Duration> {
+    /// The latency of a lossless connection between two members; `None` while the link is blocked.
+    pub(crate) fn link_latency(&self, from: MemberId, to: MemberId) -> Option<Duration> {
         let link = self.faults.active().link(from, to);
         let is_open = !link.blocked || self.has_ended();
         is_open.then(|| self.scenario.network.latency + link.slower)
@@ -143,8 +142,8 @@ impl World {
         to: MemberId,
         address: &str,
     ) -> Option<Duration> {
-        self.faults.meets(|fault| fault.blocks(from, to));
-        let round_trip = self.passage(from, to)? + self.passage(to, from)?;
+        self.faults.count_hit(|fault| fault.blocks(from, to));
+        let round_trip = self.link_latency(from, to)? + self.link_latency(to, from)?;
         (!self.power_is_off(to) && self.address(to) == address).then_some(round_trip)
     }
 
@@ -173,13 +172,13 @@ impl World {
         Written::Bytes(count)
     }
 
-    /// Returns how long it takes.
+    /// Returns the segment with its latency.
     fn send_segment(&mut self, content: Content) -> (Duration, Packet) {
         let (packet, link) = self.route(content);
         let (from, to) = (packet.from(), packet.to());
         let mut delay = link.slower;
         // The receiver discards a duplicate.
-        let mut is_noisy = self.network.doubles(link);
+        let mut is_noisy = self.network.duplicates(link);
         for attempt in 0..MAX_RETRANSMISSIONS {
             if !self.network.loses(link) {
                 break;
@@ -193,10 +192,10 @@ impl World {
             delay += RETRANSMISSION_TIMEOUT * if is_lasting { 1 } else { 1 << MAX_RETRANSMISSIONS };
         }
         if !delay.is_zero() {
-            self.disturb(&packet, Disturbance::Slowed);
+            self.emit_disturbance(&packet, Disturbance::Slowed);
             self.impair(Part::Link { from, to }, delay);
         }
-        self.faults.meets(|fault| {
+        self.faults.count_hit(|fault| {
             fault.blocks(from, to)
                 || fault.slows(from, to)
                 || is_noisy && matches!(fault, Fault::Noise { .. })
@@ -217,7 +216,7 @@ impl World {
             }
             let Some(segment) = pipe.pop_segment() else { return Readable::Closed };
             if from != to {
-                self.hear(&segment, |bytes| Some(pipe.describe(bytes)));
+                self.emit_received(&segment, |bytes| Some(pipe.describe(bytes)));
             }
             if pipe.receive(segment) && self.machines.process(from).since() <= pipe.opened() {
                 self.machines.process_mut(from).reach(to);

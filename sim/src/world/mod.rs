@@ -113,7 +113,7 @@ impl World {
         let rate = scenario.clocks.lessees_ppm;
         let lessees = scenario.herds.iter().flat_map(|herd| Lessee::herd(herd, rate));
         for (at, lessee) in lessees {
-            self.agenda.plan(at, Due::Lessee(self.herds.add(lessee)));
+            self.agenda.plan(at, Due::HerdClient(self.herds.add(lessee)));
         }
         if scenario.runs_raft_host() {
             self.agenda.plan(Duration::ZERO, Due::Health);
@@ -127,13 +127,12 @@ impl World {
         &self.scenario
     }
 
-    /// The settings of a member.
     pub(crate) fn config(&self, member: MemberId) -> &Config {
         self.scenario.config.of(member)
     }
 
-    /// Has it show more than what is always shown.
-    pub(crate) fn look_at(&mut self, focus: &Focus) {
+    /// Adds the selected events to the trace.
+    pub(crate) fn set_focus(&mut self, focus: &Focus) {
         self.observers.recorder_mut().look_at(focus);
         for member in self.machines.ids() {
             self.machines.storage(member).disk().note_operations(focus.sees_disk(member));
@@ -149,12 +148,12 @@ impl World {
         self.observers.oracle_mut().set_checkers(registry, &self.scenario);
     }
 
-    /// Has it write its events as data.
+    /// Enables the event log.
     pub(crate) fn record_events(&mut self, detail: &Detail) {
         self.observers.record_events(&self.scenario, detail);
     }
 
-    /// Has it stop at a moment, before its end if that is later. Nothing of the end is judged then.
+    /// Stops the run at `until`, unless it ends first. The final checks are then skipped.
     pub(crate) fn stop_at(&mut self, until: Duration) {
         let duration = self.scenario.duration;
         let is_early = until < duration || until > duration && self.has_audit();
@@ -175,7 +174,7 @@ impl World {
         Some(1 + seed % 1_009)
     }
 
-    /// Tells it the time, which whatever it is told next happens at.
+    /// Sets the virtual time of the calls that follow.
     pub(crate) fn set_now(&mut self, now: Duration) {
         self.run.set_now(now);
     }
@@ -184,21 +183,21 @@ impl World {
         self.run.now()
     }
 
-    /// Does what is due.
+    /// Handles all timers that are due.
     pub(crate) fn advance(&mut self) {
         while !self.has_ended()
             && let Some(due) = self.agenda.pop_due(self.now())
         {
             match due {
                 Due::Step(step) => self.step(step),
-                Due::Expect(position) => self.expect(position),
-                Due::Lessee(_) | Due::AskAgain(_) if self.run.phase() == Phase::Audit => {}
-                Due::Lessee(number) => self.act(number),
-                Due::AskAgain(step) => self.retry_step(step),
-                Due::GiveUp(call) => self.give_up(call),
+                Due::Expect(position) => self.check_expectation_at(position),
+                Due::HerdClient(_) | Due::Retry(_) if self.run.phase() == Phase::Audit => {}
+                Due::HerdClient(number) => self.run_herd_client(number),
+                Due::Retry(step) => self.retry_step(step),
+                Due::Timeout(call) => self.handle_call_timeout(call),
                 Due::Resume(member, process) => self.resume(member, process),
-                Due::Over(step) => self.over(step),
-                Due::Send(packet) => self.hand_over(packet),
+                Due::FaultEnds(step) => self.expire_fault(step),
+                Due::Send(packet) => self.transmit(packet),
                 Due::Arrive(packet, process) => self.arrive(packet, process),
                 Due::Injector(step) => self.wake_injector(step),
                 Due::Health => {
@@ -214,7 +213,7 @@ impl World {
             }
         }
         self.log.consensus_mut().advance(self.run.now());
-        self.settle();
+        self.drain_log();
         if self.run.until().is_some_and(|until| self.now() >= until) && !self.has_ended() {
             self.run.stop();
             self.observers.oracle_mut().tell_deviation();
@@ -248,16 +247,15 @@ impl World {
     }
 
     /// Ends a run that was cancelled, so that its tasks end too.
-    pub(crate) fn abandon(&mut self) {
+    pub(crate) fn cancel(&mut self) {
         self.run.stop();
     }
 
-    /// The next thing to be done.
     pub(crate) fn poll_action(&mut self) -> Option<HostAction> {
         self.agenda.poll_action()
     }
 
-    /// Whether the scenario is over, or something was wrong: what would follow proves nothing.
+    /// Whether the run is over or has a violation, after which nothing would prove anything.
     pub(crate) fn has_ended(&self) -> bool {
         self.run.phase() == Phase::Over || !self.observers.oracle().violations().is_empty()
     }
@@ -277,23 +275,23 @@ impl World {
             None => return,
             Some(Task::Inject(injection)) => return self.start_injector(step, &injection),
             Some(Task::Request(to)) => {
-                self.ask(Caller::Step(step), to, self.steps.request(step), false);
+                self.send_request(Caller::Step(step), to, self.steps.request(step), false);
             }
             Some(Task::Fault(fault)) => {
-                self.fault(step, &fault);
+                self.inject_fault(step, &fault);
                 self.update_health();
             }
         }
-        self.settle();
+        self.drain_log();
     }
 
-    /// Tells all that judge, count and write that something happens.
+    /// Passes an event to the observers and injectors.
     pub(crate) fn emit(&mut self, member: Option<MemberId>, kind: Kind<'_>) {
         let clock = member.map_or(Instant::ZERO, |member| self.clock(member).read(self.now()));
         self.emit_event(&Event { now: self.now(), member, clock, kind });
     }
 
-    /// The same of a member, at a moment of its clock.
+    /// The same, with a given reading of the member's clock.
     fn emit_at(&mut self, clock: Instant, member: MemberId, kind: Kind<'_>) {
         self.emit_event(&Event { now: self.now(), member: Some(member), clock, kind });
     }
@@ -333,7 +331,6 @@ impl World {
         (member, letter)
     }
 
-    /// As what a member runs, if it does.
     fn role(&self, member: MemberId) -> Role {
         if self.observers.oracle().is_primary(member) {
             Role::Primary

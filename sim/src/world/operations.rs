@@ -30,7 +30,7 @@ impl World {
         self.deployment.tuning()
     }
 
-    /// Those that found the group.
+    /// The members that bootstrap the group.
     pub(crate) fn founders(&self) -> Vec<MemberId> {
         self.deployment.founders().to_vec()
     }
@@ -121,8 +121,7 @@ impl World {
 
     // Membership.
 
-    /// The operator removes a member from the group. Before that it may return with an empty disk, or one on which
-    /// is what was copied earlier.
+    /// Removes a member from the group. Before that it may restart with an empty disk, or with its backup.
     pub(super) fn leave(
         &mut self,
         fault: &Fault,
@@ -155,7 +154,7 @@ impl World {
         if self.machines.process(member).state() == ProcessState::Gone {
             return HasEffect::Never;
         }
-        self.tell(Some(member), fault, words);
+        self.emit_fault(Some(member), fault, words);
         self.request_change(member, joins, after);
         HasEffect::Later
     }
@@ -166,7 +165,7 @@ impl World {
         self.agenda.push_action(HostAction::ChangeGroup { member, joins, after });
     }
 
-    /// The group has taken a member in, or let it go, whose machine is not needed any more then.
+    /// A membership change has completed. A removed member's machine is decommissioned.
     pub(crate) fn group_changed(&mut self, member: MemberId, joins: bool) {
         self.health.reconfigure(self.now());
         self.deployment.complete_change(member, joins);
@@ -274,12 +273,12 @@ impl World {
         }
         self.deployment.bootstrap(founder);
         self.scenario.config.salt_ids(self.machines.draw_for_disk());
-        self.settle();
-        self.begin_log_anew(&stored, data.as_ref());
+        self.drain_log();
+        self.restore_log(&stored, data.as_ref());
         for member in self.members() {
             self.restart(member);
             if member != founder {
-                self.faults.ordered(FaultKind::Join, 1);
+                self.faults.count_injected(FaultKind::Join, 1);
                 self.request_change(member, true, Duration::ZERO);
             }
         }

@@ -1,5 +1,5 @@
-//! The recording of a real engine, as it unfolds once more: its member is told again what it was told, must
-//! say again what it said, and is judged as far as the recording shows. Time is that of the recording.
+//! Replays the recording of a real engine. Its member gets the recorded inputs, must produce the recorded outputs, and
+//! is checked as far as the recording allows. Time comes from the recording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,29 +43,29 @@ pub(crate) struct Recorded {
     primary: bool,
     /// The time of day at which it began.
     began: Duration,
-    /// What its log has committed, as far as the recording tells.
+    /// The state that its log has committed, as far as the recording shows.
     agreed: State,
     term: Term,
-    /// What the model of a host has replied to each command without an answer.
+    /// The modelled host's reply to each command that awaits its response.
     replies: BTreeMap<LogIndex, Vec<u8>>,
     /// What the member has proposed, and the log has not committed.
     proposed: BTreeSet<(Term, u64)>,
-    /// Requests without an answer: the number of the call, what it asks, and since when.
+    /// Requests in flight, each with its call ID and its start time.
     calls: BTreeMap<Ticket, (u64, Request, Duration)>,
     asked: u64,
-    /// How many inputs were told again, and how many outputs were said again.
+    /// How many inputs were replayed, and how many outputs were reproduced.
     inputs: u64,
     outputs: u64,
-    /// What a reader should know besides.
+    /// Warnings for the summary.
     notes: Vec<String>,
 }
 
 impl Recording {
-    /// The recording of this name with these files, each with its name, in order.
+    /// Creates a recording from the names and contents of its files, oldest first.
     ///
     /// # Errors
     ///
-    /// A sentence, if one of them is no file of a recording, or none can be replayed.
+    /// A message for the user, if a file is not part of a recording, or none has a record.
     pub fn new(name: String, mut files: Vec<(String, Vec<u8>)>) -> Result<Self, String> {
         for (file, bytes) in &files {
             let wrong = |error: FormatError| {
@@ -73,7 +73,7 @@ impl Recording {
             };
             Reader::new(bytes).map_err(wrong)?;
         }
-        // One that was cut short before its first record tells nothing.
+        // Skip files that were truncated before their first record.
         files.retain(|(_, bytes)| {
             Reader::new(bytes).is_ok_and(|mut reader| reader.next().is_some())
         });
@@ -94,11 +94,11 @@ impl Recording {
 }
 
 impl Recorded {
-    /// The recording before its first moment.
+    /// Prepares the replay.
     ///
     /// # Errors
     ///
-    /// A sentence, if its first file does not begin as one does.
+    /// A message for the user, if the first file does not begin with a member's state.
     pub(crate) fn new(recording: &Recording) -> Result<Self, String> {
         let Some(start) = recording.first() else {
             let (file, _) = &recording.files[0];
@@ -106,7 +106,7 @@ impl Recorded {
                 "{file} does not begin with the state of a member; name another one"
             ));
         };
-        // The log has no other record, so it is what comes to be in the store.
+        // The log is not recorded, so the store's contents define it.
         let text = "schema = 1\nmembers = 1\nduration = \"1s\"\nlog = { name = \"local\" }\n";
         let mut scenario =
             Script::from_toml(&recording.name, text).map_err(|error| error.to_string())?;
@@ -135,18 +135,18 @@ impl Recorded {
         })
     }
 
-    /// Has it show more than what is always shown.
-    pub(crate) fn look_at(&mut self, focus: &Focus) {
+    /// Adds the selected events to the trace.
+    pub(crate) fn set_focus(&mut self, focus: &Focus) {
         self.observers.recorder_mut().look_at(focus);
     }
 
-    /// Has it write its events as data.
+    /// Enables the event log.
     pub(crate) fn record_events(&mut self, detail: &Detail) {
-        self.look_at(&detail.focus());
+        self.set_focus(&detail.focus());
         self.observers.record_events(&self.scenario, detail);
     }
 
-    /// Replays all of it, up to the first thing that is wrong.
+    /// Replays the recording, up to the first violation.
     pub(crate) fn run(&mut self) {
         let recording = self.recording.clone();
         for (file, bytes) in &recording.files {
@@ -175,7 +175,6 @@ impl Recorded {
         self.observers.set_panic(panic);
     }
 
-    /// How it went.
     pub(crate) fn report(&mut self) -> Report {
         let mut report = self.observers.report(&self.scenario, self.now);
         let unchecked = report.judged.iter().filter(|(_, count)| *count == 0);
@@ -185,7 +184,7 @@ impl Recorded {
         report
     }
 
-    /// What was replayed, in sentences.
+    /// A summary of the replay, followed by warnings.
     pub(crate) fn summary(&self) -> impl Iterator<Item = String> {
         let (inputs, outputs, files) = (self.inputs, self.outputs, self.recording.files.len());
         let first = format!("{inputs} inputs from {files} files, {outputs} outputs reproduced");
@@ -203,7 +202,7 @@ impl Recorded {
     fn start(&mut self, start: Start) {
         match (start.begin, &self.member) {
             (Begin::NextFile, Some(member)) => {
-                let (now, then) = (Glance::at(member), Glance::at(&start.member));
+                let (now, then) = (Summary::at(member), Summary::at(&start.member));
                 let differs = (now != then).then(|| {
                     format!(
                         "expected {then:?} as in the next file, but the replay reached \
@@ -220,10 +219,10 @@ impl Recorded {
         }
     }
 
-    /// An engine is opened: the first one, or one more after it.
+    /// An engine starts or restarts.
     fn opened(&mut self, start: Start) {
         let Start { version, unix_time, now, member, .. } = start;
-        self.says_version(&version);
+        self.check_version(&version);
         self.now = self.now.max(unix_time.saturating_sub(self.began));
         if let Some(last) = self.member.take() {
             self.ended(&last);
@@ -232,7 +231,7 @@ impl Recorded {
         self.open(now, member);
     }
 
-    /// The engine before has ended: it was stopped, or its process was killed.
+    /// The previous engine has stopped, or its process was killed.
     fn ended(&mut self, last: &Member) {
         let clock = self.clock.read(self.now);
         for (call, request, sent) in std::mem::take(&mut self.calls).into_values() {
@@ -249,10 +248,10 @@ impl Recorded {
         self.emit(Some(MEMBER), clock, Kind::Restarted);
     }
 
-    /// The recording goes on in the middle of something: from here on only its outputs are compared.
+    /// The recording resumes after a gap. From here on only its outputs are compared.
     fn joined(&mut self, start: Start, why: &str) {
         let Start { version, now, member, .. } = start;
-        self.says_version(&version);
+        self.check_version(&version);
         let at = text::span(self.now);
         self.notes
             .push(format!("at {at} {why}: from there on only outputs and panics are checked"));
@@ -268,7 +267,7 @@ impl Recorded {
     fn open(&mut self, now: Instant, member: Member) {
         let (applied, snapshot) = (member.applied(), member.lessor().snapshot());
         if applied < self.agreed.applied {
-            // What its store does not have is agreed on again, or never was.
+            // Entries that its store lacks are committed again, or never were.
             self.agreed = State::default();
             for entry in self.bridge(applied, &snapshot) {
                 self.agreed.apply(&entry);
@@ -284,7 +283,7 @@ impl Recorded {
         self.member = Some(member);
     }
 
-    fn says_version(&mut self, version: &str) {
+    fn check_version(&mut self, version: &str) {
         let ours = VERSION;
         if version != ours {
             self.notes.push(format!(
@@ -351,24 +350,26 @@ impl Recorded {
         self.member = Some(member);
     }
 
-    /// The member says as many things as were recorded, which must be the same.
+    /// Polls as many outputs as were recorded, and compares their checksum.
     fn outputs(&mut self, count: u32, recorded: u32) {
         let Some(member) = &mut self.member else { return };
-        let (mut checksum, mut said) = (Checksum::default(), Vec::new());
+        let (mut checksum, mut produced) = (Checksum::default(), Vec::new());
         for _ in 0..count {
             let Some(output) = member.poll_output() else { break };
             checksum.add(&output);
-            said.push(output);
+            produced.push(output);
         }
         let now = self.clock.read(self.now);
         let differs = (checksum.finish() != recorded).then(|| {
-            let said: Vec<_> = said.iter().map(|output| text::output(output).to_string()).collect();
-            let said = if said.is_empty() { "nothing".to_owned() } else { said.join("; ") };
-            format!("expected the {count} recorded outputs, got: {said}")
+            let produced: Vec<_> =
+                produced.iter().map(|output| text::output(output).to_string()).collect();
+            let produced =
+                if produced.is_empty() { "nothing".to_owned() } else { produced.join("; ") };
+            format!("expected the {count} recorded outputs, got: {produced}")
         });
-        self.compared(now, said.first(), differs.as_deref());
+        self.compared(now, produced.first(), differs.as_deref());
         if differs.is_none() {
-            for output in said {
+            for output in produced {
                 self.output(now, &output);
             }
         }
@@ -382,14 +383,16 @@ impl Recorded {
                 self.proposed.insert((proposal.term, proposal.sequence));
                 self.emit(Some(MEMBER), now, Kind::Proposed(proposal));
             }
-            Output::Confirm(question) => self.emit(Some(MEMBER), now, Kind::Confirm(*question)),
+            Output::Confirm(confirmation) => {
+                self.emit(Some(MEMBER), now, Kind::Confirm(*confirmation));
+            }
             Output::Answer { ticket, answer } => {
                 if let Some((call, request, sent)) = self.calls.remove(ticket) {
                     if answer.is_ok() {
                         self.observers.acknowledge();
                     }
                     let mut answer = answer.clone();
-                    // What a host has replied is in no recording, so it is what the model would.
+                    // Recordings omit the host's replies, so use the model's.
                     if let Ok(Response::Host { index, reply }) = &mut answer {
                         *reply = self.replies.remove(index).unwrap_or_default();
                     }
@@ -407,7 +410,7 @@ impl Recorded {
     fn asked(&mut self, now: Instant, ticket: Ticket, request: &Request) {
         self.asked += 1;
         let call = self.asked;
-        self.emit(None, now, Kind::Asked { call, by: SOMEBODY, request, again: false });
+        self.emit(None, now, Kind::Asked { call, by: UNKNOWN_CALLER, request, again: false });
         self.emit(Some(MEMBER), now, Kind::Sent { call, request });
         self.calls.insert(ticket, (call, request.clone(), self.now));
     }
@@ -418,7 +421,7 @@ impl Recorded {
         (call, request, sent): (u64, &Request, Duration),
         answer: &Result<Response, RequestError>,
     ) {
-        let (by, elsewhere) = (SOMEBODY, false);
+        let (by, elsewhere) = (UNKNOWN_CALLER, false);
         self.emit(Some(MEMBER), now, Kind::Answered { call, by, request, sent, elsewhere, answer });
     }
 
@@ -436,23 +439,23 @@ impl Recorded {
         let applied = self.agreed.apply(entry);
         self.replies.extend(applied.reply.map(|reply| (entry.index, reply)));
         self.term = entry.term;
-        self.asked_elsewhere(entry);
+        self.assume_remote_revoke(entry);
         self.emit(None, Instant::ZERO, Kind::Committed(entry));
     }
 
-    /// Who revokes a lease through another member, or unseen, may do so; so the oracle takes it as asked for.
-    fn asked_elsewhere(&mut self, entry: &Entry) {
+    /// A revoke may have been requested at another member, so the oracle must assume that it was.
+    fn assume_remote_revoke(&mut self, entry: &Entry) {
         let Some(proposal) = &entry.proposal else { return };
         let own = self.proposed.remove(&(proposal.term, proposal.sequence));
         if let (false, Command::Revoke { id }) = (own, &proposal.command) {
             let (call, request, again) = (0, &Request::Revoke { id: *id }, false);
-            let kind = Kind::Asked { call, by: SOMEBODY, request, again };
+            let kind = Kind::Asked { call, by: UNKNOWN_CALLER, request, again };
             let (now, clock) = (self.now, Instant::ZERO);
             self.observers.judge(&Event { now, member: None, clock, kind });
         }
     }
 
-    /// Time goes on to what the member's clock shows. A request may have been asked a little before.
+    /// Advances time to the member's clock reading. A request may carry a slightly earlier one.
     fn pass(&mut self, clock: Instant) {
         let passed = clock.saturating_since(self.clock.read(self.now));
         self.now += passed;
@@ -470,16 +473,16 @@ impl Recorded {
     }
 }
 
-/// What a file that goes on must agree on with the replay of the one before.
+/// The state in which a file's start must match the replay of the previous file.
 #[derive(PartialEq, Eq)]
-struct Glance {
+struct Summary {
     applied: LogIndex,
     digest: lessor::Digest,
     timeout: Option<Instant>,
     primary: bool,
 }
 
-impl Glance {
+impl Summary {
     fn at(member: &Member) -> Self {
         Self {
             applied: member.applied(),
@@ -490,7 +493,7 @@ impl Glance {
     }
 }
 
-impl std::fmt::Debug for Glance {
+impl std::fmt::Debug for Summary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { applied, digest, timeout, primary } = self;
         let role = if *primary { "a primary" } else { "no primary" };
@@ -502,8 +505,8 @@ impl std::fmt::Debug for Glance {
     }
 }
 
-/// Entries of a log that make this state of that one, where what happened between is not known. The last
-/// one has the index `applied`. What the host keeps is made of nothing.
+/// Synthesizes log entries that turn `from` into `to`, for a gap in the history. The last has the index `applied`. The
+/// host's data is built from scratch.
 pub(super) fn bridge(
     from: &State,
     term: Term,
@@ -572,7 +575,7 @@ fn by_lease<'a>(
     of.into_iter()
 }
 
-/// A recording is one of one member.
+/// A recording covers one member.
 const MEMBER: MemberId = MemberId(1);
-/// Who asks, of whom a recording tells nothing.
-const SOMEBODY: Asker<'static> = Asker::Step { lessee: None, member: Some(MEMBER), line: 0 };
+/// Recordings do not identify callers.
+const UNKNOWN_CALLER: Asker<'static> = Asker::Step { lessee: None, member: Some(MEMBER), line: 0 };

@@ -17,10 +17,10 @@ use crate::model::{HostData, State};
 use crate::scenario::{CrashWhen, FaultKind};
 
 impl World {
-    /// Takes what the log has to say, and hands on what it has for the members.
-    pub(super) fn settle(&mut self) {
+    /// Drains the log's notes, committed entries, events and messages.
+    pub(super) fn drain_log(&mut self) {
         for note in self.log.consensus_mut().take_notes() {
-            self.note(&note);
+            self.handle_log_note(&note);
         }
         let seen = self.observers.oracle().last_committed();
         let entries: Vec<Entry> = self.log.consensus().committed_after(seen).cloned().collect();
@@ -31,20 +31,19 @@ impl World {
             self.agenda.push_action(HostAction::Deliver(member, event));
         }
         while let Some(envelope) = self.log.consensus_mut().poll_message() {
-            self.post(Content::Raft(envelope));
+            self.send_datagram(Content::Raft(envelope));
         }
         self.watch_leader();
     }
 
-    /// Orders the modelled log about, if the scenario has that.
-    pub(super) fn order(&mut self, order: impl FnOnce(&mut Raft, Duration)) {
+    /// Calls `call` with the modelled log, if the scenario uses it.
+    pub(super) fn with_modelled_log(&mut self, call: impl FnOnce(&mut Raft, Duration)) {
         if let Some(raft) = self.log.modelled() {
-            order(raft, self.run.now());
+            call(raft, self.run.now());
         }
     }
 
-    /// Something happened to the log.
-    fn note(&mut self, note: &Note) {
+    fn handle_log_note(&mut self, note: &Note) {
         let member = match note {
             Note::Elected { leader, .. } => {
                 self.faults.election_ends(*leader, true);
@@ -77,15 +76,14 @@ impl World {
         }
     }
 
-    /// A member's driver takes its place in the log.
+    /// A member's driver starts its log.
     pub(crate) fn log_started(&mut self, member: MemberId, applied: LogIndex) {
         self.observers.reveal(Unseen::Log);
         self.log.consensus_mut().stands(member, applied);
-        self.order(|raft, now| raft.start(now, member, applied));
-        self.settle();
+        self.with_modelled_log(|raft, now| raft.start(now, member, applied));
+        self.drain_log();
     }
 
-    /// A member proposes.
     pub(crate) fn proposed(&mut self, member: MemberId, proposal: Proposal) {
         if self.is_dead(member) {
             return;
@@ -94,67 +92,65 @@ impl World {
             return self.power_lost(member);
         }
         self.emit(Some(member), Kind::Proposed(&proposal));
-        self.order(|raft, now| raft.propose(now, member, proposal));
-        self.settle();
+        self.with_modelled_log(|raft, now| raft.propose(now, member, proposal));
+        self.drain_log();
     }
 
-    /// A member tells its log that everything up to here is durable.
-    pub(crate) fn log_may_drop(&mut self, member: MemberId, applied: LogIndex) {
+    /// A member reports that the entries up to `applied` are durable.
+    pub(crate) fn log_may_compact(&mut self, member: MemberId, applied: LogIndex) {
         if !self.is_dead(member) && self.observers.sees(Unseen::Inside) {
             self.emit(Some(member), Kind::MayDrop(applied));
         }
     }
 
-    /// A member asks whether it leads.
-    pub(crate) fn confirm_asked(&mut self, member: MemberId, confirmation: Confirmation) {
+    /// A member sends a ReadIndex request.
+    pub(crate) fn read_index_sent(&mut self, member: MemberId, confirmation: Confirmation) {
         if self.is_dead(member) {
             return;
         }
         self.emit(Some(member), Kind::Confirm(confirmation));
-        self.order(|raft, now| raft.confirm(now, member, confirmation));
-        self.settle();
+        self.with_modelled_log(|raft, now| raft.confirm(now, member, confirmation));
+        self.drain_log();
     }
 
-    /// A member wants to lead.
     pub(crate) fn campaigned(&mut self, member: MemberId) {
         if !self.is_dead(member) {
             self.machines.process_mut(member).set_resigned(false);
-            self.order(|raft, now| raft.campaign(now, member));
-            self.settle();
+            self.with_modelled_log(|raft, now| raft.campaign(now, member));
+            self.drain_log();
         }
     }
 
-    /// A member gives up leading.
     pub(crate) fn resigned(&mut self, member: MemberId) {
         if !self.is_dead(member) {
             self.machines.process_mut(member).set_resigned(true);
-            self.order(|raft, now| raft.resign(now, member));
-            self.settle();
+            self.with_modelled_log(|raft, now| raft.resign(now, member));
+            self.drain_log();
         }
     }
 
-    /// A custom log hands something to its member.
-    pub(crate) fn handed(&mut self, member: MemberId, event: &LogEvent) {
+    /// A custom log delivers an event to its member.
+    pub(crate) fn log_delivered(&mut self, member: MemberId, event: &LogEvent) {
         if self.is_dead(member) {
             return;
         }
         match event {
             LogEvent::Committed(entries) => {
                 for entry in entries {
-                    self.handed_entry(member, entry);
+                    self.entry_delivered(member, entry);
                 }
             }
             LogEvent::Role(role) => self.log.consensus_mut().role(member, role),
             LogEvent::Installed(state) => {
                 self.log.consensus_mut().stands(member, state.applied);
-                self.note(&Note::Installed { member, index: state.applied });
+                self.handle_log_note(&Note::Installed { member, index: state.applied });
             }
             LogEvent::Confirmed { .. } | LogEvent::StateWanted => {}
         }
-        self.settle();
+        self.drain_log();
     }
 
-    fn handed_entry(&mut self, member: MemberId, entry: &Entry) {
+    fn entry_delivered(&mut self, member: MemberId, entry: &Entry) {
         let gap = self.log.consensus_mut().hands(member, entry.index);
         if !gap && entry.index == self.observers.oracle().last_committed().next() {
             self.count_committed(entry);
@@ -169,8 +165,8 @@ impl World {
         self.log.draw_for_custom_log()
     }
 
-    /// All members were restored from this state: what came later in the log is gone.
-    pub(super) fn begin_log_anew(&mut self, stored: &Stored, data: Option<&HostData>) {
+    /// All members were restored from this state, so later entries of the log are discarded.
+    pub(super) fn restore_log(&mut self, stored: &Stored, data: Option<&HostData>) {
         let Stored { applied, snapshot, .. } = stored;
         let term = self.log.restore(*applied);
         self.agenda.forget_messages();
@@ -193,12 +189,12 @@ impl World {
 
     /// Whether a member runs and reaches a majority of those that run.
     pub(super) fn can_lead(&self, member: MemberId) -> bool {
-        let heard = || self.machines.members().filter(|other| self.hears(member, *other));
-        self.hears(member, member) && 2 * heard().count() > self.machines.len()
+        let heard = || self.machines.members().filter(|other| self.are_connected(member, *other));
+        self.are_connected(member, member) && 2 * heard().count() > self.machines.len()
     }
 
     /// Whether two members run, and messages go both ways between them.
-    pub(super) fn hears(&self, one: MemberId, other: MemberId) -> bool {
+    pub(super) fn are_connected(&self, one: MemberId, other: MemberId) -> bool {
         let runs = |member| self.machines.process(member).is_responsive();
         runs(one) && runs(other) && (one == other || self.faults.active().connects(one, other))
     }
@@ -212,7 +208,7 @@ impl World {
         let able = self.members().filter(|member| self.can_lead(*member)).collect();
         if let Some(candidate) = self.log.draw_candidate(able, !self.allows_faults()) {
             self.faults.campaigns(candidate, false);
-            self.order(|raft, now| raft.elect(now, candidate));
+            self.with_modelled_log(|raft, now| raft.elect(now, candidate));
         }
     }
 

@@ -37,7 +37,7 @@ impl World {
         self.observers.take_events(&self.scenario, report)
     }
 
-    /// What cannot be judged, because the host of the members or their log does not show it.
+    /// The properties, marks and faults that this run's host, log or store cannot show.
     fn hidden(&self, report: &Report) -> BTreeSet<&'static str> {
         let shown = self.observers.sees(Unseen::Inside) && self.observers.sees(Unseen::Log);
         let unseen = self.unobserved(report).filter(|_| !shown);
@@ -83,7 +83,7 @@ impl World {
     }
 }
 
-/// What only the modelled log does, or shows of itself.
+/// Marks that only the modelled log reaches.
 const NEEDS_MODELLED_LOG: [&str; 7] = [
     "demoted-in-doubt",
     "entry-again",
@@ -94,22 +94,22 @@ const NEEDS_MODELLED_LOG: [&str; 7] = [
     "survived",
 ];
 
-/// What only a group does to which members can be added.
+/// Marks of membership changes.
 const NEEDS_RAFT: [&str; 2] = ["group-grew", "group-shrank"];
 
-/// What is only there if a member may get a disk without its leases ([`Scenario::on_log`](crate::scenario::Scenario::on_log)).
+/// These need a log that survives the loss of the store's disk.
 const NEEDS_ANOTHER_DISK: [&str; 3] = ["S4d", "rot-harmless", "rot-refused"];
 
-/// What does not happen to a member that is alone, and would have lost all.
+/// A standalone member never loses its disk, which has its only copy.
 const NEEDS_A_GROUP: [&str; 2] = ["empty-disk", "old-disk"];
 
 /// Marks of host commands, which only the built-in host and stores execute.
 const NEEDS_COMMANDS: [&str; 2] = ["host-command", "host-command-refused"];
 
-/// What is judged of hosts with keys.
+/// These need a host with keys of its own.
 const NEEDS_KEYS: [&str; 5] = ["S20", "L11", "refuse-deletion", "keys-kept", "keys-deleted-later"];
 
-/// What takes more than one member.
+/// These need more than one member.
 const NEEDS_OTHERS: [&str; 14] = [
     "S22",
     "all-down",
@@ -127,8 +127,7 @@ const NEEDS_OTHERS: [&str; 14] = [
     "waited-for-barrier",
 ];
 
-/// What is judged of guards, of subscribers, of requests that are taken to the leader, and of metrics: all that
-/// only the driver of the product has.
+/// These concern guards, subscribers, forwarding and metrics, which need the driver's handle.
 pub(super) const NEEDS_HANDLE: [&str; 11] = [
     "S18",
     "S18a",

@@ -17,72 +17,76 @@ use crate::scenario::FaultKind;
 
 impl World {
     /// Sends a request to a member, by default to the leader.
-    pub(super) fn ask(
+    pub(super) fn send_request(
         &mut self,
-        asker: Caller,
+        caller: Caller,
         to: Option<MemberId>,
         request: Request,
         again: bool,
     ) {
-        let any_member = matches!(asker, Caller::Step(_)) && !is_local(&request);
-        let in_turn = if any_member { self.next_in_turn() } else { None };
-        let target = to.or(in_turn).or(self.leads());
-        let (call, origin) = (self.calls.next_id(), self.origin(asker));
+        let any_member = matches!(caller, Caller::Step(_)) && !is_local(&request);
+        let in_turn = if any_member { self.round_robin() } else { None };
+        let target = to.or(in_turn).or(self.leader_or_any());
+        let (call, origin) = (self.calls.next_id(), self.origin(caller));
         self.emit(target, Kind::Asked { call, by: origin.asker(""), request: &request, again });
         let member = target.unwrap_or(MemberId(1));
         let (process, sent) = (self.process_number(member), self.now());
         let is_up = target.is_some() && self.machines.is_up(member);
-        let timeout = self.patience_of(asker).filter(|_| is_up);
-        let timer = timeout.map(|timeout| self.agenda.plan(sent + timeout, Due::GiveUp(call)));
+        let timeout = self.timeout_of(caller).filter(|_| is_up);
+        let timer = timeout.map(|timeout| self.agenda.plan(sent + timeout, Due::Timeout(call)));
         let route = Route::default();
         self.calls.insert(
             call,
-            Call { caller: asker, request: request.clone(), member, process, sent, timer, route },
+            Call { caller, request: request.clone(), member, process, sent, timer, route },
         );
         let is_lost = self.faults.active().has(FaultKind::LoseRequests, member)
-            && self.goes_by_link(asker, &request);
+            && self.crosses_network(caller, &request);
         if is_up && is_lost {
             self.lose_call(call, None);
         } else if is_up {
             self.emit(Some(member), Kind::Sent { call, request: &request });
-            let action = self.keep_alive(call, asker, member);
+            let action = self.keep_alive(call, caller, member);
             self.agenda.push_action(action.unwrap_or(HostAction::Call { call, member, request }));
         } else {
             let no_leader = CallError::Request(RequestError::NotPrimary { leader: None });
-            self.answered(call, target.is_none().then_some(Err(no_leader)));
+            self.handle_response(call, target.is_none().then_some(Err(no_leader)));
         }
     }
 
     /// Sends a step's request again.
     pub(super) fn retry_step(&mut self, step: usize) {
-        let to = self.reached(self.steps.target(step));
-        self.ask(Caller::Step(step), to, self.steps.request(step), true);
+        let to = self.resolve(self.steps.target(step));
+        self.send_request(Caller::Step(step), to, self.steps.request(step), true);
     }
 
-    /// A lessee of a herd does what it is up to.
-    pub(super) fn act(&mut self, number: usize) {
-        if self.lets_go(number) {
+    /// Sends the next request of a herd's client.
+    pub(super) fn run_herd_client(&mut self, number: usize) {
+        if self.poll_guard(number) {
             return;
         }
-        let Some(request) = self.herds.lessee(number).ask(self.now()) else { return };
-        let member = self.reached(self.herds.lessee(number).whom());
+        let Some(request) = self.herds.client(number).ask(self.now()) else { return };
+        let member = self.resolve(self.herds.client(number).whom());
         if member.is_some() {
-            return self.ask(Caller::Lessee(number), member, request, false);
+            return self.send_request(Caller::Herd(number), member, request, false);
         }
-        let next = self.herds.lessee_mut(number).answered(self.run.now(), self.run.now(), None);
+        let next = self.herds.client_mut(number).answered(self.run.now(), self.run.now(), None);
         self.emit(None, Kind::NobodyToAsk { request: &request, outcome: next.label });
-        self.plan_lessee(number, next.at);
+        self.plan_herd_client(number, next.at);
     }
 
     /// Handles a call's response; `None` if no member was there to respond.
-    pub(crate) fn answered(&mut self, call: u64, answer: Option<Result<Response, CallError>>) {
+    pub(crate) fn handle_response(
+        &mut self,
+        call: u64,
+        answer: Option<Result<Response, CallError>>,
+    ) {
         let Some(pending) = self.calls.get(call) else { return };
         let process = self.machines.process(pending.member);
         let died = !process.is_up() || process.number() != pending.process;
         let is_lost = answer.is_some()
             && !died
             && self.faults.active().has(FaultKind::LoseAnswers, pending.member)
-            && self.goes_by_link(pending.caller, &pending.request);
+            && self.crosses_network(pending.caller, &pending.request);
         let answer = match answer {
             Some(Ok(response)) => Ok(response),
             Some(Err(error)) if !died => Err(error.into()),
@@ -93,7 +97,7 @@ impl World {
             self.lose_call(call, Some(&answer));
         } else if let Some(taken) = self.take_call(call) {
             self.deliver_response(call, &taken, &answer);
-            self.settle();
+            self.drain_log();
         }
     }
 
@@ -103,7 +107,7 @@ impl World {
         taken: &Call,
         answer: &Result<Response, RequestError>,
     ) {
-        let &Call { caller: asker, ref request, member, sent, ref route, .. } = taken;
+        let &Call { caller, ref request, member, sent, ref route, .. } = taken;
         if self.scenario.forwards && self.observers.sees(Unseen::Handle) {
             self.emit(Some(member), Kind::Forwards { request, taken: route.forwarded, answer });
         }
@@ -114,72 +118,71 @@ impl World {
             }
         }
         let served = matches!(answer, Ok(_) | Err(RequestError::Refused(_)));
-        let (elsewhere, next) = match asker {
+        let (elsewhere, next) = match caller {
             Caller::Step(step) => {
                 (served && matches!(self.steps.target(step), Whom::After(_)), None)
             }
-            Caller::Lessee(number) => {
-                let lessee = self.herds.lessee_mut(number);
-                let elsewhere = answer.is_ok() && matches!(lessee.whom(), Whom::After(_));
-                (elsewhere, Some(lessee.answered(self.run.now(), sent, Some((member, answer)))))
+            Caller::Herd(number) => {
+                let client = self.herds.client_mut(number);
+                let elsewhere = answer.is_ok() && matches!(client.whom(), Whom::After(_));
+                (elsewhere, Some(client.answered(self.run.now(), sent, Some((member, answer)))))
             }
             Caller::Expect(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => {
                 (false, None)
             }
         };
-        let origin = self.origin(asker);
+        let origin = self.origin(caller);
         let by = origin.asker(next.map_or("", |next| next.label));
         self.emit(Some(member), Kind::Answered { call, by, request, sent, elsewhere, answer });
-        match asker {
+        match caller {
             Caller::Step(step) => {
                 if self.steps.handle_response(step, member, answer) && !served {
-                    self.agenda.plan(self.now() + lessee::PAUSE, Due::AskAgain(step));
+                    self.agenda.plan(self.now() + lessee::PAUSE, Due::Retry(step));
                 }
                 if let Some(next) = next_page(request, answer) {
-                    self.ask(asker, Some(member), next, false);
+                    self.send_request(caller, Some(member), next, false);
                 }
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
             Caller::Probe(number) => self.probe_answered(number, answer),
             Caller::Operator => {}
-            Caller::Expect(position) => self.judge_remaining(position, answer),
-            Caller::Lessee(number) => self.plan_lessee(number, next.and_then(|next| next.at)),
+            Caller::Expect(position) => self.check_remaining(position, answer),
+            Caller::Herd(number) => self.plan_herd_client(number, next.and_then(|next| next.at)),
         }
     }
 
-    /// A call timed out: the outcome of the request is unknown, as after an answer that
-    /// is unknown, and another member is asked.
-    pub(super) fn give_up(&mut self, call: u64) {
-        let Some(Call { caller: asker, request, member, route, .. }) = self.take_call(call) else {
+    /// Handles a call's timeout. The outcome is unknown, and a retry goes to another member.
+    pub(super) fn handle_call_timeout(&mut self, call: u64) {
+        let Some(Call { caller, request, member, route, .. }) = self.take_call(call) else {
             return;
         };
-        self.agenda.push_action(HostAction::GiveUp(call));
-        let next = match asker {
-            Caller::Lessee(number) => {
-                Some(self.herds.lessee_mut(number).gave_up(self.run.now(), member))
+        self.agenda.push_action(HostAction::Cancel(call));
+        let next = match caller {
+            Caller::Herd(number) => {
+                Some(self.herds.client_mut(number).gave_up(self.run.now(), member))
             }
             Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => None,
-            Caller::Expect(_) => unreachable!("an expectation waits for ever"),
+            Caller::Expect(_) => unreachable!("an expectation has no timeout"),
         };
-        let origin = self.origin(asker);
+        let origin = self.origin(caller);
         let by = origin.asker(next.map_or("", |next| next.label));
         self.emit(Some(member), Kind::GaveUp { call, by, request: &request, lost: route.lost });
-        match asker {
-            Caller::Lessee(number) => {
-                self.wants_no_guard(number);
-                self.plan_lessee(number, next.and_then(|next| next.at));
+        match caller {
+            Caller::Herd(number) => {
+                self.cancel_guard(number);
+                self.plan_herd_client(number, next.and_then(|next| next.at));
             }
             // It has its own timer.
             Caller::Client(..) | Caller::Operator | Caller::Expect(_) => {}
             Caller::Probe(number) => self.probe_answered(number, &Err(RequestError::Unknown)),
             Caller::Step(step) => {
                 self.steps.handle_timeout(step, member);
-                self.agenda.plan(self.now(), Due::AskAgain(step));
+                self.agenda.plan(self.now(), Due::Retry(step));
             }
         }
     }
 
-    /// Takes a call whose answer has come or is not waited for; `None` if it was given up before.
+    /// Removes a call and cancels its timer; `None` if it has already timed out.
     fn take_call(&mut self, call: u64) -> Option<Call> {
         let taken = self.calls.remove(call)?;
         if let Some(slot) = taken.timer {
@@ -191,69 +194,69 @@ impl World {
     /// A call's request or response is lost in flight. The caller keeps waiting.
     fn lose_call(&mut self, call: u64, answer: Option<&Result<Response, RequestError>>) {
         let Some(lost) = self.calls.lose(call) else { return };
-        let (asker, member, request) = (lost.caller, lost.member, lost.request.clone());
-        let origin = self.origin(asker);
+        let (caller, member, request) = (lost.caller, lost.member, lost.request.clone());
+        let origin = self.origin(caller);
         let by = origin.asker("");
         self.emit(Some(member), Kind::LostOnTheWay { call, by, request: &request, answer });
         let kind = if answer.is_some() { FaultKind::LoseAnswers } else { FaultKind::LoseRequests };
-        self.faults.meets_member(kind, member);
+        self.faults.count_hit_at(kind, member);
     }
 
-    fn plan_lessee(&mut self, number: usize, at: Option<Duration>) {
+    fn plan_herd_client(&mut self, number: usize, at: Option<Duration>) {
         if let Some(at) = at {
-            self.agenda.plan(at, Due::Lessee(number));
+            self.agenda.plan(at, Due::HerdClient(number));
         }
     }
 
-    /// The member that is asked: a lessee notices at once whether a member listens.
-    fn reached(&self, whom: Whom) -> Option<MemberId> {
+    /// Picks the member for a request. A client notices at once that a member is down.
+    fn resolve(&self, whom: Whom) -> Option<MemberId> {
         let up = |member: &MemberId| self.machines.is_up(*member);
         match whom {
-            Whom::Leader => self.next_in_turn().or(self.leads()).filter(up),
+            Whom::Leader => self.round_robin().or(self.leader_or_any()).filter(up),
             Whom::Member(member) => Some(member).filter(up).or(self.machines.next_up(member)),
             Whom::After(member) => self.machines.next_up(member),
         }
     }
 
-    /// If any member will do, each is asked in turn.
-    fn next_in_turn(&self) -> Option<MemberId> {
+    /// If members forward, requests go to each in turn.
+    fn round_robin(&self) -> Option<MemberId> {
         let members = u64::from(self.scenario.members);
         let last = MemberId(self.calls.last_id() % members + 1);
         self.scenario.forwards.then(|| self.machines.next_up(last)).flatten()
     }
 
-    /// The leader; if hosts take no log, a running member.
-    fn leads(&self) -> Option<MemberId> {
+    /// The leader, or any running member if the hosts use no log.
+    fn leader_or_any(&self) -> Option<MemberId> {
         let without = (!self.observers.sees(Unseen::Log)).then(|| self.machines.first_up());
         self.log.leader().or(without.flatten())
     }
 
-    /// Whether a request and its answer go over a link, on which they can be lost: a guard, an expectation
-    /// and promote or demote callers are local to the member.
-    fn goes_by_link(&self, asker: Caller, request: &Request) -> bool {
-        match asker {
+    /// Whether a request and its response cross the network, which can drop them. Guards, expectations, promotions and
+    /// demotions are local to the member.
+    fn crosses_network(&self, caller: Caller, request: &Request) -> bool {
+        match caller {
             Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => {
                 !is_local(request)
             }
-            Caller::Lessee(number) => !self.herds.lessee(number).wants_guard(),
+            Caller::Herd(number) => !self.herds.client(number).wants_guard(),
             Caller::Expect(_) => false,
         }
     }
 
     /// The caller's response timeout, if any.
-    fn patience_of(&self, asker: Caller) -> Option<Duration> {
-        match asker {
+    fn timeout_of(&self, caller: Caller) -> Option<Duration> {
+        match caller {
             Caller::Step(step) => self.steps.timeout(step),
-            Caller::Lessee(number) => Some(self.herds.lessee(number).patience()),
+            Caller::Herd(number) => Some(self.herds.client(number).patience()),
             Caller::Client(..) | Caller::Probe(_) => Some(self.client_timeout()),
             Caller::Expect(_) | Caller::Operator => None,
         }
     }
 
-    fn origin(&self, asker: Caller) -> Origin {
-        match asker {
+    fn origin(&self, caller: Caller) -> Origin {
+        match caller {
             Caller::Step(step) => self.steps.origin(step),
-            Caller::Lessee(_) => Origin::Herd,
+            Caller::Herd(_) => Origin::Herd,
             Caller::Client(client, _) => Origin::named(self.clients.name(client)),
             Caller::Probe(_) | Caller::Operator => Origin::named("audit"),
             Caller::Expect(_) => Origin::Expectation,
@@ -275,7 +278,7 @@ impl World {
         call
     }
 
-    /// The member that was asked has taken a call to this one.
+    /// A forwarded call reaches this member.
     pub(crate) fn forwarded(&mut self, call: u64, member: MemberId, request: &Request) {
         self.calls.forward(call, None);
         self.emit(Some(member), Kind::Forwarded { call, request });
@@ -283,77 +286,75 @@ impl World {
 
     // Keep-alive guards, each on the clock of its client.
 
-    /// The clock of a lessee.
-    pub(crate) fn lessee_clock(&self, lessee: usize) -> Clock {
-        self.herds.lessee(lessee).clock()
+    /// The clock of a herd's client.
+    pub(crate) fn herd_clock(&self, client: usize) -> Clock {
+        self.herds.client(client).clock()
     }
 
-    /// A lessee's guard looks at its clock.
-    pub(crate) fn guard_looks(&mut self, lessee: usize) -> Instant {
-        self.tell_of_guard(None, lessee, GuardNews::Looks, None);
-        self.lessee_clock(lessee).read(self.now())
+    pub(crate) fn read_guard_clock(&mut self, client: usize) -> Instant {
+        self.emit_guard_event(None, client, GuardNews::Looks, None);
+        self.herd_clock(client).read(self.now())
     }
 
-    /// A guard lives.
-    pub(crate) fn kept(&mut self, call: u64) {
-        // Its lessee may have given it up just now.
-        let Some(Call { caller: asker, member, .. }) = self.take_call(call) else { return };
-        let Caller::Lessee(number) = asker else { unreachable!("nobody else wants a guard") };
+    pub(crate) fn guard_started(&mut self, call: u64) {
+        // The call may have just timed out.
+        let Some(Call { caller, member, .. }) = self.take_call(call) else { return };
+        let Caller::Herd(number) = caller else { unreachable!("only a herd requests a guard") };
         self.observers.acknowledge();
         let next = self.herds.start_guard(number, call, member);
-        self.tell_of_guard(Some(member), number, GuardNews::Lives { call }, Some(next.label));
-        self.plan_lessee(number, next.at);
-        self.settle();
+        self.emit_guard_event(Some(member), number, GuardNews::Lives { call }, Some(next.label));
+        self.plan_herd_client(number, next.at);
+        self.drain_log();
     }
 
-    /// A guard can count on its lease no more.
-    pub(crate) fn lost(&mut self, number: usize, call: u64, why: &CallError) {
+    /// A guard has lost its lease.
+    pub(crate) fn guard_lost(&mut self, number: usize, call: u64, why: &CallError) {
         let Some(next) = self.herds.lose_guard(self.now(), number, call, why) else { return };
         let outcome = if next.at.is_some() { "guard lost" } else { next.label };
-        self.tell_of_guard(None, number, GuardNews::Lost { why }, Some(outcome));
-        self.plan_lessee(number, next.at);
-        self.settle();
+        self.emit_guard_event(None, number, GuardNews::Lost { why }, Some(outcome));
+        self.plan_herd_client(number, next.at);
+        self.drain_log();
     }
 
-    /// What is to be done if a lessee asks for a guard, rather than for an answer.
-    fn keep_alive(&mut self, call: u64, asker: Caller, member: MemberId) -> Option<HostAction> {
-        let Caller::Lessee(number) = asker else { return None };
-        let lessee = self.herds.lessee(number);
-        if !lessee.wants_guard() {
+    /// The action that starts a guard, if the caller wants one instead of a response.
+    fn keep_alive(&mut self, call: u64, caller: Caller, member: MemberId) -> Option<HostAction> {
+        let Caller::Herd(number) = caller else { return None };
+        let client = self.herds.client(number);
+        if !client.wants_guard() {
             return None;
         }
-        let (lease, clock) = (lessee.lease(), lessee.clock());
-        let in_bound = lessee.rate_ppm().unsigned_abs() <= self.scenario.clocks.bound_ppm;
+        let (lease, clock) = (client.lease(), client.clock());
+        let in_bound = client.rate_ppm().unsigned_abs() <= self.scenario.clocks.bound_ppm;
         let wanted = GuardNews::Wanted { of: member, clock, in_bound };
-        self.tell_of_guard(None, number, wanted, None);
-        Some(HostAction::KeepAlive { call, member, lease, lessee: number })
+        self.emit_guard_event(None, number, wanted, None);
+        Some(HostAction::KeepAlive { call, member, lease, client: number })
     }
 
     /// Returns whether a herd's client has a guard. One that has vanished drops it.
-    fn lets_go(&mut self, number: usize) -> bool {
+    fn poll_guard(&mut self, number: usize) -> bool {
         let has_guard = self.herds.has_guard(number);
         if let Some(call) = self.herds.drop_guard_if_vanished(self.now(), number) {
-            self.agenda.push_action(HostAction::GiveUp(call));
-            self.tell_of_guard(None, number, GuardNews::Dropped, Some("let go"));
+            self.agenda.push_action(HostAction::Cancel(call));
+            self.emit_guard_event(None, number, GuardNews::Dropped, Some("let go"));
         }
         has_guard
     }
 
-    /// A lessee that may have asked for a guard waits for it no longer.
-    fn wants_no_guard(&mut self, number: usize) {
-        if self.herds.lessee(number).wants_guard() {
-            self.tell_of_guard(None, number, GuardNews::Dropped, None);
+    /// Cancels the client's request for a guard, if it made one.
+    fn cancel_guard(&mut self, number: usize) {
+        if self.herds.client(number).wants_guard() {
+            self.emit_guard_event(None, number, GuardNews::Dropped, None);
         }
     }
 
-    fn tell_of_guard(
+    fn emit_guard_event(
         &mut self,
         member: Option<MemberId>,
         number: usize,
         news: GuardNews<'_>,
         outcome: Option<&'static str>,
     ) {
-        let lease = self.herds.lessee(number).lease();
+        let lease = self.herds.client(number).lease();
         self.emit(member, Kind::Guard { lease, news, outcome });
     }
 }
@@ -363,8 +364,8 @@ fn is_local(request: &Request) -> bool {
     matches!(request, Request::Promote | Request::Demote)
 }
 
-/// A client listing leases by expiry reads on until a page is not full, twice as many each time. Renewed leases
-/// come again, so the listing ends where docs say that it should: the longest ttl behind the first lease.
+/// A client that lists leases by expiry doubles its limit until a page is not full. Renewed leases reappear, so the
+/// listing ends where the docs recommend: the longest TTL after the first lease's expiry.
 fn next_page(request: &Request, answer: &Result<Response, RequestError>) -> Option<Request> {
     let Request::Leases { order, limit, .. } = *request else { return None };
     let Ok(Response::Leases(page)) = answer else { return None };
@@ -388,7 +389,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listing_by_expiry_goes_on_behind_a_full_page_until_one_moment() {
+    fn next_page_by_expiry() {
         let lease = |id, expiry| Lease {
             record: LeaseRecord {
                 id: LeaseId::new(id).expect("it is not 0"),

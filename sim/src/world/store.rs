@@ -16,12 +16,11 @@ use crate::model::HostData;
 use crate::scenario::FaultKind;
 
 impl World {
-    /// A member's disk.
     pub(crate) fn disk(&self, member: MemberId) -> FaultyDisk {
         self.machines.storage(member).disk().clone()
     }
 
-    /// Where a member's log keeps itself, if it is a custom log.
+    /// The disk of a member's custom log.
     pub(crate) fn log_disk(&self, member: MemberId) -> FaultyDisk {
         self.machines.storage(member).log_disk().clone()
     }
@@ -31,7 +30,7 @@ impl World {
         self.machines.draw_for_store()
     }
 
-    /// How long a member's disk takes for what it is asked.
+    /// The latency of a member's next disk operation.
     pub(crate) fn disk_latency(&mut self, member: MemberId) -> Duration {
         let mut slower = self.faults.active().slower_disk(member) + self.write_time(member);
         // Only the Raft host has several operations in flight. They queue behind one that hangs.
@@ -45,7 +44,7 @@ impl World {
             }
             self.impair(Part::Disk(member), slower);
             self.emit(Some(member), Kind::SlowDisk(slower));
-            self.faults.meets_member(FaultKind::SlowDisk, member);
+            self.faults.count_hit_at(FaultKind::SlowDisk, member);
         }
         self.scenario.disks.latency + slower
     }
@@ -61,9 +60,9 @@ impl World {
 
     /// A member has read its store; `data` is what its host keeps there, if it has commands.
     pub(crate) fn loaded(&mut self, member: MemberId, stored: &Stored, data: Option<&HostData>) {
-        self.show_disk(member);
+        self.emit_disk_operations(member);
         if self.deployment.complete_restore() {
-            self.begin_log_anew(stored, data);
+            self.restore_log(stored, data);
         }
         let storage = self.machines.storage_mut(member);
         let (exchanged, rotten) = (storage.open(), storage.is_corrupt());
@@ -75,12 +74,12 @@ impl World {
             self.report_violation(Broken::new(Property::S4d, what));
         }
         if let Some(data) = data {
-            self.host_has(member, data);
+            self.check_host_data(member, data);
         }
     }
 
-    /// The host of a member keeps this, now that its store was opened or got a snapshot.
-    pub(crate) fn host_has(&mut self, member: MemberId, data: &HostData) {
+    /// Checks the host's data, after its store was opened or has installed a snapshot.
+    pub(crate) fn check_host_data(&mut self, member: MemberId, data: &HostData) {
         if self.machines.storage(member).is_corrupt() || self.power_is_off(member) {
             return;
         }
@@ -89,7 +88,7 @@ impl World {
         self.emit(Some(member), Kind::DataCompared { differs });
     }
 
-    /// A member's store has this in it, after a commit.
+    /// Checks the contents of a member's store after a commit.
     pub(crate) fn read_back(&mut self, member: MemberId, state: &StateAt) {
         let is_sound = !self.machines.storage(member).is_corrupt() && !self.is_dead(member);
         if is_sound && self.observers.sees(Unseen::Inside) {
@@ -99,11 +98,11 @@ impl World {
 
     /// A member could not read its store.
     pub(crate) fn unreadable(&mut self, member: MemberId) {
-        self.show_disk(member);
+        self.emit_disk_operations(member);
         self.emit(Some(member), Kind::Unreadable);
     }
 
-    /// A member's store could not be opened, and must be as it was.
+    /// Checks that a store which failed to open was not modified.
     pub(crate) fn store_is_refused(&mut self, member: MemberId, before: Counters) {
         let after = self.machines.storage(member).disk().counters();
         if (after.writes, after.set_lens) != (before.writes, before.set_lens) {
@@ -119,24 +118,24 @@ impl World {
         }
     }
 
-    /// A member is about to commit to its disk, and its power may go right now or on the way.
+    /// A member is about to commit. It may lose power now or during the commit.
     pub(crate) fn before_commit(&mut self, member: MemberId) {
         self.machines.storage_mut(member).before_commit();
     }
 
-    /// A member's commit is done or has failed, and its power may go before that is reported.
+    /// A member's commit has returned. It may lose power before the engine sees the result.
     pub(crate) fn after_commit(&mut self, member: MemberId, worked: bool) {
-        self.show_disk(member);
+        self.emit_disk_operations(member);
         self.machines.storage_mut(member).after_commit(worked);
     }
 
-    /// Whether a commit has to wait for a transaction of the member's host. It cannot begin meanwhile: what
-    /// redb's own lock does when a host has [`database`](lessor::backend::RedbBackend::database) and writes.
+    /// Whether a commit must wait for a host's transaction. This models redb's write lock, which a host takes through
+    /// [`database`](lessor::backend::RedbBackend::database).
     pub(crate) fn store_is_held(&mut self, member: MemberId) -> bool {
         let held = self.faults.active().has(FaultKind::HoldStore, member);
         if held {
             self.emit(Some(member), Kind::StoreHeld);
-            self.faults.meets_member(FaultKind::HoldStore, member);
+            self.faults.count_hit_at(FaultKind::HoldStore, member);
         }
         held
     }
@@ -152,12 +151,12 @@ impl World {
         }
     }
 
-    /// Whether the work that just ran has failed to write. The engine hears of that only when the work ends.
+    /// Whether the work that just ran has failed to write. The engine learns of that only when the work ends.
     pub(crate) fn take_write_failure(&mut self, member: MemberId) -> bool {
         self.machines.storage_mut(member).take_write_failure()
     }
 
-    /// A write to a member's store or log has failed, and the member may not go on.
+    /// A write to a member's store or log has failed, so the member must exit.
     pub(crate) fn write_failed(&mut self, member: MemberId) {
         self.machines.process_mut(member).fail_write();
         self.emit(Some(member), Kind::WriteFailed);
@@ -169,19 +168,19 @@ impl World {
         let refuses = self.faults.active().has(FaultKind::RefuseDeletion, member);
         if refuses {
             self.emit(Some(member), Kind::DeletionRefused(lease));
-            self.faults.meets_member(FaultKind::RefuseDeletion, member);
+            self.faults.count_hit_at(FaultKind::RefuseDeletion, member);
         }
         refuses
     }
 
-    /// The host of a member has looked through its keys: those of so many leases are to be deleted later.
-    pub(crate) fn keys_are_left(&mut self, member: MemberId, leases: usize) {
+    /// A member's host has scanned its keys, and has yet to delete those of `leases` leases.
+    pub(crate) fn keys_remaining(&mut self, member: MemberId, leases: usize) {
         let before = self.machines.storage_mut(member).set_undeleted_leases(leases);
         self.emit(Some(member), Kind::KeysLeft { leases, before, overdue: false });
     }
 
-    /// The store of a member tells of how many leases it could not delete the items.
-    pub(crate) fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
+    /// A member's store reports how many leases have items that it could not delete.
+    pub(crate) fn report_undeleted(&mut self, member: MemberId, leases: usize) {
         self.observers.oracle_mut().tells_undeleted(member, leases);
     }
 
@@ -191,8 +190,8 @@ impl World {
         self.emit(Some(member), Kind::Exchanged(exchange));
     }
 
-    /// Shows what a member's disk was asked since it was last looked at.
-    pub(super) fn show_disk(&mut self, member: MemberId) {
+    /// Emits the disk's operations since the last call.
+    pub(super) fn emit_disk_operations(&mut self, member: MemberId) {
         for operation in self.machines.storage(member).disk().take_operations() {
             self.emit(Some(member), Kind::Disk(operation));
         }

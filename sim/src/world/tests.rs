@@ -1,4 +1,4 @@
-//! What a report shows of a run.
+//! Tests of the world without a host.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::record::trace::Line;
 use crate::scenario::{Fault, FaultKind, PartName, Script, Span};
 
 #[test]
-fn what_is_shown_of_a_failure_ends_where_the_lease_was_last_heard_of() {
+fn relevant_lines_follow_lease() {
     let mut report = World::new(&scenario()).report();
     let what = "member 1 never answered request 3, renew lease 7, which came at 20.000";
     report.violations = vec![Violation {
@@ -41,7 +41,7 @@ fn what_is_shown_of_a_failure_ends_where_the_lease_was_last_heard_of() {
 }
 
 #[test]
-fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
+fn hidden_names_exist() {
     let scenario = Script { members: 3, store: PartName::REDB_KEYS, ..scenario() };
     let mut world = World::new(&scenario);
     let of_other_parts = [
@@ -75,14 +75,14 @@ fn what_a_host_does_not_show_is_hidden_by_names_that_there_are() {
 }
 
 #[test]
-fn a_message_that_is_slowed_down_comes_later_and_whole() {
+fn delayed_message_arrives_intact() {
     let (from, to) = (MemberId(1), MemberId(2));
     let mut world = World::new(&Script { members: 2, ..scenario() });
     let by = Duration::from_secs(1);
     world.faults.active_mut().begin(0, Fault::Delay { from, to, by: Span(by), span: None });
-    world.post(Content::Bytes { from, to, bytes: vec![1] });
+    world.send_datagram(Content::Bytes { from, to, bytes: vec![1] });
     world.set_now(Duration::from_millis(500));
-    world.post(Content::Bytes { from, to, bytes: vec![2] });
+    world.send_datagram(Content::Bytes { from, to, bytes: vec![2] });
     let mut received = Vec::new();
     for millis in 500..2_000 {
         world.set_now(Duration::from_millis(millis));

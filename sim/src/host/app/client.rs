@@ -63,7 +63,7 @@ impl<S: Debug + Send + 'static> Client<S> {
     ) -> T {
         let (Process { shared, client, .. }, state) = (self.process.clone(), self.state.clone());
         let (called, [there, hold, back]) =
-            (shared.now(), shared.tell(|world| world.client_calls(client)));
+            (shared.now(), shared.update(|world| world.client_calls(client)));
         let (label, process) = (label.into(), self.process.clone());
         // A task, because a process can pause between two instructions: no check at an `await` can hold the call back.
         let call = madsim::task::spawn(async move {
@@ -79,7 +79,7 @@ impl<S: Debug + Send + 'static> Client<S> {
             if shared.world().has_ended() {
                 return None;
             }
-            shared.tell(|world| world.call_arrives(client, &label, called));
+            shared.update(|world| world.call_arrives(client, &label, called));
             let result = state.access(&shared, operation);
             shared.time.sleep(back).await;
             Some(result)
@@ -156,7 +156,7 @@ impl<S: Debug> RunState<S> {
                 member: None,
                 lease: None,
             };
-            shared.tell(|world| world.report_violation(finding));
+            shared.update(|world| world.report_violation(finding));
         }
     }
 }

@@ -96,7 +96,7 @@ impl Process {
             pause.is_zero() && stalled_until.is_none() && world.watches_awaits(self.client);
         drop(world);
         if may_stall {
-            *stalled_until = Some(self.shared.tell(|world| world.client_wakes(self.client)));
+            *stalled_until = Some(self.shared.update(|world| world.client_wakes(self.client)));
             pause = self.shared.world().client_pause(self.client)?;
         }
         Some(
@@ -121,9 +121,9 @@ impl Process {
         .await
     }
 
-    /// Tells the trace and the checkers of the recipes, unless a fault has just killed the process.
+    /// Reports a recipe event to the trace and the checkers, unless a fault has just killed the process.
     pub(super) fn announce(&self, event: &RecipeEvent<'_>) {
-        self.shared.tell(|world| {
+        self.shared.update(|world| {
             if world.client_pause(self.client).is_some() {
                 world.recipe_event(self.client, event);
             }
@@ -166,10 +166,10 @@ impl Platform for Process {
             }
             Milestone::Acquired(name, token) => {
                 let lease = scope.and_then(|scope| scope.lease);
-                self.shared.tell(|world| world.client_acquires(self.client, name, token, lease));
+                self.shared.update(|world| world.client_acquires(self.client, name, token, lease));
             }
             Milestone::Checked => {
-                self.shared.tell(|world| world.client_reaches(self.client, ClientWindow::Check));
+                self.shared.update(|world| world.client_reaches(self.client, ClientWindow::Check));
             }
         }
     }

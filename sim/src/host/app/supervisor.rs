@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::application::Run;
 use super::process::Process;
 use crate::host::seat::{Service, Services};
-use crate::host::{Shared, TRY_AGAIN, lock};
+use crate::host::{RETRY_DELAY, Shared, lock};
 use crate::judge::RecipeEvent;
 use crate::world::ClientTask;
 
@@ -61,7 +61,7 @@ impl Supervisor {
             while let Some(call) = proxy.recv().await {
                 match call {
                     ProxyCall::Request(request, reply) => {
-                        let id = own.shared.tell(|world| world.client_sends(client, request));
+                        let id = own.shared.update(|world| world.client_sends(client, request));
                         lock(&replies).insert(id, reply);
                     }
                     ProxyCall::Watch(watcher) => {
@@ -75,7 +75,7 @@ impl Supervisor {
         let (main, shared) = ((self.run.start)(process.clone(), handle), process.shared.clone());
         process.spawn_local(async move {
             let error = main.await.err().map(|error| error.to_string());
-            shared.tell(|world| world.client_exits(client, error));
+            shared.update(|world| world.client_exits(client, error));
         });
         self.processes.insert(client, process.clone());
     }
@@ -87,7 +87,7 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
     let mut has_begun = false;
     loop {
         let from_member = async {
-            let member = shared.tell(|world| world.client_member(*client))?;
+            let member = shared.update(|world| world.client_member(*client))?;
             let Service::Handle(handle) = lock(&services).get(&member).cloned()? else {
                 return None;
             };
@@ -123,7 +123,7 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
         if has_begun {
             return;
         }
-        shared.time.sleep(TRY_AGAIN).await;
+        shared.time.sleep(RETRY_DELAY).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the world wants done.
+//! The actions that the host executes for the world.
 
 use std::time::Duration;
 
@@ -7,7 +7,6 @@ use lessor::{Item, LeaseId, MemberId, Request, RequestError, Response};
 
 use crate::fault::Rebuild;
 
-/// What the world wants done.
 #[derive(Debug)]
 pub(crate) enum HostAction {
     Client(ClientTask),
@@ -15,22 +14,20 @@ pub(crate) enum HostAction {
     Boot(MemberId),
     /// End this member's process at once.
     Kill(MemberId),
-    /// Drop this member's driver, or end it by its handle, and nothing else of its process.
+    /// Drop this member's driver, or abort it through its handle. Its process keeps running.
     Abort {
         member: MemberId,
         by_handle: bool,
     },
-    /// End this member's log, which tells its engine so.
+    /// Close this member's log, which its engine notices.
     EndLog(MemberId),
-    /// Open this member's store once more, beside the process with this number.
+    /// Open this member's store a second time, while the process with this number runs.
     OpenAgain(MemberId, u64),
-    /// Open the stream of this member's expired batches, read nothing while the fault of a step lasts, and
-    /// then drop it or read on.
+    /// Subscribe to this member's expired batches, and stall while the fault of `step` lasts.
     Subscribe {
         member: MemberId,
-        /// Which step.
         step: usize,
-        /// Whether to drop it.
+        /// Whether to drop the stream afterwards, instead of reading it.
         leaves: bool,
     },
     /// Watch an item at this member until the run ends, for the audit's probe of this number.
@@ -39,7 +36,7 @@ pub(crate) enum HostAction {
         member: MemberId,
         item: Item,
     },
-    /// Have the leader add a member to the group, or remove it, and tell when that is done.
+    /// Add a member to the group or remove it, and report the completion.
     ChangeGroup {
         member: MemberId,
         joins: bool,
@@ -56,33 +53,32 @@ pub(crate) enum HostAction {
     Stop(MemberId),
     /// Pause this member's process.
     Pause(MemberId),
-    /// Let it go on.
+    /// Resume it.
     Resume(MemberId),
     /// Recompute all timers, because the rate of a clock has changed.
     RearmTimers,
-    /// Hand this to the member's log.
+    /// Deliver an event of the modelled log.
     Deliver(MemberId, LogEvent),
-    /// Hand these bytes of the first member's log to that of the second.
+    /// Deliver a datagram from the first member's log to the second's.
     Receive(MemberId, MemberId, Vec<u8>),
-    /// Wait no more for the answer to the call of this number, and drop the guard that came of it.
-    GiveUp(u64),
-    /// Ask a member, and tell the answer under this number.
+    /// Cancel this call, and drop the guard that it created.
+    Cancel(u64),
+    /// Send a request to a member, and report the response.
     Call {
         call: u64,
         member: MemberId,
         request: Request,
     },
-    /// Have a member's handle keep a lease alive, and tell under this number that the guard lives, why it does
-    /// not, and when it has lost its lease.
+    /// Start a keep-alive guard. Report whether it has started, and when it loses its lease.
     KeepAlive {
         call: u64,
         member: MemberId,
         lease: LeaseId,
-        lessee: usize,
+        client: usize,
     },
 }
 
-/// What the world wants done to the clients of an application.
+/// An action on an application's clients.
 #[derive(Debug)]
 pub(crate) enum ClientTask {
     Start(usize),

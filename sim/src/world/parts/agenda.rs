@@ -1,4 +1,4 @@
-//! What happens when, in order; equal times in the order in which they were planned.
+//! The world's timers, and the actions that wait for the host. Timers with equal times fire in insertion order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,7 +8,6 @@ use lessor::{MemberId, Request, RequestError, Response};
 use super::action::HostAction;
 use crate::env::packet::Packet;
 
-/// What is planned.
 #[derive(Default)]
 pub(crate) struct Agenda {
     entries: BTreeMap<Slot, Due>,
@@ -20,23 +19,23 @@ pub(crate) struct Agenda {
     wake_host: Option<Box<dyn Fn() + Send>>,
 }
 
-/// Where on the agenda something is.
+/// Identifies a timer.
 pub(crate) type Slot = (Duration, u64);
 
-/// Something on the agenda.
+/// What a timer triggers.
 #[derive(Debug)]
 pub(crate) enum Due {
     Step(usize),
     Expect(usize),
-    Lessee(usize),
+    HerdClient(usize),
     /// The request of a step goes to another member.
-    AskAgain(usize),
+    Retry(usize),
     /// A client's request times out.
-    GiveUp(u64),
+    Timeout(u64),
     /// A paused process resumes, if it is still this one.
     Resume(MemberId, u64),
     /// The lasting fault of this step is over.
-    Over(usize),
+    FaultEnds(usize),
     /// A delayed message is sent on.
     Send(Packet),
     /// A message reaches the process with this number.
@@ -47,7 +46,7 @@ pub(crate) enum Due {
     Ending,
     /// The audit's probe of this number sends its next request.
     Probe(usize),
-    /// The audit looks at what is pending.
+    /// The audit checks what is pending.
     Audit,
     Elect,
     Revive(MemberId),
@@ -119,13 +118,11 @@ impl Agenda {
         self.entries.retain(|_, due| !matches!(due, Due::Send(_) | Due::Arrive(..)));
     }
 
-    /// The next thing that is due, if one is.
     pub(crate) fn pop_due(&mut self, now: Duration) -> Option<Due> {
         let entry = self.entries.first_entry()?;
         (entry.key().0 <= now).then(|| entry.remove())
     }
 
-    /// When the next thing is due.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.entries.keys().next().map(|(at, _)| *at)
     }

@@ -38,11 +38,11 @@ pub(crate) struct Route {
     in_transit: Option<MemberId>,
 }
 
-/// Who asks: a step, a lessee of a herd, or an expectation, by its position.
+/// The sender of a request. Steps, herds' clients and expectations go by their position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     Step(usize),
-    Lessee(usize),
+    Herd(usize),
     Expect(usize),
     /// An application's client, and the number of its request.
     Client(usize, u64),

@@ -57,8 +57,7 @@ impl Faults {
         self.without_effect.push(line);
     }
 
-    /// A fault of this kind was ordered this often.
-    pub(crate) fn ordered(&mut self, kind: FaultKind, times: u64) {
+    pub(crate) fn count_injected(&mut self, kind: FaultKind, times: u64) {
         self.count(kind.name()).ordered += times;
     }
 
@@ -67,12 +66,11 @@ impl Faults {
         self.counts.get(kind.name()).map_or(0, |count| count.effective)
     }
 
-    /// A fault of this kind has had an effect.
     pub(crate) fn has_effect(&mut self, kind: FaultKind) {
         self.count(kind.name()).effective += 1;
     }
 
-    /// A member campaigns, by the order of a step or by itself.
+    /// A member campaigns, because of a step or an election timeout.
     pub(crate) fn campaigns(&mut self, candidate: MemberId, is_ordered: bool) {
         self.candidates.remove(&candidate);
         if is_ordered {
@@ -87,13 +85,13 @@ impl Faults {
         }
     }
 
-    /// Those of this kind that last, of this member, have had an effect.
-    pub(crate) fn meets_member(&mut self, kind: FaultKind, member: MemberId) {
-        self.meets(|fault| fault.is(kind, member));
+    /// An operation hits the member's active faults of this kind.
+    pub(crate) fn count_hit_at(&mut self, kind: FaultKind, member: MemberId) {
+        self.count_hit(|fault| fault.is(kind, member));
     }
 
-    /// These of the faults that last have had an effect.
-    pub(crate) fn meets(&mut self, which: impl Fn(&Fault) -> bool) {
+    /// An operation hits these active faults. Each counts as effective once.
+    pub(crate) fn count_hit(&mut self, which: impl Fn(&Fault) -> bool) {
         for kind in self.active.meet(which) {
             self.has_effect(kind);
         }

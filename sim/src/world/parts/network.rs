@@ -49,7 +49,7 @@ impl Network {
         8 * (self.settings.latency + self.settings.jitter + HOP)
     }
 
-    /// From now on only faults that last lose messages or send them twice.
+    /// From now on only active faults drop or duplicate messages.
     pub(crate) fn heal(&mut self) {
         self.settings.loss_ppm = 0;
         self.settings.duplicate_ppm = 0;
@@ -62,15 +62,15 @@ impl Network {
     }
 
     pub(crate) fn loses(&mut self, link: Link) -> bool {
-        self.strikes(self.settings.loss_ppm.max(link.loss_ppm))
+        self.chance(self.settings.loss_ppm.max(link.loss_ppm))
     }
 
-    pub(crate) fn doubles(&mut self, link: Link) -> bool {
-        self.strikes(self.settings.duplicate_ppm.max(link.duplicate_ppm))
+    pub(crate) fn duplicates(&mut self, link: Link) -> bool {
+        self.chance(self.settings.duplicate_ppm.max(link.duplicate_ppm))
     }
 
-    /// Whether something happens now that happens to this many of a million.
-    fn strikes(&mut self, ppm: u32) -> bool {
+    /// Returns true with a probability of `ppm` in a million.
+    fn chance(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.random.next_u64() % 1_000_000 < u64::from(ppm)
     }
 }

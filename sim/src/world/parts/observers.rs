@@ -31,11 +31,11 @@ pub(crate) struct Observers {
 /// What a host need not show.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Unseen {
-    /// What goes in and out of its member.
+    /// Its member's inputs and outputs.
     Inside,
-    /// What its log says: it takes none.
+    /// The log's events, if it uses none.
     Log,
-    /// A handle of the product.
+    /// A driver's handle.
     Handle,
 }
 
@@ -99,14 +99,14 @@ impl Observers {
         self.events = Some(Box::new(EventLog::new(&scenario.into(), detail.clone())));
     }
 
-    /// Something happens.
+    /// Checks an event, and counts its coverage.
     pub(crate) fn judge(&mut self, event: &Event<'_>) {
         self.progress += u64::from(!matches!(event.kind, Kind::Input(_) | Kind::Handled { .. }));
         self.coverage.observe(event, &self.oracle);
         self.oracle.observe(event);
     }
 
-    /// The same event, once it is judged: on this member, with its role and its clock.
+    /// Writes a checked event to the trace and the event log.
     pub(crate) fn write(
         &mut self,
         event: &Event<'_>,
