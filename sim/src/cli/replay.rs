@@ -292,11 +292,22 @@ fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
     let in_time = |line: &Line| {
         args.from.is_none_or(|from| line.at >= from) && args.to.is_none_or(|to| line.at <= to)
     };
-    let of_kind =
-        |line: &Line| args.kind.is_empty() || args.kind.iter().any(|kind| kind == line.kind);
+    let of_kind = |line: &Line| {
+        args.kind.is_empty() || args.kind.iter().any(|kind| resolve_kind(kind) == line.kind)
+    };
     let lines = replayed.report.trace.lines().iter();
     let lines = lines.filter(|line| in_time(line) && of_kind(line));
     lines.filter(|line| of_lease(line) && of_member(line) && has_text(line)).collect()
+}
+
+/// Maps the released names of line kinds, which `--kind` still accepts, to the printed ones.
+fn resolve_kind(kind: &str) -> &str {
+    match kind {
+        "lessee" => "request",
+        "lessees" => "clients",
+        "hears" => "recv",
+        other => other,
+    }
 }
 
 /// The window of the lanes.
@@ -369,3 +380,14 @@ Examples:
 
 If a property is violated, the trace has every event of the lease concerned.
 Exit codes: see `cargo sim --help`; also 0 if --until stopped the replay before any failure.";
+
+#[cfg(test)]
+mod tests {
+    use super::resolve_kind;
+
+    #[test]
+    fn released_kind_aliases() {
+        let kinds = ["lessee", "lessees", "hears", "client"];
+        assert_eq!(kinds.map(resolve_kind), ["request", "clients", "recv", "client"]);
+    }
+}

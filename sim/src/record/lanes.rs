@@ -286,13 +286,13 @@ impl<'e> Drawing<'e> {
             * 1_000_000;
         for (member, dues) in &dues {
             let deadlines = dues.iter().map(|due| (time(due), number(&due["at"])));
-            self.time_left(&format!("  left, by {member}"), ttl, &deadlines.collect::<Vec<_>>());
+            self.time_left(&format!("  ttl, member {member}"), ttl, &deadlines.collect::<Vec<_>>());
         }
         let response =
             self.events.iter().filter(|event| event["k"] == "told" && event["lease"] == *lease);
         let promises = response
             .filter_map(|response| Some((time(response), Some(number(&response["until"])?))));
-        self.time_left("  left, told", ttl, &promises.collect::<Vec<_>>());
+        self.time_left("  ttl, client", ttl, &promises.collect::<Vec<_>>());
         self.exists_on(&dues);
     }
 
@@ -314,7 +314,7 @@ impl<'e> Drawing<'e> {
 
     /// Draws the number of members that have the lease.
     fn exists_on(&mut self, dues: &BTreeMap<u64, Vec<&Value>>) {
-        let mut row = self.row("  exists on");
+        let mut row = self.row("  replicas");
         for (column, cell) in row.cells.iter_mut().enumerate() {
             let at = self.middle(column);
             let is_there = |dues: &&Vec<&Value>| {
@@ -426,6 +426,6 @@ const LINKS: [&str; 5] = ["partition", "block", "delay", "noise", "heal"];
 const LEGEND: &str = "\
 P primary, L leader that is not promoted, . follower, # down, ~ a fault,
 ! found expired; G grant, R renew and so on: + ok, ? unknown, x rejected;
-digits: tenths of the ttl that are left, _ none;
-after exists on: how many members have the lease
+ttl: tenths that remain, as the member or the client counts, _ none;
+replicas: how many members have the lease
 ";

@@ -99,7 +99,7 @@ impl Recorder {
                     }
                 }
                 let decoded = self.decoded.take();
-                self.record_in_focus(at, member, "hears", BTreeSet::new, |_| match decoded {
+                self.record_in_focus(at, member, "recv", BTreeSet::new, |_| match decoded {
                     Some(text) => format!("from member {}: {text}", packet.from()),
                     None => packet.in_words(),
                 });
@@ -133,14 +133,19 @@ impl Recorder {
                 self.trace.absorb(at, member, "forward", request);
                 let leases = || text::leases_of_request(request);
                 let words = |_: &Focus| format!("{request}, forwarded by another member");
-                self.record_in_focus(at, member, "hears", leases, words);
+                self.record_in_focus(at, member, "recv", leases, words);
             }
             Kind::DeletionRefused(lease) => {
                 let words = format!("host fails to delete the keys of lease {lease}");
                 self.record(at, member, "fault", words);
             }
             Kind::KeysLeft { leases: 0, before, .. } if *before > 0 => {
-                self.record(at, member, "commit", "no keys of ended leases are left".to_owned());
+                self.record(
+                    at,
+                    member,
+                    "commit",
+                    "all keys of ended leases are deleted".to_owned(),
+                );
             }
             Kind::Stopped => self.record(at, member, "stop", "stopped".to_owned()),
             Kind::Failed { error, .. } => {
@@ -173,8 +178,8 @@ impl Recorder {
             Kind::Restarted => self.record(at, member, "fault", "restarted".to_owned()),
             Kind::Exchanged(exchange) => {
                 let words = match exchange {
-                    Exchange::Empty => "gets an empty disk",
-                    Exchange::Older => "gets back an older disk",
+                    Exchange::Empty => "disk replaced by an empty one",
+                    Exchange::Older => "disk rolled back to an older copy",
                 };
                 self.record(at, member, "fault", words.to_owned());
             }
@@ -191,16 +196,16 @@ impl Recorder {
                 Asker::Step { .. } if !again => self.step(at, *by, request, request),
                 Asker::Herd { .. } => {
                     let leases = || text::leases_of_request(request);
-                    self.record_in_focus(at, None, "lessees", leases, |_| {
+                    self.record_in_focus(at, None, "clients", leases, |_| {
                         format!("{request}{}", of_member(event.member))
                     });
                 }
                 Asker::Step { .. } | Asker::Expectation => {}
             },
             Kind::NobodyToAsk { request, outcome } => {
-                self.trace.aggregate(at, None, "lessees", request, outcome);
+                self.trace.aggregate(at, None, "clients", request, outcome);
                 let leases = || text::leases_of_request(request);
-                self.record_in_focus(at, None, "lessees", leases, |_| {
+                self.record_in_focus(at, None, "clients", leases, |_| {
                     format!("{request}: no member available")
                 });
             }
@@ -210,9 +215,9 @@ impl Recorder {
                     self.step(at, *by, &(request, answer), words);
                 }
                 Asker::Herd { outcome } => {
-                    self.trace.aggregate(at, None, "lessees", &(request, answer), outcome);
+                    self.trace.aggregate(at, None, "clients", &(request, answer), outcome);
                     let leases = || text::leases_of_request(request);
-                    self.record_in_focus(at, None, "lessees", leases, |_| {
+                    self.record_in_focus(at, None, "clients", leases, |_| {
                         let of = of_member(event.member);
                         format!("{request}{of}: {}", text::answer(answer))
                     });
@@ -289,9 +294,9 @@ impl Recorder {
         let (at, Some(asked)) = (event.now, event.member) else { return };
         let words = format!("{request}: {why} member {asked}");
         if matches!(by, Asker::Herd { .. }) {
-            self.trace.aggregate(at, None, "lessees", &(request, asked), label);
+            self.trace.aggregate(at, None, "clients", &(request, asked), label);
             let leases = || text::leases_of_request(request);
-            self.record_in_focus(at, None, "lessees", leases, |_| words);
+            self.record_in_focus(at, None, "clients", leases, |_| words);
         } else {
             self.step(at, by, &words, &words);
         }
@@ -390,7 +395,7 @@ impl Recorder {
 
     fn applied(&mut self, at: Duration, member: Option<WithRole>, entry: &Entry) {
         let Some(proposal) = &entry.proposal else {
-            let words = format!("{} opens term {}", entry.index, entry.term);
+            let words = format!("{} no-op of term {}", entry.index, entry.term);
             return self.record(at, member, "apply", words);
         };
         let command = &proposal.command;
@@ -495,7 +500,7 @@ impl Recorder {
             Asker::Step { lessee: None, member, .. } => write!(f, "{words}{}", of_member(member)),
             Asker::Herd { .. } | Asker::Expectation => words.fmt(f),
         });
-        self.record_typed(at, None, "lessee", event, words);
+        self.record_typed(at, None, "request", event, words);
     }
 
     fn record_typed(
@@ -521,10 +526,10 @@ impl Recorder {
             GuardNews::Dropped => "its client is gone".to_owned(),
             GuardNews::Wanted { .. } | GuardNews::Looks => return,
         };
-        let words = format_args!("the guard of lease {lease}: {why}");
-        self.trace.aggregate(event.now, None, "lessees", &(lease, &why), outcome);
+        let words = format_args!("keep-alive of lease {lease}: {why}");
+        self.trace.aggregate(event.now, None, "clients", &(lease, &why), outcome);
         let leases = || BTreeSet::from([lease]);
-        self.record_in_focus(event.now, None, "lessees", leases, |_| words.to_string());
+        self.record_in_focus(event.now, None, "clients", leases, |_| words.to_string());
     }
 
     /// Shows an otherwise hidden event if the focus has one of these leases, this member, or text
@@ -571,7 +576,7 @@ impl Recorder {
 
 /// Names a request's member, if it is known.
 fn of_member(member: Option<MemberId>) -> String {
-    member.map_or(String::new(), |member| format!(" [of member {member}]"))
+    member.map_or(String::new(), |member| format!(" [to member {member}]"))
 }
 
 /// Names a fault's members.

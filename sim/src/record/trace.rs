@@ -272,7 +272,7 @@ pub fn folded(lines: &[&Line]) -> Vec<String> {
             [_, again @ .., last] => {
                 let (more, secs, millis) =
                     (again.len() + 1, last.at.as_secs(), last.at.subsec_millis());
-                shown.push(format!("{:24}… {more} more of this until {secs}.{millis:03}", ""));
+                shown.push(format!("{:24}… {more} repeats until {secs}.{millis:03}", ""));
             }
             [_] | [] => {}
         }
@@ -310,7 +310,7 @@ mod tests {
     fn repeated_lines_are_folded() {
         let lines = [line(5, "x"), line(6, "x"), line(9, "x"), line(9, "y"), line(12, "y")];
         let shown = folded(&lines.iter().collect::<Vec<_>>());
-        let more = "                        … 2 more of this until 0.009".to_owned();
+        let more = "                        … 2 repeats until 0.009".to_owned();
         let [first, .., y, last] = &lines;
         assert_eq!(shown, [first.to_string(), more, y.to_string(), last.to_string()]);
     }

@@ -313,7 +313,7 @@ class View {
       g.fillStyle = '#009E73'; g.fillRect(x, y - h(b.ok), w, h(b.ok));
       g.fillStyle = WRONG; g.fillRect(x, y - h(b.ok) - h(b.bad), w, h(b.bad));
     }
-    if (!of.length) this.text('every lease of it has a lane or is in the list', GUTTER + 8, lane.y + 20, this.c.dim, `10.5px ${FONT}`);
+    if (!of.length) this.text('all its leases have a lane or are in the list', GUTTER + 8, lane.y + 20, this.c.dim, `10.5px ${FONT}`);
   }
 
   laneOfMember(m) { return this.lanes.find((lane) => lane.kind === 'member' && lane.member.id === m); }

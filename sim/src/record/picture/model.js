@@ -246,8 +246,8 @@ function words(e) {
     case 'judge': return `${e.title} (${e.property}): ${e.what}`;
     // The rule comes first, and what was expected is what tells most.
     case 'deviate': return `deviates from the specification: ${e.what.replace(/^.*?: (?=expected )/, '')}`;
-    case 'ask': return `asks${e.to ? ' member ' + e.to : ''}: ${e.w ?? e.op + (e.lease != null ? ' lease ' + e.lease : '')}`;
-    case 'told': return `hears: ${e.w ?? `${e.op} lease ${e.lease}: ${e.why}`}`;
+    case 'ask': return `request${e.to ? ' to member ' + e.to : ''}: ${e.w ?? e.op + (e.lease != null ? ' lease ' + e.lease : '')}`;
+    case 'told': return `response: ${e.w ?? `${e.op} lease ${e.lease}: ${e.why}`}`;
     case 'gave-up': return `times out: ${e.w ?? e.op}`;
     case 'lost': return e.w ?? `the ${e.what} is lost in transit`;
     case 'due': return e.why === 'end' || e.why === 'down' ? `lease ${e.lease}: ${e.why === 'end' ? 'is gone' : 'its process ended'}`
@@ -258,7 +258,7 @@ function words(e) {
     case 'agreed': return `the log commits #${e.index}: ${e.op}${e.leases.length ? ' lease ' + e.leases.join(', ') : ''}: ${e.effect === 'fenced' ? 'of an earlier term, so it must have no effect' : e.effect}`;
     case 'send': return `sends member ${e.to} a message`;
     case 'drop': return `a message is lost (${e.why})`;
-    case 'clock': return `its clock shows ${seconds(+e.shown)} s, ${e.ppm} ppm`;
+    case 'clock': return `its clock reads ${seconds(+e.shown)} s, ${e.ppm} ppm`;
     case 'role': return e.w ?? e.role;
     case 'process': return e.w ?? PROCESS[e.what] ?? e.what;
     case 'disk': if (e.op === 'sync' && e.index != null) return `part ${e.part} of commit #${e.index} is durable`;
@@ -276,4 +276,4 @@ function chain(model, e) {
 }
 
 // When a fault ends that has not ended yet.
-const ending = (bar) => bar.to != null ? '' : bar.e.until ? `, until ${seconds(+bar.e.until)}` : ', for ever';
+const ending = (bar) => bar.to != null ? '' : bar.e.until ? `, until ${seconds(+bar.e.until)}` : ', indefinitely';
