@@ -165,7 +165,7 @@ impl Lessee {
     pub fn gave_up(&mut self, now: Duration, member: MemberId) -> Next {
         self.target = Whom::After(member);
         self.timeouts += 1;
-        Next { label: "gave up", at: Some(now) }
+        Next { label: "timed out", at: Some(now) }
     }
 
     /// Handles the response to the request sent at `sent`; `None` if no member was reachable.
@@ -196,7 +196,9 @@ impl Lessee {
                 self.action = Action::Idle;
                 ("lost", None)
             }
-            (_, Some(Err(RequestError::Unknown | RequestError::Stopped))) => ("unanswered", again),
+            (_, Some(Err(RequestError::Unknown | RequestError::Stopped))) => {
+                ("outcome unknown", again)
+            }
             (_, Some(Err(RequestError::NotPrimary { .. }))) => ("not primary", again),
             (_, None) => ("no member reachable", again),
             (Action::StartGuard, Some(Ok(_))) => unreachable!("a guard is no answer"),

@@ -186,7 +186,7 @@ pub(crate) fn label(command: &Command) -> &'static str {
         Command::Detach { .. } => "detached",
         Command::Claim { .. } => "claimed",
         Command::Checkpoint { .. } => "checkpointed",
-        Command::Host(_) => "carried out",
+        Command::Host(_) => "host commands",
     }
 }
 

@@ -223,11 +223,11 @@ fn lanes_show_leaders_and_ttls() {
             found.unwrap_or_else(|| panic!("no {name} in {text}")).trim()
         };
         let is_down = |digits: &str| digits.as_bytes().is_sorted_by(|a, b| a >= b || *b == b'_');
-        let (one, two) = (row("  left, by 1"), row("  left, by 2"));
+        let (one, two) = (row("  ttl, member 1"), row("  ttl, member 2"));
         assert!(one.starts_with('8') && one.ends_with('_') && is_down(one), "{text}");
         assert!(two.starts_with('9') && two.ends_with('0') && is_down(two), "{text}");
         assert!(row("lease 7").starts_with("R-") && row("lease 7").ends_with("-?"), "{text}");
-        assert!(row("  exists on").starts_with('3') && row("  exists on").ends_with('1'), "{text}");
+        assert!(row("  replicas").starts_with('3') && row("  replicas").ends_with('1'), "{text}");
         for shown in ["PRIMARY 1", "PRIMARY 2", "isolate~", "^2 elected, term 2", "  found expired"]
         {
             assert!(text.contains(shown), "{shown}: {text}");

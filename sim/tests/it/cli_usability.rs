@@ -353,9 +353,9 @@ fn filter_by_lease_or_member() {
     assert!(!plain.contains("lease 1000"), "{plain}");
     let (_, of_lease, _) = sim(&["replay", &herd, "--lease", "1000"]);
     let story = [
-        "grant lease 1000, ttl 5s [of member 1]",
+        "grant lease 1000, ttl 5s [to member 1]",
         "request 1: grant lease 900, ttl 5s",
-        "grant lease 1000, ttl 5s [of member 1]: granted lease 1000, ttl 5s",
+        "grant lease 1000, ttl 5s [to member 1]: granted lease 1000, ttl 5s",
         "put session/1000/0 of lease 1000",
         "renewed, ttl 5s (renew lease 1000)",
         "lease 1000",
@@ -367,7 +367,7 @@ fn filter_by_lease_or_member() {
     let (_, grepped, _) = sim(&["replay", &herd, "--grep", "renew lease 1000"]);
     assert!(grepped.lines().count() > 10, "{grepped}");
     let (_, of_member, _) = sim(&["replay", &herd, "--member", "1"]);
-    for part in ["1 P  disk    syncs, operations made durable: ", "1 P  input   its timer fires"] {
+    for part in ["1 P  disk    fsync, operations synced: ", "1 P  input   its timer fires"] {
         assert!(of_member.contains(part), "{part}");
     }
     for more in [&["--lease", "1000"][..], &["--member", "1"], &["--all"], &["--grep", "x"]] {

@@ -59,14 +59,14 @@ impl fmt::Display for Noted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Write { offset, len, .. } => write!(f, "writes {len} bytes at {offset}"),
-            Self::Length { len, .. } => write!(f, "has a length of {len} bytes"),
-            Self::Sync(count) => write!(f, "syncs, operations made durable: {count}"),
-            Self::NoRoom => f.write_str("has no room"),
-            Self::FailedSync(count) => write!(f, "fails to sync, operations in doubt: {count}"),
+            Self::Length { len, .. } => write!(f, "sets the file length to {len} bytes"),
+            Self::Sync(count) => write!(f, "fsync, operations synced: {count}"),
+            Self::NoRoom => f.write_str("no space left"),
+            Self::FailedSync(count) => write!(f, "fsync fails, unsynced operations: {count}"),
             Self::Fate { offset, on_platter, .. } => {
                 match offset {
                     Some(offset) => write!(f, "the write at {offset}")?,
-                    None => f.write_str("the change of its length")?,
+                    None => f.write_str("the length change")?,
                 }
                 match on_platter {
                     OnPlatter::Kept => f.write_str(" is kept"),

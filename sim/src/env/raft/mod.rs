@@ -180,7 +180,8 @@ impl Raft {
     pub fn elect(&mut self, now: Duration, candidate: MemberId) {
         let peer = self.peer_mut(candidate);
         if !peer.is_running() || matches!(peer.role, PeerRole::Leader(_)) {
-            let why = if peer.is_running() { "it leads already" } else { "it does not run" };
+            let why =
+                if peer.is_running() { "it is already the leader" } else { "it is not running" };
             return self.notes.push(Note::NotElected { candidate, why });
         }
         peer.term = Term(peer.term.0 + 1);
