@@ -12,16 +12,16 @@ pub fn output(output: &Output) -> impl Display {
     fmt::from_fn(move |f| match output {
         Output::Propose(of) => write!(f, "proposes {}", proposal(of)),
         Output::Confirm(confirmation) => {
-            write!(f, "asks whether it leads (question {})", confirmation.0)
+            write!(f, "sends ReadIndex {}", confirmation.0)
         }
-        Output::Campaign => f.write_str("asks to lead"),
-        Output::Resign => f.write_str("gives up leading"),
+        Output::Campaign => f.write_str("campaigns"),
+        Output::Resign => f.write_str("resigns"),
         Output::Commit(transaction) => {
             write!(f, "commits {} {}", transaction.applied, changes(&transaction.changes))
         }
-        Output::Waits(ticket) => write!(f, "lets request {} wait for a revoke", ticket.0),
+        Output::Waits(ticket) => write!(f, "request {} waits for a revoke", ticket.0),
         Output::Answer { ticket, answer: of } => {
-            write!(f, "answers request {}: {}", ticket.0, answer(of))
+            write!(f, "responds to request {}: {}", ticket.0, answer(of))
         }
         Output::Expired(batch) => write!(f, "expired: {}", ids_in_words(&batch.leases)),
     })
@@ -105,7 +105,7 @@ pub fn changes(changes: &[Change]) -> impl Display {
                 Change::Write(Write::DeleteItem(item)) => write!(f, "remove {item}")?,
                 Change::RangeDelete(delete) => write!(f, "delete {}", keys(&delete.items))?,
                 Change::Host(index, command) => write!(f, "{command} at {index}")?,
-                Change::HostState(state) => write!(f, "{} bytes of the host", state.len())?,
+                Change::HostState(state) => write!(f, "{} bytes of host state", state.len())?,
             }
         }
         and_more(f, changes.len())
