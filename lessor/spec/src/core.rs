@@ -48,7 +48,6 @@ pub struct Row {
     again: Option<u64>,
     checkpoint: Option<u64>,
     /// The checkpoints and resets that this primary has proposed and not yet applied, in order.
-    #[serde(rename = "road")]
     in_flight: Vec<Proposed>,
     /// Pending renews. The flag marks those that arrived before the deadline, and so wait for a checkpoint reset.
     waiting: Vec<(Ticket, bool)>,

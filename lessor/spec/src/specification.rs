@@ -33,7 +33,6 @@ pub struct Specification {
     pub(crate) stopped: bool,
     /// The leader, if it is another member and known.
     pub(crate) leader: Option<MemberId>,
-    #[serde(rename = "reign")]
     pub(crate) leadership: Option<Leadership>,
     /// The latest term in which the member stepped down.
     left: Option<u64>,
@@ -41,19 +40,15 @@ pub struct Specification {
     /// The digest at the applied index.
     pub(crate) digest: u64,
     /// Entries that are committed but not yet applied.
-    #[serde(rename = "coming")]
     pub(crate) unapplied: VecDeque<Entry>,
     /// Whether the first of them is partially applied.
-    #[serde(rename = "in_part")]
     pub(crate) mid_command: bool,
     /// How many chunks of it are applied.
-    #[serde(rename = "pieces")]
     pub(crate) chunks: usize,
     /// Backpressure from a subscriber, with its timeout.
     pub(crate) held: Option<Held>,
     /// Pending tasks, in order of arrival.
     pub(crate) tasks: Vec<Task>,
-    #[serde(rename = "questions")]
     pub(crate) read_indexes: ReadIndexes,
     /// Overdue leases that a timely renew keeps alive.
     pub(crate) kept: BTreeSet<LeaseId>,
@@ -65,9 +60,7 @@ pub struct Specification {
     pub(crate) at_once: usize,
     /// Responses that are decided but not yet sent.
     pub(crate) decided: BTreeMap<Ticket, Decided>,
-    #[serde(rename = "must")]
     pub(crate) required: Required,
-    #[serde(rename = "said")]
     pub(crate) queued: Queued,
     /// The last lease whose deadline was compared.
     pub(crate) looked_at: Option<LeaseId>,
@@ -97,7 +90,6 @@ pub(crate) struct Held {
 /// A pending request, or the pending revokes of expired leases.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Task {
-    #[serde(rename = "wish")]
     pub(crate) work: Work,
     /// The arrival time, but no earlier than the latest timeout.
     pub(crate) asked: u64,
@@ -116,7 +108,6 @@ pub(crate) enum Work {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub(crate) enum Stage {
     /// The response to a ReadIndex with a number above `after`.
-    #[serde(rename = "Question")]
     ReadIndex { after: u64 },
     /// The applied index to reach the ReadIndex's commit index.
     Log { committed: u64 },
@@ -145,10 +136,8 @@ pub(crate) struct ReadIndexes {
 pub(crate) struct Decided {
     pub(crate) answer: Answer,
     /// The index that must be durable before the response is sent.
-    #[serde(rename = "speaks_of")]
     pub(crate) depends_on: u64,
     /// The same, but including a partially applied command, on which the response may or may not depend.
-    #[serde(rename = "or_of")]
     pub(crate) may_depend_on: u64,
     /// Whether `Unknown` is allowed too, because the request timed out while that was undecided.
     pub(crate) or_unknown: bool,
@@ -190,7 +179,6 @@ pub(crate) struct Queued {
     pub(crate) expired: usize,
     pub(crate) campaigns: usize,
     pub(crate) resigns: usize,
-    #[serde(rename = "questions")]
     pub(crate) read_indexes: usize,
 }
 
