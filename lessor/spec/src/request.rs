@@ -343,7 +343,11 @@ impl Specification {
 
     pub(crate) fn check_read_index(&self) -> Result<(), Deviation> {
         if self.needs_read_index() {
-            return Err(Deviation::new(Clause::Question, "one, for somebody waits for it", "none"));
+            return Err(Deviation::new(
+                Clause::Question,
+                "one, since a request waits for it",
+                "none",
+            ));
         }
         Ok(())
     }

@@ -155,7 +155,7 @@ impl Store {
             );
         }
         if *reset != self.installed.is_some() {
-            let describe = |reset| if reset { "a whole state" } else { "changes" };
+            let describe = |reset| if reset { "a snapshot" } else { "changes" };
             return deviates(describe(!*reset).into(), describe(*reset).into());
         }
         let mut of_host = Vec::new();

@@ -774,7 +774,7 @@ impl Harness {
             self.seen.late_renews += u32::from(result.is_ok() && !own);
             self.seen.refused_renews += u32::from(result.is_err());
             let cut = result.is_ok() && !self.noisy && self.is_in_flight(self.tickets[ticket]);
-            prop_assert!(!cut, "no checkpoint on its way cuts the promise to {ticket:?} short");
+            prop_assert!(!cut, "no checkpoint in flight cuts the promise to {ticket:?} short");
         }
         self.compare()
     }

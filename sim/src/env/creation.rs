@@ -45,16 +45,16 @@ impl Creation {
         }
         if let Some(lease) = self.lost.first() {
             return Some(format!(
-                "lease {lease} was granted in a store that several created at once, and is gone"
+                "lease {lease} was granted in a store that several engines created concurrently, and is lost"
             ));
         }
         if self.left_over > 0 {
             let files = self.left_over;
-            return Some(format!("files that nobody needs are left beside a new store: {files}"));
+            return Some(format!("temporary files are left beside a new store: {files}"));
         }
         (self.opened != 1).then(|| {
             format!(
-                "{} engines have a store that they created at once, in place of one",
+                "{} engines opened a store that they created concurrently, instead of one",
                 self.opened
             )
         })
@@ -197,15 +197,20 @@ fn replace_open_file(
     if std::mem::take(&mut directory.entries().is_denied) {
         granted.push(another);
         return committed.err().map(|error| {
-            format!("an engine that may not look into the folder of its store fails: {error}")
+            format!("an engine without access to its store's directory fails: {error}")
         });
     }
     own.disk.put_back(&intact);
     match committed {
-        Ok(()) => Some("a lease was granted in a store whose file was taken away".to_owned()),
-        Err(BackendError::Replaced { .. }) => is_modified
-            .then(|| "an engine wrote over what somebody put in place of its store".to_owned()),
-        Err(error) => Some(format!("an engine whose store was taken away says: {error}")),
+        Ok(()) => {
+            Some("a lease was granted in a store whose file was removed or replaced".to_owned())
+        }
+        Err(BackendError::Replaced { .. }) => {
+            is_modified.then(|| "an engine overwrote the file that replaced its store".to_owned())
+        }
+        Err(error) => {
+            Some(format!("an engine whose store was removed or replaced reports: {error}"))
+        }
     }
 }
 

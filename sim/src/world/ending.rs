@@ -91,13 +91,14 @@ impl World {
         let core = self.core();
         let running = core.iter().filter(|member| self.machines.is_started(**member)).count();
         let primary = self.primary().filter(|primary| self.can_lead(*primary));
-        let hears = |member: &MemberId| primary.is_some_and(|it| self.are_connected(it, *member));
+        let is_connected =
+            |member: &MemberId| primary.is_some_and(|it| self.are_connected(it, *member));
         let log = self.scenario.log;
         let change = log.commit + log.apply + log.confirm + self.scenario.disks.latency;
         let end = End {
             owed: !self.allows_faults() && 2 * running > self.machines.len(),
             primary,
-            connected: core.iter().copied().filter(hears).collect(),
+            connected: core.iter().copied().filter(is_connected).collect(),
             stable_since: self
                 .health
                 .healthy_since(&core)

@@ -106,7 +106,7 @@ impl World {
                 HasEffect::Now
             }
             Fault::Stop { member } => {
-                self.emit_fault(Some(member), fault, "asked to stop");
+                self.emit_fault(Some(member), fault, "graceful stop");
                 self.agenda.push_action(HostAction::Stop(member));
                 self.machines.process_mut(member).stop(self.run.now());
                 self.health.record_mut().impair(Part::Process(member), self.run.now());
@@ -236,7 +236,7 @@ impl World {
                 HasEffect::Later
             }
             Fault::Join { member } => {
-                self.change_group(fault, member, true, Duration::ZERO, "is to join the group")
+                self.change_group(fault, member, true, Duration::ZERO, "its addition is requested")
             }
             Fault::Leave { member, loses_disk, gets_copy } => {
                 self.leave(fault, member, loses_disk, gets_copy)

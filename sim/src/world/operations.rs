@@ -129,7 +129,7 @@ impl World {
         loses_disk: bool,
         gets_copy: bool,
     ) -> HasEffect {
-        let (mut after, mut words) = (Duration::ZERO, "is to leave the group");
+        let (mut after, mut words) = (Duration::ZERO, "its removal is requested");
         if gets_copy && !self.machines.peers_detect_rollback(member) {
             return HasEffect::Never;
         }
@@ -138,7 +138,7 @@ impl World {
             self.exchange_disk(member, if gets_copy { Exchange::Older } else { Exchange::Empty });
             self.machines.storage_mut(member).lose_log();
             self.restart(member);
-            (after, words) = (UNTIL_REPLACED, "has lost its disk, and is to leave the group");
+            (after, words) = (UNTIL_REPLACED, "has lost its disk; its removal is requested");
         }
         self.change_group(fault, member, false, after, words)
     }

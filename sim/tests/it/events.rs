@@ -88,10 +88,10 @@ fn validate(lines: &[Value]) -> Option<String> {
         };
         match kind {
             "ask" if !calls.insert(id("call")) => return wrong("the call was made before"),
-            "told" | "gave-up" if !calls.remove(&id("call")) => return wrong("nobody called"),
+            "told" | "gave-up" if !calls.remove(&id("call")) => return wrong("no such call"),
             "send" if !messages.insert(id("id")) => return wrong("the message was sent before"),
             // A duplicated message is received twice.
-            "recv" | "drop" if !messages.contains(&id("id")) => return wrong("nobody sent it"),
+            "recv" | "drop" if !messages.contains(&id("id")) => return wrong("no such message"),
             "fault" if event["lasts"] == true && !faults.insert(id("id")) => {
                 return wrong("the fault began before");
             }

@@ -63,7 +63,7 @@ impl TruthfulStatus {
             ("no applied entry that is not committed", applied <= committed),
             ("a list of members at the leader alone", leads != members.is_empty()),
             (
-                "a leader to hear itself",
+                "a leader to list itself as responsive",
                 members.iter().all(|of| of.member != member || of.is_heard),
             ),
             (
