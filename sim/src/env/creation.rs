@@ -521,8 +521,8 @@ mod tests {
         assert_eq!(right.mistake(), None);
         let lost = vec![LeaseId::new(3).unwrap()];
         for (wrong, words) in [
-            (Creation { opened: 0, ..right.clone() }, "0 engines have"),
-            (Creation { opened: 2, ..right.clone() }, "2 engines have"),
+            (Creation { opened: 0, ..right.clone() }, "0 engines opened"),
+            (Creation { opened: 2, ..right.clone() }, "2 engines opened"),
             (Creation { errors: vec!["no room".into()], ..right.clone() }, "no room"),
             (Creation { lost, ..right.clone() }, "lease 3"),
             (Creation { left_over: 1, ..right }, "left beside"),

@@ -99,9 +99,9 @@ fn depth(path: &str) -> usize {
     path.split('/').count() - usize::from(path.ends_with("/mod.rs"))
 }
 
-/// The first directory of a path below `src`; `None` for a file outside the layers.
+/// The first directory of a path below `src`; `None` for a file outside the layers, as those of `compat` are.
 fn layer_of(path: &str) -> Option<&str> {
-    path.split_once('/').map(|(layer, _)| layer)
+    path.split_once('/').map(|(layer, _)| layer).filter(|layer| *layer != "compat")
 }
 
 /// The layers from the top, as the table of `lib.rs` lists them.
