@@ -2,6 +2,7 @@
 //! [events](super::Event). Not a stable API.
 #![allow(missing_docs, reason = "not a stable API")]
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::backend::Stored;
@@ -123,4 +124,14 @@ pub struct Health {
     pub max_log_bytes: u64,
     /// Whether a member speaks protocol 4. Such a cluster is never connected, unimpaired or settled.
     pub is_mixed: bool,
+}
+
+impl Health {
+    /// Updates since when each member has been in the quorum.
+    pub(crate) fn track_quorum(&self, now: Duration, since: &mut BTreeMap<MemberId, Duration>) {
+        since.retain(|member, _| self.quorum.contains(member));
+        for member in &self.quorum {
+            since.entry(*member).or_insert(now);
+        }
+    }
 }

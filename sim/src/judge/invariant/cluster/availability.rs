@@ -2,10 +2,11 @@
 //! the failover time, whatever happens to the other members. In a gap, none of that majority is
 //! primary.
 //!
-//! L14, service: outside such gaps, each member of the majority completes each request that it may
-//! serve, so a client that renews in time keeps its lease. Needs a fast network and no overload.
+//! L14, service: outside such gaps, each member that has been in the majority for the failover time
+//! completes each request that it may serve, so a client that renews in time keeps its lease. Needs
+//! a fast network and no overload.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Output, Request, RequestError};
@@ -85,7 +86,8 @@ pub(crate) struct Service {
     applies: bool,
     bounds: Bounds,
     forwards: bool,
-    quorum: Vec<MemberId>,
+    /// Since when each member is in the healthy majority.
+    quorum: BTreeMap<MemberId, Duration>,
     gap: Gap,
     /// A renew of one of these may wait for its revoke without a timeout.
     expired: BTreeSet<LeaseId>,
@@ -108,7 +110,10 @@ impl Service {
     }
 
     fn is_owed(&self, member: MemberId, sent: Duration) -> bool {
-        self.quorum.contains(&member) && sent >= self.gap.began + self.bounds.of(Promise::Failover)
+        let is_settled = |since: &Duration| {
+            sent >= self.gap.began.max(*since) + self.bounds.of(Promise::Failover)
+        };
+        self.quorum.get(&member).is_some_and(is_settled)
     }
 }
 
@@ -153,7 +158,7 @@ impl Checker for Service {
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
         self.gap.update(now, health);
-        self.quorum.clone_from(&health.quorum);
+        health.track_quorum(now, &mut self.quorum);
         self.suspect.take_if(|(failed, _)| self.gap.began >= *failed);
         let delay = self.bounds.of(Promise::Propagation);
         let confirmed = self.suspect.take_if(|(failed, _)| now >= *failed + delay);

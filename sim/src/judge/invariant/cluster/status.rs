@@ -97,7 +97,9 @@ impl Checker for TruthfulStatus {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         match (&event.kind, event.member) {
-            (Kind::Log(Note::Elected { term, .. }), _) => self.term = *term,
+            // A starved member may report its election after its successor has.
+            (Kind::Log(Note::Elected { term, .. }), _) => self.term = self.term.max(*term),
+            (Kind::BeganAnew { .. }, _) => self.term = Term(0),
             (Kind::Committed(entry), _) => self.new_commits.push_back((event.now, entry.index)),
             (Kind::Down { .. }, Some(member)) => drop(self.down.insert(member, event.now)),
             (Kind::Opened { .. }, Some(member)) => drop(self.down.remove(&member)),
@@ -115,10 +117,7 @@ impl Checker for TruthfulStatus {
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         match *event {
             ClusterEvent::Health(health) => {
-                self.healthy.retain(|member, _| health.quorum.contains(member));
-                for member in &health.quorum {
-                    self.healthy.entry(*member).or_insert(now);
-                }
+                health.track_quorum(now, &mut self.healthy);
                 let lag = self.bounds.of(Promise::Propagation);
                 while let Some((_, index)) = self.new_commits.pop_front_if(|it| it.0 + lag <= now) {
                     self.old_commit = index;
