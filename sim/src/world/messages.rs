@@ -81,7 +81,7 @@ impl World {
                 raft.received(self.run.now(), envelope);
             }
             (_, Content::Bytes { from, to, bytes }) => {
-                self.machines.process_mut(from).reach(to);
+                self.machines.handle_delivery(from, to);
                 self.agenda.push_action(HostAction::Receive(from, to, bytes));
             }
             (Consensus::Own(_), Content::Raft(_)) => unreachable!("no model sends anything"),
@@ -219,7 +219,7 @@ impl World {
                 self.emit_received(&segment, |bytes| Some(pipe.describe(bytes)));
             }
             if pipe.receive(segment) && self.machines.process(from).since() <= pipe.opened() {
-                self.machines.process_mut(from).reach(to);
+                self.machines.handle_delivery(from, to);
             }
         }
         Readable::Bytes(pipe.readable())

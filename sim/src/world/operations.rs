@@ -130,7 +130,11 @@ impl World {
         gets_copy: bool,
     ) -> HasEffect {
         let (mut after, mut words) = (Duration::ZERO, "its removal is requested");
-        if gets_copy && !self.machines.peers_detect_rollback(member) {
+        // docs/CLUSTER.md says when peers can tell.
+        if gets_copy && !self.machines.peers_detect_rollback(member)
+            || loses_disk
+                && !self.machines.peers_detect_empty_store(member, self.deployment.voters())
+        {
             return HasEffect::Never;
         }
         if loses_disk && self.machines.process(member).state() != ProcessState::Gone {

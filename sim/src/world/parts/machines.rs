@@ -1,5 +1,6 @@
 //! The members' machines, each with a process, storage and a clock.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor::{Instant, MemberId};
@@ -118,6 +119,24 @@ impl Machines {
             && self.members().all(|other| other == member || process.has_reached(other))
     }
 
+    /// Whether the member and the voters that have never met it are no majority. Such a majority would take an empty
+    /// store for the member's first.
+    pub(crate) fn peers_detect_empty_store(
+        &self,
+        member: MemberId,
+        voters: &BTreeSet<MemberId>,
+    ) -> bool {
+        let accepting =
+            voters.iter().filter(|it| **it == member || !self.storage(**it).knows(member));
+        2 * accepting.count() <= voters.len()
+    }
+
+    /// A message of the current process of `from` has reached `to`.
+    pub(crate) fn handle_delivery(&mut self, from: MemberId, to: MemberId) {
+        self.process_mut(from).reach(to);
+        self.storage_mut(to).meet(from);
+    }
+
     pub(crate) fn boot(&mut self, now: Duration, member: MemberId) {
         let machine = &mut self.all[position(member)];
         machine.process.boot(now);
@@ -130,6 +149,7 @@ impl Machines {
         for machine in self.all.iter_mut().filter(|it| it.process.state() != ProcessState::Gone) {
             machine.process.forget_peer(member);
         }
+        self.storage_mut(member).forget_unsaved_peers();
         self.process_mut(member).exit();
     }
 

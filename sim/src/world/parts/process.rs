@@ -138,7 +138,7 @@ impl Process {
         self.resigned = resigned;
     }
 
-    pub(crate) fn reach(&mut self, peer: MemberId) {
+    pub(super) fn reach(&mut self, peer: MemberId) {
         self.reached.insert(peer);
     }
 

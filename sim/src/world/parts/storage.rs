@@ -1,6 +1,9 @@
 //! A machine's disks, their backup, the commits in flight, and the power cut that waits for one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use lessor::MemberId;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::journal::last_record_offset;
@@ -23,6 +26,8 @@ pub(crate) struct Storage {
     backed_up_by: u64,
     /// Whether the log was lost with the disk, so that the member must not continue.
     has_lost_log: bool,
+    /// The peers whose store ID the log has received, each with the log's fsync count at that time.
+    known_peers: BTreeMap<MemberId, u64>,
     commits: Commits,
     crash: Option<PendingCrash>,
     /// Of how many ended leases the host still has keys.
@@ -134,6 +139,7 @@ impl Storage {
 
     pub(crate) fn exchange(&mut self, exchange: Exchange) {
         self.exchanged = Some(exchange);
+        self.known_peers.clear();
         match exchange {
             Exchange::Empty => {
                 self.disk.replace();
@@ -154,6 +160,19 @@ impl Storage {
     /// The store is opened. Returns how the disk was exchanged since it last was.
     pub(crate) fn open(&mut self) -> Option<Exchange> {
         self.exchanged.take()
+    }
+
+    pub(super) fn meet(&mut self, peer: MemberId) {
+        self.known_peers.entry(peer).or_insert_with(|| self.log_disk.counters().syncs);
+    }
+
+    pub(super) fn knows(&self, peer: MemberId) -> bool {
+        self.known_peers.contains_key(&peer)
+    }
+
+    pub(super) fn forget_unsaved_peers(&mut self) {
+        let syncs = self.log_disk.counters().syncs;
+        self.known_peers.retain(|_, met_at| *met_at < syncs);
     }
 
     pub(crate) fn has_lost_log(&self) -> bool {
