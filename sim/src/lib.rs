@@ -44,14 +44,14 @@ compile_error!(concat!(
 ));
 
 #[cfg(madsim)]
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod campaign;
 #[cfg(all(madsim, feature = "cli"))]
 mod cli;
 mod compat;
 pub mod env;
 pub mod fault;
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod generate;
 #[cfg(madsim)]
 pub mod host;

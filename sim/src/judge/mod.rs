@@ -11,7 +11,7 @@ mod event;
 mod fact;
 pub(crate) mod health;
 mod invariant;
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod oracle;
 mod property;
 mod situation;
@@ -23,7 +23,7 @@ pub(crate) use self::checkers::Registry;
 pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub use self::invariant::{Invariant, all};
 pub(crate) use self::invariant::{entry_bytes, message_bytes, obligation, registry};
 pub use self::property::Property;

@@ -1,17 +1,17 @@
 //! The records of a run: report, trace, events, timeline and coverage.
 
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod coverage;
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod events;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod lanes;
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod picture;
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod reach;
-#[doc(hidden)]
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod recorder;
 pub mod report;
 pub(crate) mod source_path;
