@@ -25,6 +25,8 @@ pub(crate) struct TtlGuarantee {
     /// Like `until`, for requests sent after the faults.
     healed_until: BTreeMap<LeaseId, Duration>,
     revokes: Revokes,
+    /// When a client's revoke last ended a lease with each ID.
+    revoked_at: BTreeMap<LeaseId, Duration>,
 }
 
 impl Invariant for TtlGuarantee {
@@ -42,6 +44,10 @@ impl Invariant for TtlGuarantee {
                 let Some((id, ttl)) = guaranteed_by(scene.state, request, response) else {
                     return Ok(());
                 };
+                // The response may be about that lease, however often its ID has been granted since.
+                if self.revoked_at.get(&id).is_some_and(|revoked| revoked > sent) {
+                    return Ok(());
+                }
                 let until =
                     sent.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
                 let guarantee = self.until.entry(id).or_default();
@@ -57,6 +63,7 @@ impl Invariant for TtlGuarantee {
             }
             Fact::Agreed { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
+                    self.revoked_at.extend(self.revokes.has(*id).then_some((*id, scene.lessees)));
                     return self.check(scene, *id, checks);
                 }
                 match &entry.proposal.as_ref().map(|proposal| &proposal.command) {
