@@ -22,6 +22,8 @@ pub struct JournalBackend {
     /// The offset of the next record, and the file's length.
     end: u64,
     capacity: u64,
+    /// The length of the torn write after `end`, until it is erased.
+    torn: usize,
     applied: LogIndex,
     /// The host's data, and its replies from the last commit.
     host: HostData,
@@ -42,6 +44,7 @@ impl JournalBackend {
                 mount,
                 end: 0,
                 capacity: 0,
+                torn: 0,
                 applied: LogIndex(0),
                 host: HostData::default(),
                 replies: Vec::new(),
@@ -92,11 +95,11 @@ impl Backend for JournalBackend {
             (1..written).find(|position| decode_record(&rest[*position..]).is_some())
         {
             return Err(damaged(format!(
-                "a whole record at byte {} behind a broken one",
+                "a valid record at byte {} follows a corrupt one",
                 end + position
             )));
         }
-        self.end = end as u64;
+        (self.end, self.torn) = (end as u64, written);
         let stored = store.load()?;
         self.applied = stored.applied;
         let mut lessor = Lessor::new(&Config::default());
@@ -118,6 +121,11 @@ impl Backend for JournalBackend {
         let record = encode_record(&transaction);
         let end = self.end + record.len() as u64;
         let write = || {
+            // Otherwise a second torn write could complete the first, which recovery has discarded.
+            if self.torn > 0 {
+                self.mount.write(self.end, &vec![0; self.torn])?;
+                self.mount.sync_data()?;
+            }
             // Zeros after the last record mark the end of the journal.
             let needed = end + HEADER_BYTES as u64;
             if needed > self.capacity {
@@ -130,7 +138,7 @@ impl Backend for JournalBackend {
         self.apply_to_host(&transaction);
         self.capacity =
             self.capacity.max((end + HEADER_BYTES as u64).next_multiple_of(GROWTH_BYTES));
-        (self.end, self.applied) = (end, applied);
+        (self.end, self.torn, self.applied) = (end, 0, applied);
         Ok(())
     }
 

@@ -34,6 +34,11 @@ impl AppendOnly {
     }
 
     fn append(&self, record: &[u8]) -> io::Result<()> {
+        if self.disk.len()? > self.end {
+            // Drop a torn tail for good, or a second torn write could complete it.
+            self.disk.set_len(self.end)?;
+            self.disk.sync_data()?;
+        }
         self.disk.set_len(self.end + record.len() as u64)?;
         self.disk.write(self.end, record)?;
         self.disk.sync_data()
