@@ -30,7 +30,7 @@
 
 #![cfg_attr(
     not(feature = "cli"),
-    allow(dead_code, unused_imports, reason = "the command line uses the rest")
+    allow(dead_code, unreachable_pub, unused_imports, reason = "the command line uses the rest")
 )]
 
 #[cfg(not(madsim))]
