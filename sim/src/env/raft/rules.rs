@@ -326,6 +326,8 @@ impl Raft {
         (matched, agrees, committed, round): (LogIndex, bool, LogIndex, u64),
     ) {
         let last = self.peer(to).last();
+        // The sender may have restarted since, and lost its commit index. Heartbeats would resend it.
+        let committed = committed.min(self.peer(from).committed);
         let Some(leader) = self.peer_mut(to).leader() else { return };
         let Some(follower) = leader.followers.get_mut(&from) else { return };
         follower.round = follower.round.max(round);
