@@ -68,6 +68,6 @@ mod world;
 #[cfg(all(madsim, feature = "cli"))]
 pub use self::cli::main;
 #[cfg(madsim)]
-pub use self::host::app::{Client, ClientError};
+pub use self::host::app::{Client, ClientError, Listener, RunStatus, Storage};
 #[cfg(madsim)]
 pub use self::simulation::{Failure, Simulation};

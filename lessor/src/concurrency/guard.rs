@@ -9,8 +9,8 @@ use super::attempt::{Attempt, Mode, Started};
 use super::latch::SetOnDrop;
 use super::queue::Queue;
 use super::{Error, Session};
-use crate::LogIndex;
-use crate::driver::{CallError, Milestone};
+use crate::driver::{CallError, Executor, Milestone};
+use crate::{Item, LogIndex};
 
 /// Holds a lock, and keeps its session open. Dropping it releases the lock in the background.
 #[derive(Debug)]
@@ -20,6 +20,7 @@ pub struct MutexGuard {
     ended: SetOnDrop,
     released: oneshot::Receiver<Result<(), Error>>,
     session: Session,
+    _contender: Contender,
 }
 
 impl MutexGuard {
@@ -29,13 +30,14 @@ impl MutexGuard {
         mode: Mode,
     ) -> Result<Self, Error> {
         session.lease.check()?;
+        let mut contender = Contender::new(session.lease.handle.executor(), &queue.name);
         let Started { token, ended, released } = Attempt::start(&session.lease, queue, mode);
         let token = token.await;
         session.lease.check()?;
         ended.0.check()?;
         let token = token.map_err(|_| CallError::Unattended)?;
-        session.lease.handle.executor().report(Milestone::Acquired(&queue.name, token));
-        Ok(Self { token, ended, released, session: session.clone() })
+        contender.acquire(token);
+        Ok(Self { token, ended, released, session: session.clone(), _contender: contender })
     }
 
     /// The fencing token: every later holder has a larger one. A process can pause between any check and its next
@@ -86,8 +88,34 @@ impl MutexGuard {
     ///
     /// If the session ended first. The lock then ends with its lease.
     pub async fn unlock(self) -> Result<(), Error> {
-        let Self { ended, released, session: _session, .. } = self;
-        drop(ended);
+        let Self { ended, released, session: _session, _contender: contender, .. } = self;
+        drop((ended, contender));
         released.await.map_err(|_| CallError::Unattended)?
+    }
+}
+
+/// Tells the simulator who waits for a lock and who holds it, however the wait or the hold ends.
+#[derive(Debug)]
+struct Contender {
+    executor: Executor,
+    name: Item,
+    token: Option<LogIndex>,
+}
+
+impl Contender {
+    fn new(executor: &Executor, name: &Item) -> Self {
+        executor.report(Milestone::Waiting(name));
+        Self { executor: executor.clone(), name: name.clone(), token: None }
+    }
+
+    fn acquire(&mut self, token: LogIndex) {
+        self.token = Some(token);
+        self.executor.report(Milestone::Acquired(&self.name, token));
+    }
+}
+
+impl Drop for Contender {
+    fn drop(&mut self) {
+        self.executor.report(Milestone::Left(&self.name, self.token));
     }
 }

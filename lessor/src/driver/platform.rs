@@ -25,13 +25,17 @@ pub trait Platform: Send + Sync {
 /// A boxed future.
 pub type Task<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A step of a client after which it relies on its lease.
+/// A step of a client, at which the simulator aims faults or which it reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Milestone<'a> {
+    /// It starts to wait for the lock or election of this name.
+    Waiting(&'a Item),
     /// Its place in a queue is decided.
     Queued,
     /// It got the lock or won the election of this name, with this token.
     Acquired(&'a Item, LogIndex),
+    /// It stops waiting for this name, or gives up the lock with this token.
+    Left(&'a Item, Option<LogIndex>),
     /// It found a lease or a lock valid.
     Checked,
 }

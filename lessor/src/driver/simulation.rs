@@ -10,8 +10,8 @@ use super::handle::{self, DriverSide};
 pub use super::platform::{Milestone, Platform, Task};
 pub use super::watch::Subscription;
 pub use super::watchers::{QUEUES, Watcher};
-use super::{CallError, Executor, Handle};
-use crate::{Request, RequestError, Response};
+use super::{CallError, Executor, Handle, Scope};
+use crate::{Item, Request, RequestError, Response};
 
 /// Takes the calls of a handle in place of a driver.
 pub struct Proxy(DriverSide);
@@ -58,6 +58,17 @@ impl Proxy {
 }
 
 impl Watcher {
+    /// The item or prefix that the application watches. `None` for the watches of locks and elections.
+    #[must_use]
+    pub fn subject(&self) -> Option<&Item> {
+        match &self.scope {
+            Scope::Item(item) | Scope::Prefix(item) if !item.key().starts_with(QUEUES) => {
+                Some(item)
+            }
+            Scope::Item(_) | Scope::Prefix(_) | Scope::Last(..) => None,
+        }
+    }
+
     /// Opens the same watch at a member.
     ///
     /// # Errors

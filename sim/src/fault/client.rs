@@ -19,6 +19,17 @@ impl Injector for Recipes {
     }
 }
 
+/// Holds back an application's clients that have not started yet, until the cluster has a leader.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AwaitLeader {}
+
+impl Injector for AwaitLeader {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::AwaitLeader);
+    }
+}
+
 impl Injector for Recipe {
     fn validate(&self, _: &Scenario) -> Result<(), String> {
         let known = || format!("`client` must be one of {}", CLIENTS.join(", "));

@@ -17,6 +17,7 @@ pub(crate) use self::registry::Registry;
 pub(crate) fn registry() -> Registry {
     Registry::default()
         .with::<crate::scenario::client_fault::ClientFault>("client")
+        .with::<client::AwaitLeader>(crate::scenario::client_fault::AWAIT_LEADER)
         .with::<crate::scenario::recipe::Recipe>("recipe")
         .with::<client::Recipes>("recipes")
         .with::<edit_store::EditStore>("edit-store")

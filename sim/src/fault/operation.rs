@@ -16,6 +16,7 @@ pub(crate) enum Operation {
     DrawRecipes,
     Recipe(Recipe),
     Client(ClientFault),
+    AwaitLeader,
     Tune(Tuning),
     Impose(Condition),
     ResetConnections,
@@ -35,6 +36,7 @@ impl Operation {
             self,
             Self::MakeMistakes
                 | Self::Recipe(_)
+                | Self::AwaitLeader
                 | Self::Rebuild(Rebuild { dry_run: true, .. })
                 | Self::Impose(Condition::Descriptors(_))
         )

@@ -17,6 +17,7 @@ use crate::scenario::{
     NetworkSettings, PartName, Scenario, Script, ScriptStep, Span, Upkeep,
 };
 
+mod application;
 mod clients;
 pub(crate) mod draw;
 mod faults;
@@ -27,7 +28,8 @@ mod succession;
 mod triggers;
 mod workload;
 
-pub(crate) use self::clients::{add_recipes, for_application};
+pub(crate) use self::application::for_application;
+pub(crate) use self::clients::add_recipes;
 pub(crate) use self::operations::{is_raft_seed, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::triggers::add_triggers;

@@ -168,7 +168,7 @@ impl Testbed {
         let latency = scenario.network.latency..scenario.network.latency + scenario.network.jitter;
         let give_up = options.give_up.clone().unwrap_or_default();
         let (parts, faults) = (self.parts_of(scenario), self.faults.clone());
-        let application = self.application.clone();
+        let (application, is_of_user) = (self.application.clone(), self.starts_clients);
         let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
         let watched = pulse.clone();
         // Hash keys and RNGs are thread-local, so each replay needs a new thread.
@@ -188,7 +188,7 @@ impl Testbed {
                     Cluster::new(
                         shared,
                         parts.wrapped_by(run.wrap_store.clone()),
-                        app::Supervisor::new(run),
+                        app::Supervisor::new(run, is_of_user),
                     )
                     .run()
                     .await

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use madsim::time::TimeHandle;
 
@@ -23,6 +23,11 @@ impl Time {
 
     pub(super) fn elapsed(&self) -> Duration {
         self.0.elapsed()
+    }
+
+    /// The true wall-clock time, which std reads too.
+    pub(super) fn system_time(&self) -> SystemTime {
+        self.0.now_time()
     }
 
     /// Takes at least 1 ms, like tokio's.

@@ -572,6 +572,11 @@ impl Recorder {
     ) {
         self.trace.record(Line { at, member, kind, words });
     }
+
+    /// Shows a line that is not part of the hash.
+    pub(crate) fn show_line(&mut self, at: Duration, kind: &'static str, words: String) {
+        self.trace.show(Line { at, member: None, kind, words });
+    }
 }
 
 /// Names a request's member, if it is known.

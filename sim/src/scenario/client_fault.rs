@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Span;
 
+/// The name of the step that delays the start of an application's clients.
+pub(crate) const AWAIT_LEADER: &str = "await-leader";
+
 /// A fault of an application's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -34,6 +37,22 @@ pub(crate) enum ClientAction {
     Overtake,
     /// Holds up the next task that wakes, while the process's other tasks run.
     Stall,
+    /// Asks the process to stop, and kills it when the fault ends. It restarts either way.
+    Stop,
+    /// Cuts it off from the members and the other clients, and breaks its watches and streams.
+    Disconnect,
+    /// Holds the bytes between it and the other clients.
+    Partition,
+    /// Its fallible calls fail before they reach the resource.
+    FailCalls,
+    /// Its fallible calls apply, and then fail.
+    LoseResponses,
+    /// Its fallible calls never return.
+    HangCalls,
+    /// Its wall clock is ahead by the fault's duration.
+    ClockForward,
+    /// Its wall clock is behind by the fault's duration.
+    ClockBack,
 }
 
 /// A point after which a client acts on possibly stale information.
@@ -52,4 +71,12 @@ pub(crate) enum ClientWindow {
     Request,
     /// One of its tasks is about to continue from an `await`.
     Await,
+    /// It is about to make a fallible call of the resource.
+    TryCall,
+    /// It read its wall clock.
+    Clock,
+    /// It wrote to its storage.
+    Write,
+    /// It sends bytes to another client.
+    Send,
 }

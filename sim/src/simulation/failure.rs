@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use crate::record::report::Report;
+use crate::record::report::{Panic, Report};
 use crate::record::trace::{Line, shortened};
 
 /// Why a [`Simulation`](crate::Simulation) failed. Its text has the last events and the command that replays it.
@@ -39,10 +39,9 @@ impl Failure {
 
     pub(super) fn of(report: &Report) -> Self {
         let mut text = report.findings().collect::<Vec<_>>().join("\n");
-        if text.contains("no reactor running") {
-            text.push_str(
-                "\nThere is no tokio runtime here: sleep and spawn through `Handle::executor`.",
-            );
+        let locks = report.trace.lines().iter().filter(|line| line.kind == "locks");
+        for line in locks.map(|line| &*line.words).chain(report.panic.as_ref().and_then(remedy)) {
+            let _ = write!(text, "\n{line}");
         }
         let _ = write!(text, "\n\n{}", last_events(report));
         let invariant = report.violations.first().map(|violation| violation.title().to_owned());
@@ -58,16 +57,44 @@ impl Failure {
             }
             None => "no further event".to_owned(),
         };
+        let causes = if cfg!(tokio_unstable) {
+            "Look for state that outlives a run, real I/O, or a `futures::select!`."
+        } else {
+            "tokio's `select!` and `watch` are deterministic only with `--cfg tokio_unstable`; add it to the rustflags \
+             beside `--cfg madsim`. Otherwise look for state that outlives a run, or real I/O."
+        };
         Self::other(format!(
             "the clients are not deterministic: two runs of seed {} first differ at event {}\n  first:  {}\n  \
-             second: {}\nLook for state that outlives a run, threads, real I/O, `tokio::sync::watch`, or a `select!` \
-             without `biased;`. Take time and random numbers from `Handle::executor`.",
+             second: {}\n{causes}",
             first.seed,
             same + 1,
             show(one),
             show(other),
         ))
     }
+}
+
+/// What to use instead, if a client has panicked because it did what cannot be simulated.
+fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
+    let is_in_thread_creation = file.contains("std/src/sys") && file.contains("thread");
+    Some(if message.contains("no reactor running") && !cfg!(tokio_unstable) {
+        "tokio's tasks and timers need `--cfg tokio_unstable`; add it to the rustflags beside `--cfg madsim`. Without \
+         it, sleep and spawn through `Handle::executor`."
+    } else if message.contains("no reactor running") {
+        "Only a client's own tasks run on tokio. Move this out of `call`, the invariants and `madsim::task::spawn`."
+    } else if is_in_thread_creation {
+        "Threads cannot be simulated, nor can `spawn_blocking`, `tokio::fs` and DNS lookups, which use them. Use \
+         `tokio::spawn` for work, `Client::storage` for files, and `Client::connect` or `Client::try_call` for the network."
+    } else if message.contains("IO is disabled") {
+        "Real sockets cannot be simulated. Use `Client::listen` and `Client::connect` between clients, and \
+         `Client::try_call` for an external service."
+    } else if message.contains("no signal driver") {
+        "Real signals cannot be simulated. Use `Client::stop_requested`."
+    } else if message.contains("runtime from within a runtime") {
+        "A client already runs on tokio. Await your async code, instead of calling `block_on` or a `#[tokio::main]`."
+    } else {
+        return None;
+    })
 }
 
 /// The clients' last lines, after the faults that led there.
@@ -78,7 +105,7 @@ pub(super) fn last_events(report: &Report) -> String {
     let mut text = String::new();
     for (position, line) in lines.iter().enumerate() {
         let near_fault = lines[position..].iter().take(3).any(|line| line.kind == "fault");
-        if near_fault || position + 12 >= lines.len() {
+        if near_fault || position + 20 >= lines.len() {
             let _ = writeln!(text, "{}", shortened(&line.to_string(), 200));
         } else if !text.ends_with("…\n") {
             text.push_str("         …\n");

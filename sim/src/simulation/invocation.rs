@@ -3,6 +3,7 @@
 
 use std::env;
 use std::io::ErrorKind;
+use std::num::NonZeroU16;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ pub(super) struct Invocation {
     /// Replayed before the seeds.
     pub(super) files: Vec<PathBuf>,
     pub(super) seeds: Range<u64>,
+    pub(super) threads: Option<u16>,
     pub(super) regressions: PathBuf,
     pub(super) timelines: PathBuf,
     /// libtest names a test's thread after it.
@@ -22,6 +24,7 @@ pub(super) struct Invocation {
 impl Invocation {
     pub(super) fn read(
         mut seeds: Range<u64>,
+        mut threads: Option<u16>,
         regressions: Option<PathBuf>,
     ) -> Result<Self, String> {
         let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
@@ -38,6 +41,13 @@ impl Invocation {
             seeds = parsed.ok().filter(|seeds: &Range<u64>| seeds.start <= seeds.end).ok_or_else(
                 || format!("{SEEDS} is {text:?}; use a count, or a range such as 100..200"),
             )?;
+        }
+        if let Ok(text) = env::var(THREADS) {
+            let invalid = |_| format!("{THREADS} is {text:?}; use a number from 1 to 65535");
+            threads = Some(text.parse::<NonZeroU16>().map_err(invalid)?.get());
+        }
+        if threads == Some(0) {
+            return Err("a simulation has 0 threads; use at least 1".to_owned());
         }
         let files = match env::var_os(REPLAY) {
             Some(file) => {
@@ -57,7 +67,7 @@ impl Invocation {
         let profile = program.parent().filter(|deps| deps.ends_with("deps")).and_then(Path::parent);
         let timelines =
             profile.map_or_else(env::temp_dir, Path::to_owned).join("sim-timelines").join(name);
-        Ok(Self { files, seeds, regressions, timelines, test, package_root })
+        Ok(Self { files, seeds, threads, regressions, timelines, test, package_root })
     }
 
     pub(super) fn replay_command(&self, file: &Path) -> String {
@@ -82,4 +92,5 @@ fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
 }
 
 const SEEDS: &str = "LESSOR_SIM_SEEDS";
+const THREADS: &str = "LESSOR_SIM_THREADS";
 const REPLAY: &str = "LESSOR_SIM_REPLAY";

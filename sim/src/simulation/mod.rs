@@ -13,7 +13,9 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::runner::Runner;
 use crate::host::Testbed;
-use crate::host::app::{AnyApplication, Application, Client, ClientError, Invariant, Store};
+use crate::host::app::{
+    AnyApplication, Application, Client, ClientError, Condition, RunStatus, Store, When,
+};
 use crate::scenario::{PartName, Script};
 
 mod failure;
@@ -45,6 +47,7 @@ pub struct Simulation<S> {
     config: Config,
     duration: Duration,
     seeds: Range<u64>,
+    threads: Option<u16>,
     regressions: Option<PathBuf>,
 }
 
@@ -57,6 +60,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             config: Config::default(),
             duration: Duration::from_secs(60),
             seeds: 0..100,
+            threads: None,
             regressions: None,
         }
     }
@@ -82,6 +86,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { seeds, ..self }
     }
 
+    /// How many seeds run at once, at least 1; by default one per core. The environment variable `LESSOR_SIM_THREADS`
+    /// overrides it. The result does not depend on it.
+    pub fn threads(self, threads: u16) -> Self {
+        Self { threads: Some(threads), ..self }
+    }
+
     /// Where shrunk failures are saved, and replayed from before any seed. The default is `sim-regressions/<test>` in
     /// the package.
     pub fn regressions(self, directory: impl Into<PathBuf>) -> Self {
@@ -104,7 +114,9 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
-    /// tasks end. A panic fails the test.
+    /// tasks end. A panic fails the test, also in a spawned task.
+    ///
+    /// With `--cfg tokio_unstable` it runs in a tokio runtime of its own, which has tasks and timers but no I/O.
     pub fn client(
         self,
         name: &str,
@@ -125,20 +137,53 @@ impl<S: Debug + Send + 'static> Simulation<S> {
 
     /// Adds a condition that must hold after every access to the state.
     pub fn invariant(self, name: &str, holds: impl Fn(&S) -> bool + Send + Sync + 'static) -> Self {
-        self.with_invariant(Invariant {
-            name: name.to_owned(),
-            is_final: false,
-            holds: Box::new(holds),
-        })
+        self.invariant_with(name, move |state, _| holds(state))
+    }
+
+    /// An [`invariant`](Self::invariant) that also sees the time, and which clients are paused or dead.
+    ///
+    /// ```
+    /// # let _ = lessor_sim::Simulation::new(Vec::<String>::new)
+    /// .invariant_with("at most two hold", |holders, run| holders.iter().filter(|it| run.is_running(it)).count() <= 2)
+    /// # ;
+    /// ```
+    pub fn invariant_with(
+        self,
+        name: &str,
+        holds: impl Fn(&S, &RunStatus) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.with_condition(name, When::Always, holds)
     }
 
     /// Adds a condition that must hold at the end of each run, whose last third has no faults.
     pub fn finally(self, name: &str, holds: impl Fn(&S) -> bool + Send + Sync + 'static) -> Self {
-        self.with_invariant(Invariant {
-            name: name.to_owned(),
-            is_final: true,
-            holds: Box::new(holds),
-        })
+        self.finally_with(name, move |state, _| holds(state))
+    }
+
+    /// A [`finally`](Self::finally) that also sees the run. Here the state is the [time](Client::elapsed) of the last
+    /// write:
+    ///
+    /// ```
+    /// # let _ = lessor_sim::Simulation::new(std::time::Duration::default)
+    /// .finally_with("progress after the faults", |last_write, run| *last_write > run.faults_end())
+    /// # ;
+    /// ```
+    pub fn finally_with(
+        self,
+        name: &str,
+        holds: impl Fn(&S, &RunStatus) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.with_condition(name, When::AtTheEnd, holds)
+    }
+
+    /// Requires that some seed reaches a situation, such as a failover, without which the invariants would prove little.
+    /// It is looked for after every access to the state, and not required if only saved failures are replayed.
+    pub fn sometimes(
+        self,
+        name: &str,
+        holds: impl Fn(&S, &RunStatus) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.with_condition(name, When::Sometimes(Arc::default()), holds)
     }
 
     /// Replays the saved failures, then runs the seeds on all cores.
@@ -158,27 +203,39 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// # Errors
     ///
     /// If an invariant or a property of the engine is violated, a client panics or is not deterministic, no client ever
-    /// uses the state that the invariants read, or the settings are invalid.
+    /// uses the state that the invariants read, no seed reaches a required situation, or the settings are invalid.
     pub fn try_run(self) -> Result<(), Failure> {
         let empty = self.empty_scenario().map_err(Failure::other)?;
-        let invocation = Invocation::read(self.seeds, self.regressions).map_err(Failure::other)?;
+        let invocation =
+            Invocation::read(self.seeds, self.threads, self.regressions).map_err(Failure::other)?;
         let application = Arc::new(self.application);
         let is_exercised =
-            (!application.invariants.is_empty()).then(|| application.is_exercised.clone());
-        let clients = application.names();
+            (!application.conditions.is_empty()).then(|| application.is_exercised.clone());
+        let situations = application.conditions.iter().filter_map(|it| match &it.when {
+            When::Sometimes(is_reached) => Some((it.name.clone(), is_reached.clone())),
+            When::Always | When::AtTheEnd => None,
+        });
+        let (clients, situations) = (application.names(), situations.collect());
         Runner {
             testbed: Testbed::new().with_application(application),
             clients,
             empty,
             invocation,
             is_exercised,
-            client_errors: std::sync::Mutex::default(),
+            situations,
+            totals: std::sync::Mutex::default(),
         }
         .run()
     }
 
-    fn with_invariant(mut self, invariant: Invariant<S>) -> Self {
-        self.application.invariants.push(Arc::new(invariant));
+    fn with_condition(
+        mut self,
+        name: &str,
+        when: When,
+        holds: impl Fn(&S, &RunStatus) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let condition = Condition { name: name.to_owned(), when, holds: Box::new(holds) };
+        self.application.conditions.push(Arc::new(condition));
         self
     }
 
@@ -197,7 +254,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         check_names("client", &clients)?;
         check_names(
             "invariant",
-            &Vec::from_iter(self.application.invariants.iter().map(|it| it.name.clone())),
+            &Vec::from_iter(self.application.conditions.iter().map(|it| it.name.clone())),
         )?;
         self.config.check().map_err(|error| error.to_string())?;
         let parse =

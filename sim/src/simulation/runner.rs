@@ -13,9 +13,11 @@ use crate::campaign::shrink::{Budget, shrink_script};
 use crate::campaign::{fingerprint, pool};
 use crate::generate::for_application;
 use crate::host::{Options, Testbed};
+use crate::record::events::Detail;
 use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
-use crate::scenario::Script;
+use crate::scenario::client_fault::AWAIT_LEADER;
+use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
 
 pub(super) struct Runner {
@@ -26,7 +28,29 @@ pub(super) struct Runner {
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
-    pub(super) client_errors: Mutex<BTreeMap<String, u64>>,
+    /// Each is set once a run reaches it.
+    pub(super) situations: Vec<(String, Arc<AtomicBool>)>,
+    pub(super) totals: Mutex<Totals>,
+}
+
+/// Over all runs, in whatever order they finish.
+#[derive(Default)]
+pub(super) struct Totals {
+    client_errors: BTreeMap<String, u64>,
+    /// The sum of the trace hashes.
+    hash: u128,
+}
+
+impl Totals {
+    fn add(&mut self, report: &Report) {
+        for (_, error) in
+            report.trace.lines().iter().filter_map(|line| line.words.split_once(": fails: "))
+        {
+            *self.client_errors.entry(error.to_owned()).or_default() += 1;
+        }
+        let hash = u128::from_str_radix(&report.trace.hash(), 16).expect("it is hexadecimal");
+        self.hash = self.hash.wrapping_add(hash);
+    }
 }
 
 impl Runner {
@@ -63,9 +87,16 @@ impl Runner {
             )));
         }
         let Invocation { files, seeds, .. } = &self.invocation;
-        println!("clean: seeds {seeds:?}; saved scenarios: {}", files.len());
-        let errors = self.client_errors.lock().expect("no holder panics");
-        if let Some((error, count)) = errors.iter().max_by_key(|(_, count)| **count) {
+        let missed = self.situations.iter().find(|(_, it)| !it.load(Ordering::Relaxed));
+        if let Some((name, _)) = missed.filter(|_| !seeds.is_empty()) {
+            let text = format!(
+                "none of the seeds {seeds:?} reaches the situation {name:?}; check its condition, or run more seeds"
+            );
+            return Err(Failure { invariant: Some(name.clone()), ..Failure::other(text) });
+        }
+        let Totals { client_errors, hash } = &*self.totals.lock().expect("no holder panics");
+        println!("clean: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
+        if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
             println!("most frequent client error ({count} times): {error}");
         }
         Ok(())
@@ -97,7 +128,7 @@ impl Runner {
     fn search(&self) -> Result<Option<Report>, Failure> {
         let seeds = &self.invocation.seeds;
         let (end, outcome) = (AtomicU64::new(seeds.end), Mutex::new(Ok(None)));
-        pool::each(None, |number| {
+        pool::each(self.invocation.threads, |number| {
             let seed = seeds.start.saturating_add(number);
             if seed >= end.load(Ordering::Relaxed) {
                 return false;
@@ -114,20 +145,12 @@ impl Runner {
 
     /// The report, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
     fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Report>, Failure> {
-        let report = self.testbed.replay_script(scenario);
-        for (_, error) in
-            report.trace.lines().iter().filter_map(|line| line.words.split_once(": fails: "))
-        {
-            *self
-                .client_errors
-                .lock()
-                .expect("no holder panics")
-                .entry(error.to_owned())
-                .or_default() += 1;
-        }
+        let run = || self.testbed.replay_for_verdict(scenario, &Options::default());
+        let report = run();
+        self.totals.lock().expect("no holder panics").add(&report);
         let fails = !fingerprint(&report).is_empty();
         if fails || verifies {
-            let again = self.testbed.replay_script(scenario);
+            let again = run();
             if again.trace.hash() != report.trace.hash() {
                 return Err(Failure::nondeterministic(&report, &again));
             }
@@ -135,7 +158,7 @@ impl Runner {
         Ok(fails.then_some(report))
     }
 
-    /// Shrinks only the steps. The cluster stays as the test defines it, and so does the calm end, without which a
+    /// Shrinks only the faults. The cluster stays as the test defines it, and so does the calm end, without which a
     /// `finally` condition would fail even after the fix.
     fn shrink(&self, report: &Report) -> Script {
         let (original, goal) = (self.scenario(report.seed), fingerprint(report));
@@ -145,13 +168,14 @@ impl Runner {
             let options = Options { give_up: Some(cancelled.clone()), until, ..Options::default() };
             Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() }
                 == original
+                && start(candidate) == start(&original)
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
                 && self.testbed.validate_script(candidate).is_ok()
                 && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
                 && !cancelled.load(Ordering::Relaxed)
         };
         let shrunk = stopwatch::within(SHRINK_TIME, |interrupted| {
-            let budget = Budget { time: Duration::MAX, jobs: None, interrupted };
+            let budget = Budget { time: Duration::MAX, jobs: self.invocation.threads, interrupted };
             Script::from(&shrink_script(&original, &budget, &fails, &|_| {}).scenario)
         });
         let story = format!(
@@ -167,16 +191,19 @@ impl Runner {
         report: &Report,
         file: Result<PathBuf, String>,
     ) -> Failure {
-        let page = picture(&self.testbed.events(&scenario.into(), report));
+        // This replay also shows the changes of the state.
+        let options = Options { events: Some(Detail::of(report, &[])), ..Options::default() };
+        let detailed = self.testbed.replay_with(&scenario.into(), &options);
+        let page = picture(detailed.events.as_ref().expect("they were asked for"));
         let timeline = save(&self.invocation.timelines, &format!("{}.html", scenario.name), &page);
         let show = |path: &Result<PathBuf, String>| {
             path.as_ref().map_or_else(Clone::clone, |it| it.display().to_string())
         };
-        let mut failure = Failure::of(report);
+        let mut failure = Failure::of(&detailed);
         let _ = write!(
             failure.text,
             "\nfaults:   {}\nscenario: {}\ntimeline: {}\nreplay:   {}",
-            scenario.steps.len(),
+            scenario.steps.len() - usize::from(start(scenario).is_some()),
             show(&file),
             show(&timeline),
             match &file {
@@ -186,6 +213,11 @@ impl Runner {
         );
         Failure { scenario: file.ok(), timeline: timeline.ok(), ..failure }
     }
+}
+
+/// The step that makes the clients wait for a leader. It is no fault, and without it a trace begins with their errors.
+fn start(scenario: &Script) -> Option<&Instruction> {
+    scenario.steps.iter().map(|step| &step.action).find(|action| action.injects(AWAIT_LEADER))
 }
 
 fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use lessor::{Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response};
+use lessor::{MemberId, Request, RequestError, Response};
 
 use super::parts::agenda::{ClientDue, Due};
 use super::parts::calls::Caller;
+use super::parts::client::Process;
+use super::parts::clients::Pending;
 use super::{ClientTask, HostAction, World};
 use crate::generate::draw_recipes;
 use crate::judge::{ClusterEvent, RecipeEvent};
 use crate::model::clock::Clock;
+use crate::model::text;
 use crate::scenario::PartName;
-use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::client_fault::ClientWindow;
 use crate::scenario::recipe::{CLIENTS, Recipe};
 
 impl World {
@@ -67,11 +70,12 @@ impl World {
         id
     }
 
-    /// Like a supervisor, restarts a client that fails.
-    pub(crate) fn client_exits(&mut self, client: usize, error: Option<String>) {
-        let text = error.as_ref().map_or("exits".to_owned(), |error| format!("fails: {error}"));
+    /// Like a supervisor, restarts a client that fails or was asked to stop.
+    pub(crate) fn client_exits(&mut self, client: usize, error: Option<&str>) {
+        let text = error.map_or("exits".to_owned(), |error| format!("fails: {error}"));
         self.client_note(client, "process", &text);
-        self.kill_client(client, error.map(|_| RESTART_DELAY));
+        let restarts = error.is_some() || self.clients.get(client).process() == Process::Stopping;
+        self.end_client(client, false, restarts.then_some(RESTART_DELAY));
     }
 
     /// Adds a line to the trace and to the client's lane.
@@ -79,14 +83,10 @@ impl World {
         self.note_until(client, what, text, None);
     }
 
-    pub(crate) fn application_ends(&mut self, state: String) {
-        self.observers.recorder_mut().record(self.run.now(), None, "state", state);
-    }
-
     /// A restore restarts every process, and so ends all sessions.
     pub(super) fn restart_clients(&mut self) {
         for client in 0..self.clients.len() {
-            self.kill_client(client, Some(RESTART_DELAY));
+            self.end_client(client, false, Some(RESTART_DELAY));
         }
     }
 
@@ -110,10 +110,30 @@ impl World {
 
     pub(super) fn client_due(&mut self, due: ClientDue) {
         match due {
+            ClientDue::Start(client)
+                if self.clients.awaits_leader(client) && self.primary().is_none() =>
+            {
+                self.plan_client(LEADER_POLL_INTERVAL, ClientDue::Start(client));
+            }
             ClientDue::Start(client) => {
-                self.clients.get_mut(client).set_up(true);
-                self.client_note(client, "process", "starts");
+                let text = match self.clients.get_mut(client).start() {
+                    0 => "starts".to_owned(),
+                    lost => format!("starts; unsynced writes lost: {lost}"),
+                };
+                self.client_note(client, "process", &text);
                 self.push_task(ClientTask::Start(client));
+            }
+            ClientDue::Resume(client) => {
+                if self.clients.get(client).pause_left(self.now()).is_zero() {
+                    self.push_task(ClientTask::Resume(client));
+                }
+            }
+            ClientDue::Kill(client, start) => {
+                let state = self.clients.get(client);
+                if state.starts() == start && state.is_up() {
+                    self.client_note(client, "process", "killed after its grace period");
+                    self.end_client(client, true, Some(RESTART_DELAY));
+                }
             }
             ClientDue::Recipe(recipe) => drop(self.start_recipe(*recipe)),
             ClientDue::Arrive { client, id, request } => match self.client_member(client) {
@@ -128,9 +148,17 @@ impl World {
     }
 
     fn respond(&mut self, id: u64, answer: Result<Response, RequestError>) {
-        let Some((client, member, claimed)) = self.clients.take_request(id) else { return };
-        if let (Some(item), Ok(Response::Applied { index })) = (claimed, &answer) {
-            self.client_acquires(client, &item, *index, None);
+        let Some(Pending { client, member, write }) = self.clients.take_request(id) else { return };
+        match (write, &answer) {
+            (Some(Request::Claim { items, .. }), Ok(Response::Applied { index })) => {
+                self.client_acquires(client, &items[0], *index, None);
+            }
+            // The built-in clients report their own operations.
+            (Some(write), _) if self.clients.are_of_user() => {
+                let text = format!("{write}: {}", text::answer(&answer));
+                self.client_note(client, "operation", &text);
+            }
+            _ => {}
         }
         match answer {
             // A late failure says nothing about the member that it has moved to.
@@ -142,8 +170,14 @@ impl World {
         self.push_task(ClientTask::Respond(id, answer));
     }
 
-    fn kill_client(&mut self, client: usize, restart_after: Option<Duration>) {
-        if self.clients.get_mut(client).set_up(false) {
+    pub(super) fn end_client(
+        &mut self,
+        client: usize,
+        is_crash: bool,
+        restart_after: Option<Duration>,
+    ) {
+        if self.clients.get_mut(client).end(is_crash) {
+            self.clients.locks_mut().remove(client);
             self.recipe_event(client, &RecipeEvent::Exited);
             self.push_task(ClientTask::Kill(client));
             if let Some(delay) = restart_after {
@@ -158,7 +192,7 @@ impl World {
         }
     }
 
-    fn note_until(
+    pub(super) fn note_until(
         &mut self,
         client: usize,
         what: &'static str,
@@ -170,89 +204,12 @@ impl World {
         }
     }
 
-    fn plan_client(&mut self, delay: Duration, due: ClientDue) {
+    pub(super) fn plan_client(&mut self, delay: Duration, due: ClientDue) {
         self.agenda.plan(self.now().saturating_add(delay), Due::Client(due));
     }
 
-    fn push_task(&mut self, task: ClientTask) {
+    pub(super) fn push_task(&mut self, task: ClientTask) {
         self.agenda.push_action(HostAction::Client(task));
-    }
-
-    // Faults of clients, and the windows that they wait for.
-
-    pub(crate) fn client_acquires(
-        &mut self,
-        client: usize,
-        name: &Item,
-        token: LogIndex,
-        lease: Option<LeaseId>,
-    ) {
-        let lease = lease.map_or(String::new(), |lease| format!(" (lease {lease})"));
-        self.client_note(client, "acquire", &format!("acquires {name} with token {token}{lease}"));
-        self.clients.acquire(client, name);
-        self.client_reaches(client, ClientWindow::Acquire);
-    }
-
-    pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
-        if let Some(fault) = self.clients.trigger(client, window) {
-            self.inject_client_fault(client, &fault);
-        }
-    }
-
-    /// Whether [`client_wakes`](Self::client_wakes) has anything to do.
-    pub(crate) fn watches_awaits(&self, client: usize) -> bool {
-        self.clients.watches_awaits(self.now(), client)
-    }
-
-    /// A task is about to continue from an `await`. Returns the time until which it must not.
-    pub(crate) fn client_wakes(&mut self, client: usize) -> Duration {
-        self.client_reaches(client, ClientWindow::Await);
-        self.clients.get_mut(client).take_stall()
-    }
-
-    /// A client calls the resource. Returns the time there, the longest time that it is then held, and the time back.
-    pub(crate) fn client_calls(&mut self, client: usize) -> [Duration; 3] {
-        self.client_reaches(client, ClientWindow::Call);
-        self.clients.get_mut(client).call_latencies()
-    }
-
-    pub(crate) fn call_arrives(&mut self, client: usize, label: &str, called: Duration) {
-        let took = self.now() - called;
-        let late = if took > Duration::from_millis(50) {
-            format!(", {took:.1?} late")
-        } else {
-            String::new()
-        };
-        self.client_note(client, "call", &format!("{label} reaches the resource{late}"));
-        for other in self.clients.take_overtaken(client) {
-            self.agenda.push_action(HostAction::Client(ClientTask::ReleaseCalls(other)));
-        }
-    }
-
-    /// Returns whether there is such a client.
-    pub(super) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
-        self.clients.prepare_recipes(&self.scenario);
-        let Some(client) = self.clients.target_of(&fault) else { return false };
-        if fault.on.is_some() {
-            self.clients.arm(fault);
-        } else {
-            self.inject_client_fault(client, &fault);
-        }
-        true
-    }
-
-    fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
-        let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
-        let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
-        if lasts.is_zero() || !self.clients.get(client).is_up() {
-            return;
-        }
-        let until = self.now().saturating_add(lasts);
-        let what = self.clients.get_mut(client).inject(fault.action, lasts, until);
-        if fault.action == ClientAction::Kill {
-            self.kill_client(client, Some(lasts));
-        }
-        self.note_until(client, "fault", &format!("{what} for {lasts:.1?}"), Some(until));
     }
 
     // The built-in clients.
@@ -315,5 +272,6 @@ impl World {
 
 const NO_LEADER: Result<Response, RequestError> = Err(RequestError::NotPrimary { leader: None });
 const RESTART_DELAY: Duration = Duration::from_secs(1);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Long enough for a second holder to overlap.
 const LATE_HOLD: Duration = Duration::from_millis(20);

@@ -29,6 +29,9 @@ use crate::scenario::{Expectation, Script};
 
 mod application;
 mod audit;
+mod client_faults;
+mod client_io;
+mod client_status;
 mod ending;
 mod expect;
 mod health;
@@ -49,6 +52,7 @@ mod tests;
 
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};
+pub(crate) use self::parts::client::CallFault;
 pub(crate) use self::parts::pipe::{Pipe, Readable, Written};
 pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;

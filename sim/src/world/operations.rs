@@ -88,6 +88,7 @@ impl World {
             Operation::DrawRecipes => return self.start_recipes(),
             Operation::Recipe(recipe) => return self.start_recipe(recipe),
             Operation::Client(fault) => return self.inject_at_clients(fault),
+            Operation::AwaitLeader => return self.clients.await_leader(),
             // All members must agree, so only before the first one starts.
             Operation::Tune(tuning) if self.agenda.armed().is_zero() => {
                 self.deployment.tune(tuning);

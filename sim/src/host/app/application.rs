@@ -1,23 +1,24 @@
 //! What a user's test defines: state, clients and invariants.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
 use futures_util::future::LocalBoxFuture;
 use lessor::MemberId;
 use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::Handle;
 
-pub(crate) use super::client::Invariant;
-use super::client::{Client, ClientError, RunState};
+use super::client::{Client, ClientError};
+use super::net::ClientNetwork;
 use super::process::Process;
+use super::state::{Condition, RunState};
 use crate::host::{Shared, lock};
 
 pub(crate) struct Application<S> {
     new_state: Box<dyn Fn() -> S + Send + Sync>,
     clients: Vec<(String, Arc<Main<S>>)>,
-    pub(crate) invariants: Vec<Arc<Invariant<S>>>,
+    pub(crate) conditions: Vec<Arc<Condition<S>>>,
     /// Whether a client has used the state in any run.
     pub(crate) is_exercised: Arc<AtomicBool>,
     pub(crate) store: Option<Store<S>>,
@@ -41,7 +42,7 @@ impl<S: Debug + Send + 'static> Application<S> {
         Self {
             new_state: Box::new(new_state),
             clients: Vec::new(),
-            invariants: Vec::new(),
+            conditions: Vec::new(),
             is_exercised: Arc::default(),
             store: None,
         }
@@ -70,7 +71,8 @@ pub(crate) trait AnyApplication: Send + Sync {
 
 /// The closures of one run, which share its state.
 pub(crate) struct Run {
-    pub(super) start: Box<dyn Fn(Process, Handle) -> Running>,
+    pub(super) start: Arc<dyn Fn(Process, Handle) -> Running + Send + Sync>,
+    pub(super) network: Arc<ClientNetwork>,
     pub(super) finish: Box<dyn Fn(&Shared)>,
     pub(in crate::host) wrap_store: Arc<WrapStore>,
 }
@@ -85,11 +87,9 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
     }
 
     fn new_run(self: Arc<Self>) -> Run {
-        let state = Arc::new(RunState {
-            value: Mutex::new((self.new_state)()),
-            invariants: self.invariants.clone(),
-            is_exercised: self.is_exercised.clone(),
-        });
+        let (value, conditions) = ((self.new_state)(), self.conditions.clone());
+        let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
+        let network = Arc::<ClientNetwork>::default();
         let (at_end, at_open, application) = (state.clone(), state.clone(), self.clone());
         let wrap_store = move |member, inner| match &application.store {
             Some(store) => (store.wrap)(&mut lock(&at_open.value), member, inner),
@@ -97,9 +97,11 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
         };
         Run {
             wrap_store: Arc::new(wrap_store),
-            start: Box::new(move |process, handle| {
+            network: network.clone(),
+            start: Arc::new(move |process, handle| {
                 let (name, main) = &self.clients[process.client];
-                main(Client { name: name.clone(), process, handle, state: state.clone() })
+                let (state, network) = (state.clone(), network.clone());
+                main(Client { name: name.clone(), process, handle, state, network })
             }),
             finish: Box::new(move |shared| at_end.finish(shared)),
         }

@@ -1,16 +1,18 @@
 //! What an application's code gets from the simulator.
 
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use lessor::driver::Handle;
+use tokio::io::DuplexStream;
 
+use super::net::{ClientNetwork, Listener};
 use super::process::Process;
-use crate::host::{Shared, lock};
-use crate::judge::Finding;
-use crate::record::trace::shortened;
+use super::state::RunState;
+use super::storage::Storage;
+use crate::world::CallFault;
 
 /// Why a client has ended. It is restarted a second later.
 pub type ClientError = Box<dyn std::error::Error + Send + Sync>;
@@ -21,6 +23,7 @@ pub struct Client<S> {
     pub(super) process: Process,
     pub(super) handle: Handle,
     pub(super) state: Arc<RunState<S>>,
+    pub(super) network: Arc<ClientNetwork>,
 }
 
 impl<S: Debug + Send + 'static> Client<S> {
@@ -41,6 +44,62 @@ impl<S: Debug + Send + 'static> Client<S> {
         self.handle.executor().sleep(duration).await;
     }
 
+    /// The true time since the start of the run, which no real process knows. Record it in the state, for invariants.
+    #[must_use]
+    pub fn elapsed(&self) -> Duration {
+        self.process.shared.now()
+    }
+
+    /// Reads its wall clock, which is up to 250 ms off, and which faults step forward and back. `SystemTime::now` is the
+    /// same in all processes, and never steps.
+    #[must_use]
+    pub fn system_time(&self) -> SystemTime {
+        let (shared, client) = (&self.process.shared, self.process.client);
+        let offset = shared.update(|world| world.client_reads_wall_clock(client));
+        let (now, by) = (shared.time.system_time(), Duration::from_nanos(offset.unsigned_abs()));
+        if offset < 0 { now - by } else { now + by }
+    }
+
+    /// Completes once the process is asked to stop, as by SIGTERM. Unless `main` returns within a grace period, which
+    /// the seed picks, the process is then killed. Either way it restarts a second later.
+    ///
+    /// A process is asked only after it has called this.
+    pub fn stop_requested(&self) -> impl Future<Output = ()> + Send + use<S> {
+        let process = self.process.clone();
+        if process.is_alive() {
+            process.shared.world().client_awaits_stop(process.client);
+        }
+        async move { drop(process.unstopped.acquire().await) }
+    }
+
+    /// Its own storage, which survives restarts.
+    #[must_use]
+    pub fn storage(&self) -> Storage {
+        Storage(self.process.clone())
+    }
+
+    /// Listens for [connections](Self::connect) from other clients, until the listener is dropped.
+    ///
+    /// # Errors
+    ///
+    /// `AddrInUse` if this client already listens on the port.
+    pub fn listen(&self, port: u16) -> io::Result<Listener> {
+        self.network.listen(&self.process, port)
+    }
+
+    /// Opens a byte stream to a port of the client with this name. hyper and tonic can use it as they would TCP.
+    ///
+    /// Each write takes 1 to 5 ms, or much longer under a fault. If the stream breaks or the other process ends, reads
+    /// return the end of the stream and writes fail.
+    ///
+    /// # Errors
+    ///
+    /// `NotFound` if there is no such client, `ConnectionRefused` if it does not listen, and `NetworkUnreachable` while
+    /// either client is disconnected.
+    pub async fn connect(&self, client: &str, port: u16) -> io::Result<DuplexStream> {
+        self.network.connect(&self.process, client, port).await
+    }
+
     /// Reads or changes the shared state at this very instant, then checks the invariants. Use it to record what the
     /// process itself does.
     ///
@@ -48,25 +107,25 @@ impl<S: Debug + Send + 'static> Client<S> {
     ///
     /// If called from within another `state` or `call` closure.
     pub fn state<T>(&self, access: impl FnOnce(&mut S) -> T) -> T {
-        self.state.access(&self.process.shared, access)
+        self.state.access(&self.process.shared, self.process.client, access)
     }
 
     /// Calls an external resource, such as a database. `operation` runs atomically on the shared state when the call
     /// arrives, and then the invariants are checked. `label` names it in the timeline.
     ///
     /// Each way takes 1 to 20 ms, or much longer under a fault. Once sent, it arrives even if the client dies or drops
-    /// the future.
+    /// the future. For a resource that can fail, use [`try_call`](Self::try_call).
     pub async fn call<T: Send + 'static>(
         &self,
         label: impl Into<String>,
         operation: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> T {
-        let (Process { shared, client, .. }, state) = (self.process.clone(), self.state.clone());
+        let (shared, client) = (self.process.shared.clone(), self.process.client);
         let (called, [there, hold, back]) =
             (shared.now(), shared.update(|world| world.client_calls(client)));
-        let (label, process) = (label.into(), self.process.clone());
+        let (label, process, state) = (label.into(), self.process.clone(), self.state.clone());
         // A task, because a process can pause between two instructions: no check at an `await` can hold the call back.
-        let call = madsim::task::spawn(async move {
+        let call = self.network.spawn(async move {
             process.run(async {}).await?;
             shared.time.sleep(there).await;
             if !hold.is_zero() {
@@ -80,7 +139,7 @@ impl<S: Debug + Send + 'static> Client<S> {
                 return None;
             }
             shared.update(|world| world.call_arrives(client, &label, called));
-            let result = state.access(&shared, operation);
+            let result = state.access(&shared, client, operation);
             shared.time.sleep(back).await;
             Some(result)
         });
@@ -90,73 +149,51 @@ impl<S: Debug + Send + 'static> Client<S> {
             _ => std::future::pending().await,
         }
     }
+
+    /// As [`call`](Self::call), to a resource that can fail. Under a fault the call may also never return, as on a
+    /// half-open connection, so give it a timeout.
+    ///
+    /// # Errors
+    ///
+    /// `ConnectionReset`, which does not tell whether `operation` has run.
+    pub async fn try_call<T: Send + 'static>(
+        &self,
+        label: impl Into<String>,
+        operation: impl FnOnce(&mut S) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (shared, client, label) = (&self.process.shared, self.process.client, label.into());
+        let note =
+            |outcome| shared.world().client_note(client, "call", &format!("{label} {outcome}"));
+        match shared.update(|world| world.client_tries(client)) {
+            None => return Ok(self.call(label, operation).await),
+            Some(CallFault::Hangs) => {
+                note("hangs");
+                std::future::pending().await
+            }
+            Some(CallFault::FailsBefore) => {
+                let [there, _, back] = shared.update(|world| world.client_calls(client));
+                shared.time.sleep(there + back).await;
+                note("fails, and has not applied");
+            }
+            Some(CallFault::FailsAfter) => {
+                self.call(&label, operation).await;
+                note("fails, but has applied");
+            }
+        }
+        let message = format!("{label}: the connection to the resource was reset");
+        Err(io::Error::new(io::ErrorKind::ConnectionReset, message))
+    }
 }
 
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Self {
-        let Self { name, process, handle, state } = self;
+        let Self { name, process, handle, state, network } = self;
         Self {
             name: name.clone(),
             process: process.clone(),
             handle: handle.clone(),
             state: state.clone(),
-        }
-    }
-}
-
-pub(crate) struct Invariant<S> {
-    pub(crate) name: String,
-    /// Checked only at the end of a run.
-    pub(crate) is_final: bool,
-    pub(crate) holds: Box<dyn Fn(&S) -> bool + Send + Sync>,
-}
-
-/// The shared state of one run.
-pub(super) struct RunState<S> {
-    pub(super) value: Mutex<S>,
-    pub(super) invariants: Vec<Arc<Invariant<S>>>,
-    pub(super) is_exercised: Arc<AtomicBool>,
-}
-
-impl<S: Debug> RunState<S> {
-    pub(super) fn finish(&self, shared: &Shared) {
-        let value = lock(&self.value);
-        // In the trace, so that it is compared between replays.
-        let text = format!("{value:?}");
-        shared.world().application_ends(text);
-        self.check(shared, &value, true);
-    }
-
-    fn access<T>(&self, shared: &Shared, access: impl FnOnce(&mut S) -> T) -> T {
-        let is_nested = matches!(self.value.try_lock(), Err(std::sync::TryLockError::WouldBlock));
-        assert!(
-            !is_nested,
-            "`Client::state` was called within `state` or `call`; use that closure's argument"
-        );
-        self.is_exercised.store(true, Ordering::Relaxed);
-        let mut value = lock(&self.value);
-        let result = access(&mut value);
-        self.check(shared, &value, false);
-        result
-    }
-
-    fn check(&self, shared: &Shared, value: &S, is_end: bool) {
-        let mut due =
-            (1..).zip(&self.invariants).filter(|(_, invariant)| is_end || !invariant.is_final);
-        if let Some((number, invariant)) = due.find(|(_, invariant)| !(invariant.holds)(value)) {
-            let message = format!(
-                "the invariant does not hold for {}",
-                shortened(&format!("{value:?}"), 2_000)
-            );
-            let finding = Finding {
-                id: format!("A{number}"),
-                title: invariant.name.clone(),
-                is_liveness: invariant.is_final,
-                message,
-                member: None,
-                lease: None,
-            };
-            shared.update(|world| world.report_violation(finding));
+            network: network.clone(),
         }
     }
 }

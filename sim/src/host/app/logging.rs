@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::LazyLock;
 
 use tracing::field::Field;
-use tracing::{Dispatch, Event, Metadata, Subscriber};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use crate::host::Shared;
@@ -31,7 +31,14 @@ struct ToTrace;
 impl<S: Subscriber> Layer<S> for ToTrace {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         let package = metadata.target().split("::").next();
-        metadata.is_event() && !matches!(package, Some("madsim" | "lessor" | "lessor_raft"))
+        // Transports log every frame.
+        let is_transport = matches!(
+            package,
+            Some("h2" | "hyper" | "hyper_util" | "tokio_util" | "tonic" | "tower")
+        );
+        metadata.is_event()
+            && !matches!(package, Some("madsim" | "lessor" | "lessor_raft"))
+            && (!is_transport || *metadata.level() <= Level::INFO)
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {

@@ -2,12 +2,22 @@
 
 mod application;
 mod client;
+#[cfg(tokio_unstable)]
+mod event_loop;
 mod logging;
+mod net;
 mod process;
 mod recipes;
+mod sandbox;
+mod state;
+mod storage;
 mod supervisor;
 
-pub(crate) use self::application::{AnyApplication, Application, Invariant, Store, WrapStore};
+pub(crate) use self::application::{AnyApplication, Application, Store, WrapStore};
 pub use self::client::{Client, ClientError};
+pub use self::net::Listener;
 pub(super) use self::recipes::recipes;
+pub use self::state::RunStatus;
+pub(crate) use self::state::{Condition, When};
+pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;

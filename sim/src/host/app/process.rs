@@ -12,25 +12,41 @@ use lessor::{Instant, LeaseId};
 use tokio::sync::{Notify, Semaphore};
 
 use super::logging;
+use super::sandbox::{Contained, Sandbox};
 use crate::host::{Shared, lock};
 use crate::judge::RecipeEvent;
 use crate::scenario::client_fault::ClientWindow;
 
 #[derive(Clone)]
-pub(super) struct Process {
+pub(super) struct Process(Arc<ProcessState>);
+
+impl std::ops::Deref for Process {
+    type Target = ProcessState;
+
+    fn deref(&self) -> &ProcessState {
+        &self.0
+    }
+}
+
+pub(super) struct ProcessState {
     pub(super) shared: Shared,
     pub(super) client: usize,
-    pub(super) reconnected: Arc<Notify>,
+    /// Only a user's process has one.
+    pub(super) sandbox: Option<Arc<Sandbox>>,
+    /// Ends its watches.
+    pub(super) reconnected: Notify,
     /// Shared with the client's earlier processes, whose calls may still be held.
     pub(super) overtaken: Arc<Notify>,
     /// The world has an operation for a built-in client.
-    pub(super) has_work: Arc<Notify>,
+    pub(super) has_work: Notify,
+    /// Has no permits; closed when the process is asked to stop.
+    pub(super) unstopped: Semaphore,
     /// The call whose task is being polled.
-    current: Arc<Mutex<Option<Arc<CallScope>>>>,
+    current: Mutex<Option<Arc<CallScope>>>,
     /// Since a task last yielded.
-    clock_reads: Arc<AtomicU32>,
+    clock_reads: AtomicU32,
     /// Has no permits; closing it wakes all tasks.
-    alive: Arc<Semaphore>,
+    alive: Semaphore,
 }
 
 /// A built-in client's call, with the background tasks that it spawns.
@@ -42,30 +58,77 @@ pub(super) struct CallScope {
 }
 
 impl Process {
-    pub(super) fn new(shared: Shared, client: usize, previous: Option<&Self>) -> Self {
-        Self {
+    pub(super) fn new(
+        shared: Shared,
+        client: usize,
+        sandbox: Option<Sandbox>,
+        previous: Option<&Self>,
+    ) -> Self {
+        let process = Self(Arc::new(ProcessState {
             shared,
             client,
-            reconnected: Arc::default(),
+            sandbox: sandbox.map(Arc::new),
+            reconnected: Notify::new(),
             overtaken: previous.map(|it| it.overtaken.clone()).unwrap_or_default(),
-            has_work: Arc::default(),
-            current: Arc::default(),
-            clock_reads: Arc::default(),
-            alive: Arc::new(Semaphore::new(0)),
+            has_work: Notify::new(),
+            unstopped: Semaphore::new(0),
+            current: Mutex::default(),
+            clock_reads: AtomicU32::new(0),
+            alive: Semaphore::new(0),
+        }));
+        if let Some(sandbox) = &process.sandbox {
+            // One of tokio's tasks at a time, so that a pause can begin between any two.
+            let (own, driver) = (process.clone(), sandbox.driver());
+            sandbox.node.spawn(async move { own.run_with_tokio_tasks(driver, 1).await });
         }
+        process
     }
 
     pub(super) fn kill(&self) {
-        self.alive.close();
+        if self.is_alive() {
+            self.alive.close();
+            self.sandbox.iter().for_each(|sandbox| sandbox.kill());
+        }
     }
 
-    pub(super) fn spawn_local(&self, task: impl Future<Output = ()> + 'static) {
+    /// False while a kill runs the destructors of its tasks, which must then have no effect.
+    pub(super) fn is_alive(&self) -> bool {
+        !self.alive.is_closed()
+    }
+
+    /// Starts a task that is not `Send`, from outside the process.
+    pub(super) fn start<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce() -> F + Send + 'static,
+    ) {
+        let Some(sandbox) = &self.sandbox else { return self.spawn_local(task()) };
         let process = self.clone();
-        madsim::task::spawn_local(async move { process.run(task).await });
+        sandbox.node.spawn(async move { process.spawn_local(task()) });
+    }
+
+    /// Call it from one of the process's tasks, whose node the new one inherits.
+    pub(super) fn spawn_local(&self, task: impl Future<Output = ()> + 'static) {
+        madsim::task::spawn_local(self.contain(Box::pin(task)));
+    }
+
+    fn contain<F: Future + ?Sized>(
+        &self,
+        task: Pin<Box<F>>,
+    ) -> impl Future<Output = Option<F::Output>> + use<F> {
+        let (process, task) = (self.clone(), Contained::new(task, self.sandbox.clone()));
+        async move { process.run(task).await }
     }
 
     /// Polls a future only while the process runs. Returns `None` if it is killed.
     pub(super) async fn run<T>(&self, task: impl Future<Output = T>) -> Option<T> {
+        self.run_with_tokio_tasks(task, 0).await
+    }
+
+    async fn run_with_tokio_tasks<T>(
+        &self,
+        task: impl Future<Output = T>,
+        tokio_tasks: usize,
+    ) -> Option<T> {
         let (mut task, mut sleep, mut stalled_until) = (pin!(task), None, None);
         let scheduled = poll_fn(|cx| {
             loop {
@@ -76,7 +139,10 @@ impl Process {
                 if pause.is_zero() {
                     stalled_until = None;
                     self.clock_reads.store(0, Ordering::Relaxed);
-                    return logging::capture(&self.shared, self.client, || task.as_mut().poll(cx));
+                    return logging::capture(&self.shared, self.client, || match &self.sandbox {
+                        Some(sandbox) => sandbox.turn(tokio_tasks, || task.as_mut().poll(cx)),
+                        None => task.as_mut().poll(cx),
+                    });
                 }
                 ready!(Pin::new(sleep.insert(self.shared.time.sleep(pause))).poll(cx));
             }
@@ -147,9 +213,15 @@ impl Platform for Process {
     }
 
     fn spawn(&self, task: Task<'static>) {
-        let Some(scope) = lock(&self.current).clone() else { return self.spawn_local(task) };
-        let process = self.clone();
-        self.spawn_local(async move { process.within(&scope, task).await });
+        let scope = lock(&self.current).clone();
+        if let Some(sandbox) = &self.sandbox {
+            sandbox.node.spawn(self.contain(task));
+        } else if let Some(scope) = scope {
+            let process = self.clone();
+            self.spawn_local(async move { process.within(&scope, task).await });
+        } else {
+            madsim::task::spawn(self.contain(task));
+        }
     }
 
     fn random(&self) -> u64 {
@@ -159,6 +231,13 @@ impl Platform for Process {
     fn report(&self, milestone: Milestone<'_>) {
         let scope = lock(&self.current).clone();
         match milestone {
+            Milestone::Waiting(name) if self.is_alive() => {
+                self.shared.world().client_waits(self.client, name);
+            }
+            Milestone::Left(name, token) if self.is_alive() => {
+                self.shared.world().client_leaves(self.client, name, token);
+            }
+            Milestone::Waiting(_) | Milestone::Left(..) => {}
             Milestone::Queued => {
                 if let Some(scope) = scope {
                     self.announce(&RecipeEvent::Queued(scope.id));

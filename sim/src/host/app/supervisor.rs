@@ -9,7 +9,8 @@ use lessor::{LogIndex, MemberId, RequestError, Response};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::application::Run;
-use super::process::Process;
+use super::process::{Process, ProcessState};
+use super::sandbox::Sandbox;
 use crate::host::seat::{Service, Services};
 use crate::host::{RETRY_DELAY, Shared, lock};
 use crate::judge::RecipeEvent;
@@ -17,6 +18,8 @@ use crate::world::ClientTask;
 
 pub(in crate::host) struct Supervisor {
     run: Run,
+    /// Whether the clients are a user's, rather than the built-in ones.
+    is_of_user: bool,
     processes: BTreeMap<usize, Process>,
     replies: Arc<Mutex<BTreeMap<u64, Reply>>>,
 }
@@ -24,19 +27,28 @@ pub(in crate::host) struct Supervisor {
 type Reply = oneshot::Sender<Result<Response, RequestError>>;
 
 impl Supervisor {
-    pub(in crate::host) fn new(run: Run) -> Self {
-        Self { run, processes: BTreeMap::new(), replies: Arc::default() }
+    pub(in crate::host) fn new(run: Run, is_of_user: bool) -> Self {
+        Self { run, is_of_user, processes: BTreeMap::new(), replies: Arc::default() }
     }
 
     pub(in crate::host) fn act(&mut self, task: ClientTask, shared: &Shared, services: &Services) {
         match task {
             ClientTask::Start(client) => {
+                let sandbox = self.is_of_user.then(|| Sandbox::new(shared, client));
+                let previous = self.processes.get(&client);
                 self.start(
-                    &Process::new(shared.clone(), client, self.processes.get(&client)),
+                    &Process::new(shared.clone(), client, sandbox, previous),
                     services.clone(),
                 );
             }
             ClientTask::Kill(client) => self.processes[&client].kill(),
+            ClientTask::Stop(client) => self.processes[&client].unstopped.close(),
+            ClientTask::Pause(client) => self.sandbox(client).pause(),
+            ClientTask::Resume(client) => self.sandbox(client).resume(),
+            ClientTask::Disconnect(client) => {
+                self.processes[&client].reconnected.notify_waiters();
+                self.run.network.disconnect(client);
+            }
             ClientTask::Operate(client) => self.processes[&client].has_work.notify_one(),
             ClientTask::Reconnect(client) => self.processes[&client].reconnected.notify_waiters(),
             ClientTask::ReleaseCalls(client) => self.processes[&client].overtaken.notify_waiters(),
@@ -50,12 +62,17 @@ impl Supervisor {
 
     pub(in crate::host) fn kill_all(&self) {
         self.processes.values().for_each(Process::kill);
+        self.run.network.shut_down();
+    }
+
+    fn sandbox(&self, client: usize) -> &Sandbox {
+        self.processes[&client].sandbox.as_ref().expect("the client is a user's")
     }
 
     fn start(&mut self, process: &Process, services: Services) {
         let (mut proxy, handle) = Proxy::new(Arc::new(process.clone()));
         let (own, replies, client) = (process.clone(), self.replies.clone(), process.client);
-        process.spawn_local(async move {
+        process.start(async move || {
             // Closed when the handle is stopped, which ends its watches as an engine would.
             let running = Arc::new(Semaphore::new(0));
             while let Some(call) = proxy.recv().await {
@@ -72,10 +89,10 @@ impl Supervisor {
             }
             running.close();
         });
-        let (main, shared) = ((self.run.start)(process.clone(), handle), process.shared.clone());
-        process.spawn_local(async move {
-            let error = main.await.err().map(|error| error.to_string());
-            shared.update(|world| world.client_exits(client, error));
+        let (main, own) = (self.run.start.clone(), process.clone());
+        process.start(async move || {
+            let error = main(own.clone(), handle).await.err().map(|error| error.to_string());
+            own.shared.update(|world| world.client_exits(client, error.as_deref()));
         });
         self.processes.insert(client, process.clone());
     }
@@ -83,10 +100,14 @@ impl Supervisor {
 
 /// Serves a watch from the client's member. Once it has begun, a lost connection ends it as a lag does.
 async fn relay(process: Process, services: Services, watcher: Watcher, running: Arc<Semaphore>) {
-    let Process { shared, client, reconnected, .. } = &process;
+    let ProcessState { shared, client, reconnected, .. } = &*process;
     let mut has_begun = false;
     loop {
         let from_member = async {
+            let disconnected = shared.world().client_disconnect_left(*client);
+            if !disconnected.is_zero() {
+                shared.time.sleep(disconnected).await;
+            }
             let member = shared.update(|world| world.client_member(*client))?;
             let Service::Handle(handle) = lock(&services).get(&member).cloned()? else {
                 return None;
@@ -121,6 +142,10 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
             }
         }
         if has_begun {
+            if let Some(subject) = watcher.subject().filter(|_| process.sandbox.is_some()) {
+                let text = format!("its watch of {subject} misses events, and must resynchronise");
+                shared.world().client_note(*client, "operation", &text);
+            }
             return;
         }
         shared.time.sleep(RETRY_DELAY).await;

@@ -83,6 +83,12 @@ pub(crate) enum HostAction {
 pub(crate) enum ClientTask {
     Start(usize),
     Kill(usize),
+    /// Asks the process to stop.
+    Stop(usize),
+    Pause(usize),
+    Resume(usize),
+    /// Breaks the client's watches and streams.
+    Disconnect(usize),
     /// A built-in client has a new operation.
     Operate(usize),
     /// Ends the client's watches, because it now uses another member.

@@ -56,6 +56,10 @@ pub(crate) enum Due {
 #[derive(Debug)]
 pub(crate) enum ClientDue {
     Start(usize),
+    /// A pause may be over.
+    Resume(usize),
+    /// The grace period ends for the client's process of this number.
+    Kill(usize, u64),
     /// An operation that the `recipes` step has drawn.
     Recipe(Box<crate::scenario::recipe::Recipe>),
     /// A request reaches the cluster.

@@ -1,17 +1,17 @@
-//! The processes of an application: their clocks, their connections to members, and their faults.
+//! The clients of an application: their requests in flight, their locks, and the faults that wait for a window.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::driver::simulation::QUEUES;
-use lessor::{Item, MemberId, Request};
+use lessor::{Item, LogIndex, MemberId, Request};
 
-use super::machines::Machines;
+use super::client::Client;
+use super::locks::Locks;
 use super::recipes::Recipes;
 use crate::generate::draw::Draw;
-use crate::model::clock::Clock;
 use crate::scenario::Script;
-use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::client_fault::{ClientFault, ClientWindow};
 use crate::scenario::recipe::CLIENTS;
 
 #[derive(Default)]
@@ -23,36 +23,24 @@ pub(crate) struct Clients {
     all: Vec<Client>,
     /// Faults that wait for their window.
     armed: Vec<ClientFault>,
-    /// Requests whose client awaits a response: the client, its member at the time, and the item of a claim.
-    pending: BTreeMap<u64, (usize, MemberId, Option<Item>)>,
+    /// Whether their first start waits for a leader.
+    await_leader: bool,
+    pending: BTreeMap<u64, Pending>,
     last_request: u64,
     /// The client that acquired last.
     holder: usize,
-    /// The same by lock, election or item.
-    holders: BTreeMap<Item, usize>,
+    locks: Locks,
     /// Only if they are the built-in clients.
     recipes: Option<Recipes>,
 }
 
-pub(crate) struct Client {
-    clock: Clock,
-    /// For the application, and for its links.
-    random: (Draw, Draw),
-    /// The member that it is connected to.
-    member: MemberId,
-    /// The member whose redirect it has followed, until a request is served.
-    redirected_by: Option<MemberId>,
-    is_up: bool,
-    paused_until: Duration,
-    cut_off_until: Duration,
-    /// For the next task that wakes.
-    stalled_until: Duration,
-    /// Of its next request or resource call.
-    delay: Duration,
-    /// The same for a resource call that its successor can release.
-    hold: Duration,
-    /// Has taken a lock from it since that call.
-    successor: Option<usize>,
+/// A request whose client awaits the response.
+pub(crate) struct Pending {
+    pub(crate) client: usize,
+    /// The client's member when it sent the request.
+    pub(crate) member: MemberId,
+    /// The request, if it changes items other than those of locks and elections.
+    pub(crate) write: Option<Request>,
 }
 
 impl Clients {
@@ -62,6 +50,28 @@ impl Clients {
 
     pub(crate) fn name(&self, client: usize) -> &str {
         &self.names[client]
+    }
+
+    pub(crate) fn position(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|it| it == name)
+    }
+
+    pub(crate) fn locks(&self) -> &Locks {
+        &self.locks
+    }
+
+    pub(crate) fn locks_mut(&mut self) -> &mut Locks {
+        &mut self.locks
+    }
+
+    /// Returns whether that affects any client.
+    pub(crate) fn await_leader(&mut self) -> bool {
+        self.await_leader = self.are_of_user;
+        self.await_leader
+    }
+
+    pub(crate) fn awaits_leader(&self, client: usize) -> bool {
+        self.await_leader && self.all[client].starts() == 0
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -109,19 +119,7 @@ impl Clients {
         for name in &self.names {
             let mut draw = Draw::stream(scenario.seed, &format!("links/{name}"));
             delays.extend(self.recipes.is_none().then(|| draw.span_ms(1, 200)));
-            self.all.push(Client {
-                clock: Clock::new(draw.span(0, 86_400), draw.rate(scenario.clocks.bound_ppm)),
-                member: draw.member(scenario.members),
-                random: (Draw::stream(scenario.seed, &format!("client/{name}")), draw),
-                redirected_by: None,
-                is_up: false,
-                paused_until: Duration::ZERO,
-                cut_off_until: Duration::ZERO,
-                stalled_until: Duration::ZERO,
-                delay: Duration::ZERO,
-                hold: Duration::ZERO,
-                successor: None,
-            });
+            self.all.push(Client::new(scenario, name, draw));
         }
         delays
     }
@@ -133,36 +131,41 @@ impl Clients {
         client: usize,
         request: &Request,
     ) -> (u64, Duration) {
-        let claimed = if let Request::Claim { items, .. } = request { items.first() } else { None };
-        let claimed = claimed.filter(|item| !item.key().starts_with(QUEUES)).cloned();
-        let state = &mut self.all[client];
+        let is_shown = if let Request::Attach { items, .. }
+        | Request::Detach { items, .. }
+        | Request::Claim { items, .. } = request
+        {
+            items.first().is_some_and(|item| !item.key().starts_with(QUEUES))
+        } else {
+            matches!(request, Request::Revoke { .. })
+        };
+        let (state, write) = (&mut self.all[client], is_shown.then(|| request.clone()));
         self.last_request += 1;
-        self.pending.insert(self.last_request, (client, state.member, claimed));
-        (self.last_request, state.latency(now) + std::mem::take(&mut state.delay))
+        self.pending.insert(self.last_request, Pending { client, member: state.member(), write });
+        (self.last_request, state.latency(now) + state.take_delay())
     }
 
-    pub(crate) fn take_request(&mut self, id: u64) -> Option<(usize, MemberId, Option<Item>)> {
+    pub(crate) fn take_request(&mut self, id: u64) -> Option<Pending> {
         self.pending.remove(&id)
     }
 
-    pub(crate) fn acquire(&mut self, client: usize, name: &Item) {
+    pub(crate) fn acquire(&mut self, client: usize, name: &Item, token: LogIndex) {
         self.holder = client;
-        if let Some(previous) = self.holders.insert(name.clone(), client) {
-            self.all[previous].successor = Some(client);
+        if let Some(previous) = self.locks.acquire(client, name, token) {
+            self.all[previous].set_successor(client);
         }
     }
 
     /// The clients whose held calls this client's call has now overtaken.
     pub(crate) fn take_overtaken(&mut self, client: usize) -> impl Iterator<Item = usize> {
-        self.all.iter_mut().enumerate().filter_map(move |(other, state)| {
-            state.successor.take_if(|successor| *successor == client).map(|_| other)
-        })
+        let all = self.all.iter_mut().enumerate();
+        all.filter_map(move |(other, state)| state.take_successor(client).then_some(other))
     }
 
     /// The client that a fault names, or else the last holder.
     pub(crate) fn target_of(&self, fault: &ClientFault) -> Option<usize> {
-        let position = |name| self.names.iter().position(|it| it == name);
-        fault.client.as_ref().map_or(Some(self.holder), position).filter(|_| !self.all.is_empty())
+        let named = fault.client.as_ref().map(|name| self.position(name));
+        named.unwrap_or(Some(self.holder)).filter(|_| !self.all.is_empty())
     }
 
     pub(crate) fn arm(&mut self, fault: ClientFault) {
@@ -184,104 +187,7 @@ impl Clients {
     }
 
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
-        self.all[client].stalled_until > now
+        self.all[client].is_stalled(now)
             || self.armed.iter().any(|fault| fault.on == Some(ClientWindow::Await))
-    }
-}
-
-impl Client {
-    pub(crate) fn clock(&self) -> Clock {
-        self.clock
-    }
-
-    pub(crate) fn member(&self) -> MemberId {
-        self.member
-    }
-
-    pub(crate) fn draw(&mut self) -> u64 {
-        self.random.0.bits()
-    }
-
-    pub(crate) fn is_up(&self) -> bool {
-        self.is_up
-    }
-
-    /// Returns whether it was up.
-    pub(crate) fn set_up(&mut self, is_up: bool) -> bool {
-        std::mem::replace(&mut self.is_up, is_up)
-    }
-
-    pub(crate) fn pause_left(&self, now: Duration) -> Duration {
-        self.paused_until.saturating_sub(now)
-    }
-
-    pub(crate) fn cut_off_left(&self, now: Duration) -> Duration {
-        self.cut_off_until.saturating_sub(now)
-    }
-
-    pub(crate) fn take_stall(&mut self) -> Duration {
-        std::mem::take(&mut self.stalled_until)
-    }
-
-    /// Like TCP, a link that is cut off delivers late.
-    pub(crate) fn latency(&mut self, now: Duration) -> Duration {
-        self.cut_off_left(now) + self.random.1.span_ms(1, 5)
-    }
-
-    /// For a call of the resource: the time there, the longest time that it is then held, and the time back.
-    pub(crate) fn call_latencies(&mut self) -> [Duration; 3] {
-        let Self { random: (_, draw), delay, hold, .. } = self;
-        [draw.span_ms(1, 20) + std::mem::take(delay), std::mem::take(hold), draw.span_ms(1, 20)]
-    }
-
-    /// Its member has served a request.
-    pub(crate) fn served(&mut self) {
-        self.redirected_by = None;
-    }
-
-    /// Follows one redirect, and if that fails goes on from the member that gave it. Otherwise an isolated member's stale
-    /// redirect could keep the client from ever reaching the others. Returns whether its member has changed.
-    pub(crate) fn reconnect(&mut self, to: Option<MemberId>, machines: &Machines) -> bool {
-        let next = match (self.redirected_by.take(), to) {
-            (None, Some(_)) => {
-                self.redirected_by = Some(self.member);
-                to
-            }
-            (from, _) => machines.next_up(from.unwrap_or(self.member)),
-        };
-        next.is_some_and(|next| std::mem::replace(&mut self.member, next) != next)
-    }
-
-    /// Applies a fault, and returns its description. Killing the process is left to the caller.
-    pub(crate) fn inject(
-        &mut self,
-        action: ClientAction,
-        lasts: Duration,
-        until: Duration,
-    ) -> &'static str {
-        match action {
-            ClientAction::Pause => {
-                self.paused_until = self.paused_until.max(until);
-                "paused"
-            }
-            ClientAction::CutOff => {
-                self.cut_off_until = self.cut_off_until.max(until);
-                "cut off"
-            }
-            ClientAction::Delay => {
-                self.delay = lasts;
-                "next message delayed"
-            }
-            ClientAction::Overtake => {
-                (self.cut_off_until, self.hold, self.successor) =
-                    (self.cut_off_until.max(until), lasts, None);
-                "next call held back, cut off"
-            }
-            ClientAction::Stall => {
-                self.stalled_until = until;
-                "one task stalled"
-            }
-            ClientAction::Kill => "killed, down",
-        }
     }
 }

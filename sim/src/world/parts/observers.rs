@@ -153,6 +153,19 @@ impl Observers {
         }
     }
 
+    pub(crate) fn logs_events(&self) -> bool {
+        self.events.is_some()
+    }
+
+    /// Adds a line to the trace and to a client's lane, without changing the hash.
+    pub(crate) fn show_client(&mut self, now: Duration, name: &str, text: &str) {
+        let text = text.replace(char::is_control, " ");
+        self.recorder.show_line(now, "client", format!("{name}: {text}"));
+        if let Some(events) = &mut self.events {
+            events.client(now, name, "operation", &text, None);
+        }
+    }
+
     /// Counts a request that has succeeded.
     pub(crate) fn acknowledge(&mut self) {
         self.acknowledged += 1;

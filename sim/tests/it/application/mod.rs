@@ -1,5 +1,6 @@
 //! `Simulation`, as an application's tests use it.
 
+use std::fmt::Debug;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,7 +8,12 @@ use std::time::Duration;
 use lessor::concurrency::{Mutex, Session};
 use lessor::{LogIndex, Ttl};
 use lessor_sim::scenario::Scenario;
-use lessor_sim::{Client, ClientError, Simulation};
+use lessor_sim::{Client, ClientError, Failure, Simulation};
+
+mod environment;
+mod mistakes;
+mod reports;
+mod runtime;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -52,12 +58,29 @@ fn failure_of(
         .to_string()
 }
 
+/// Runs only a scenario of 20 s with these client faults, each a time and its parameters.
+fn replay<S: Debug + Send + 'static>(
+    simulation: Simulation<S>,
+    faults: &[(&str, &str)],
+) -> Result<(), Failure> {
+    let directory = tempfile::tempdir().unwrap();
+    let mut text = "schema = 2\nduration = '20s'\n".to_owned();
+    for (at, parameters) in faults {
+        text += &format!(
+            "[[step]]\nat = '{at}'\ninject = {{ fault = 'client', member = 1, {parameters} }}\n"
+        );
+    }
+    std::fs::write(directory.path().join("faults.toml"), text).unwrap();
+    simulation.seeds(0..0).regressions(directory.path()).try_run()
+}
+
 #[test]
 fn failure_is_shrunk_saved_and_replayed() {
     let directory = tempfile::Builder::new().prefix("it's ").tempdir().unwrap();
     let failure = ledger(directory.path(), false).try_run().unwrap_err();
     assert_eq!(failure.invariant(), Some("tokens never fall"), "{failure}");
-    assert!(Scenario::load(failure.scenario().unwrap()).unwrap().steps.len() <= 2, "{failure}");
+    // One step waits for a leader.
+    assert!(Scenario::load(failure.scenario().unwrap()).unwrap().steps.len() <= 3, "{failure}");
     assert!(failure.timeline().unwrap().exists());
     for part in
         ["writing token=#", r"it'\''s ", "cargo test", "--exact application::failure_is_shrunk"]
@@ -104,14 +127,7 @@ fn client_faults_are_isolated() {
     for (action, expected) in
         [("pause", (1, 1, true)), ("kill", (2, 0, true)), ("cut-off", (1, 1, false))]
     {
-        let directory = tempfile::tempdir().unwrap();
-        let step = format!(
-            "fault = 'client', member = 1, client = 'a', action = '{action}', lasts = '8s'"
-        );
-        let text =
-            format!("schema = 2\nduration = '20s'\n[[step]]\nat = '5s'\ninject = {{ {step} }}");
-        std::fs::write(directory.path().join("fault.toml"), text).unwrap();
-        Simulation::new(|| [(0, 0, 0); 2])
+        let simulation = Simulation::new(|| [(0, 0, 0); 2])
             .clients(["a", "b"], async |client| {
                 let (own, ticker) = (usize::from(client.name() == "b"), client.clone());
                 client.state(|state| state[own].0 += 1);
@@ -125,10 +141,9 @@ fn client_faults_are_isolated() {
                 client.state(|state| state[own].1 += 1);
                 std::future::pending().await
             })
-            .finally(action, move |[a, b]| (a.0, a.1, a.2 < 15) == expected && *b == (1, 0, 19))
-            .seeds(0..0)
-            .regressions(directory.path())
-            .run();
+            .finally(action, move |[a, b]| (a.0, a.1, a.2 < 15) == expected && *b == (1, 0, 19));
+        let fault = format!("client = 'a', action = '{action}', lasts = '8s'");
+        replay(simulation, &[("5s", &fault)]).unwrap();
     }
 }
 
@@ -146,11 +161,6 @@ fn nondeterminism_reports_first_difference() {
 fn misuse_errors_suggest_remedy() {
     let text = failure_of(async |_| Err("bad setting".into()));
     assert!(text.contains("prove nothing") && text.contains("bad setting"), "{text}");
-    let text = failure_of(async |_| {
-        tokio::time::sleep(SECOND).await;
-        Ok(())
-    });
-    assert!(text.contains("Handle::executor"), "{text}");
     let text = failure_of(async |client| {
         let session = Session::new(client.handle(), SECOND).await?;
         session.close().await?;
@@ -164,10 +174,12 @@ fn misuse_errors_suggest_remedy() {
     for (simulation, remedy) in [
         (valid().members(0), "use 1 to 7"),
         (valid().duration(Duration::MAX), "use 3 s"),
+        (valid().threads(0), "use at least 1"),
         (valid().seeds(5..5), "at least one seed"),
         (valid().client("a", async |_| Ok(())), "used twice"),
         (valid().finally("never", |_| false).members(1).duration(3 * SECOND), "never (A2)"),
         (Simulation::new(Vec::new), "no client"),
+        (valid().invariant_with("c", |_, run| run.is_dead("c")).seeds(0..1), "no client \"c\""),
     ] {
         let text = simulation.try_run().unwrap_err().to_string();
         assert!(text.contains(remedy), "{text}");

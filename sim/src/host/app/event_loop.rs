@@ -1,0 +1,125 @@
+//! A process's tokio runtime, which runs only in turns and follows the process's clock.
+//!
+//! tokio's event loop reports its next deadline and every wake-up from outside, so timers are exact and an idle process
+//! costs nothing. It needs `--cfg tokio_unstable`, as the seed for `select!` and `watch` does.
+
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Wake as _};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use lessor::Instant;
+use tokio::runtime::{Builder, EnterGuard, Handle, RngSeed, UnhandledPanic, event_loop};
+
+use crate::host::time::WakerSlot;
+use crate::host::{Shared, lock};
+use crate::model::clock::Clock;
+
+pub(super) struct EventLoop {
+    shared: Shared,
+    clock: Clock,
+    driver: Arc<WakerSlot>,
+    handle: Handle,
+    /// `None` once it is shut down.
+    running: Mutex<Option<Running>>,
+}
+
+struct Running {
+    runtime: event_loop::EventLoop,
+    /// The reading of the process's clock that tokio's has been advanced to.
+    reading: Instant,
+    /// The true time of the driver's next wake-up; past if none is planned.
+    armed: Duration,
+    /// The true time of the last turn.
+    last_turn: Duration,
+    /// Since virtual time last passed between two turns.
+    busy_turns: u32,
+}
+
+impl EventLoop {
+    /// `driver` is woken whenever a task is ready or a timer is due.
+    pub(super) fn new(shared: Shared, client: usize, seed: u64, driver: Arc<WakerSlot>) -> Self {
+        let (clock, waker) = (shared.world().client_clock(client), driver.clone());
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
+            .unhandled_panic(UnhandledPanic::ShutdownRuntime)
+            .on_work_available(move || waker.wake_by_ref())
+            .build_event_loop()
+            .expect("a runtime without I/O needs nothing from the system");
+        let (handle, reading) = (runtime.handle().clone(), clock.read(shared.now()));
+        let running = Running {
+            runtime,
+            reading,
+            armed: Duration::ZERO,
+            last_turn: Duration::ZERO,
+            busy_turns: 0,
+        };
+        Self { shared, clock, driver, handle, running: Mutex::new(Some(running)) }
+    }
+
+    /// Calls `poll` within the runtime, fires the due timers, and polls up to `tasks` tasks.
+    pub(super) fn turn<T>(&self, tasks: usize, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
+        let mut running = lock(&self.running);
+        let Some(running) = &mut *running else { return Poll::Pending };
+        let now = self.shared.now();
+        let (output, sleep) = running.tick(self.clock.read(now), tasks, poll);
+        let has_waited = now - std::mem::replace(&mut running.last_turn, now) > BUSY_GAP;
+        running.busy_turns = if has_waited { 0 } else { running.busy_turns + 1 };
+        // Virtual time hardly passes meanwhile, so such a loop would hang the test.
+        assert!(
+            running.busy_turns < 300_000,
+            "a client's tasks were polled 300,000 times without all of them waiting; sleep in the loop"
+        );
+        if let Some(sleep) = sleep {
+            let at = now + self.clock.until(now, running.reading.saturating_add(sleep));
+            if at == now {
+                self.driver.wake_by_ref();
+            } else if at < running.armed || running.armed <= now {
+                running.armed = at;
+                self.shared.time.wake_at(at, &self.driver);
+            }
+        }
+        output
+    }
+
+    pub(super) fn enter(&self) -> EnterGuard<'_> {
+        self.handle.enter()
+    }
+
+    /// Drops all tasks.
+    pub(super) fn shut_down(&self) {
+        let running = lock(&self.running).take();
+        drop(running);
+    }
+}
+
+impl Running {
+    /// Also returns how long the runtime can sleep afterwards.
+    fn tick<T>(
+        &mut self,
+        reading: Instant,
+        tasks: usize,
+        poll: impl FnOnce() -> T,
+    ) -> (T, Option<Duration>) {
+        let passed = reading.saturating_since(std::mem::replace(&mut self.reading, reading));
+        // A paused clock would skip to the next timer, and hide its deadline. A running one reads madsim's, which stands
+        // still during a poll.
+        let (_, output) = self.runtime.tick_with(tasks, || {
+            tokio::time::advance(passed).now_or_never();
+            tokio::time::resume();
+            poll()
+        });
+        let (sleep, unparker) = (self.runtime.next_sleep(), self.runtime.unparker());
+        // The unpark prevents that skip. Outside a tick, either call would use up the notification of the next wake-up.
+        self.runtime.tick_with(0, || {
+            tokio::time::pause();
+            unparker.unpark();
+        });
+        (output, sleep)
+    }
+}
+
+/// madsim's clock moves by up to 100 ns for each poll, also of other processes.
+const BUSY_GAP: Duration = Duration::from_micros(10);

@@ -1,0 +1,180 @@
+//! The state that the clients of a run share, and the test's conditions on it.
+
+use std::fmt::{self, Debug};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, TryLockError};
+use std::time::Duration;
+
+use crate::host::{Shared, lock};
+use crate::judge::Finding;
+use crate::record::trace::shortened;
+
+/// What a condition sees of the run besides the state; see
+/// [`Simulation::invariant_with`](crate::Simulation::invariant_with).
+///
+/// The methods that take a client's name panic if the simulation has no such client.
+pub struct RunStatus(Shared);
+
+impl RunStatus {
+    /// The true time since the start, as [`Client::elapsed`](crate::Client::elapsed) reads it.
+    #[must_use]
+    pub fn elapsed(&self) -> Duration {
+        self.0.now()
+    }
+
+    /// The time at which all faults end, or have ended.
+    #[must_use]
+    pub fn faults_end(&self) -> Duration {
+        self.0.world().faults_end()
+    }
+
+    /// Whether the client is paused, and so cannot notice that it has lost a lease.
+    #[must_use]
+    #[track_caller]
+    pub fn is_paused(&self, client: &str) -> bool {
+        let client = self.position(client);
+        self.0.world().client_is_paused(client)
+    }
+
+    /// Whether the client has no process: it was killed, has exited, or has not started yet.
+    #[must_use]
+    #[track_caller]
+    pub fn is_dead(&self, client: &str) -> bool {
+        let client = self.position(client);
+        !self.0.world().client_is_up(client)
+    }
+
+    /// Whether the client is neither paused nor dead.
+    #[must_use]
+    #[track_caller]
+    pub fn is_running(&self, client: &str) -> bool {
+        !self.is_paused(client) && !self.is_dead(client)
+    }
+
+    #[track_caller]
+    fn position(&self, name: &str) -> usize {
+        let position = self.0.world().client_named(name);
+        let Some(position) = position else {
+            panic!("the simulation has no client {name:?}; use a name from `Client::name`");
+        };
+        position
+    }
+}
+
+impl Debug for RunStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunStatus").field("elapsed", &self.elapsed()).finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Condition<S> {
+    pub(crate) name: String,
+    pub(crate) when: When,
+    pub(crate) holds: Box<Predicate<S>>,
+}
+
+type Predicate<S> = dyn Fn(&S, &RunStatus) -> bool + Send + Sync;
+
+/// When a condition must hold.
+pub(crate) enum When {
+    Always,
+    AtTheEnd,
+    /// Once in any run. The flag is set when it has.
+    Sometimes(Arc<AtomicBool>),
+}
+
+/// The shared state of one run.
+pub(super) struct RunState<S> {
+    pub(super) value: Mutex<S>,
+    conditions: Vec<Arc<Condition<S>>>,
+    is_exercised: Arc<AtomicBool>,
+    /// The text of the value, as it was last shown.
+    shown: Mutex<String>,
+}
+
+impl<S: Debug> RunState<S> {
+    pub(super) fn new(
+        value: S,
+        conditions: Vec<Arc<Condition<S>>>,
+        is_exercised: Arc<AtomicBool>,
+    ) -> Self {
+        Self { value: Mutex::new(value), conditions, is_exercised, shown: Mutex::default() }
+    }
+
+    pub(super) fn finish(&self, shared: &Shared) {
+        let value = lock(&self.value);
+        let text = format!("{value:?}");
+        shared.world().application_ends(text);
+        self.check(shared, &value, true);
+    }
+
+    pub(super) fn access<T>(
+        &self,
+        shared: &Shared,
+        client: usize,
+        access: impl FnOnce(&mut S) -> T,
+    ) -> T {
+        assert!(
+            !matches!(self.value.try_lock(), Err(TryLockError::WouldBlock)),
+            "`Client::state` was called within `state` or `call`; use that closure's argument"
+        );
+        self.is_exercised.store(true, Ordering::Relaxed);
+        let mut value = lock(&self.value);
+        let result = access(&mut value);
+        if shared.world().shows_state() {
+            let (text, mut shown) = (format!("{value:?}"), lock(&self.shown));
+            if text != *shown {
+                shared.world().show_state(client, &format!("state: {}", change(&shown, &text)));
+                *shown = text;
+            }
+        }
+        self.check(shared, &value, false);
+        result
+    }
+
+    fn check(&self, shared: &Shared, value: &S, is_end: bool) {
+        // Destructors still access the state after the run.
+        if shared.world().has_ended() {
+            return;
+        }
+        let status = RunStatus(shared.clone());
+        for (number, Condition { name, when, holds }) in
+            (1..).zip(self.conditions.iter().map(|it| &**it))
+        {
+            let is_violated = match when {
+                When::Always => !holds(value, &status),
+                When::AtTheEnd => is_end && !holds(value, &status),
+                When::Sometimes(is_reached) => {
+                    // Also once it is reached, in case it has a side effect on the run.
+                    is_reached.fetch_or(holds(value, &status), Ordering::Relaxed);
+                    false
+                }
+            };
+            if is_violated {
+                let state = shortened(&format!("{value:?}"), 2_000);
+                let finding = Finding {
+                    id: format!("A{number}"),
+                    title: name.clone(),
+                    is_liveness: matches!(when, When::AtTheEnd),
+                    message: format!("the invariant does not hold for {state}"),
+                    member: None,
+                    lease: None,
+                };
+                return shared.update(|world| world.application_fails(finding));
+            }
+        }
+    }
+}
+
+/// The new text, from shortly before its first difference to the old one if it is long.
+fn change(old: &str, new: &str) -> String {
+    let same = old.chars().zip(new.chars()).take_while(|(old, new)| old == new).count();
+    let skipped = same.saturating_sub(30).min(new.chars().count().saturating_sub(SHOWN));
+    let mut rest = new.chars().skip(skipped);
+    let shown: String = rest.by_ref().take(SHOWN).collect();
+    let ellipsis = |is_cut| if is_cut { "…" } else { "" };
+    format!("{}{shown}{}", ellipsis(skipped > 0), ellipsis(rest.next().is_some()))
+}
+
+/// In characters.
+const SHOWN: usize = 100;

@@ -1,0 +1,88 @@
+//! Faults of clients, and the windows that they wait for.
+
+use std::time::Duration;
+
+use super::parts::agenda::ClientDue;
+use super::parts::client::Process;
+use super::{ClientTask, World};
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+
+impl World {
+    pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
+        if let Some(fault) = self.clients.trigger(client, window) {
+            self.inject_client_fault(client, &fault);
+        }
+    }
+
+    /// Whether [`client_wakes`](Self::client_wakes) has anything to do.
+    pub(crate) fn watches_awaits(&self, client: usize) -> bool {
+        self.clients.watches_awaits(self.now(), client)
+    }
+
+    /// A task is about to continue from an `await`. Returns the time until which it must not.
+    pub(crate) fn client_wakes(&mut self, client: usize) -> Duration {
+        self.client_reaches(client, ClientWindow::Await);
+        self.clients.get_mut(client).take_stall()
+    }
+
+    /// Returns whether there is such a client.
+    pub(super) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
+        self.clients.prepare_recipes(&self.scenario);
+        let Some(client) = self.clients.target_of(&fault) else { return false };
+        if fault.on.is_some() {
+            self.clients.arm(fault);
+        } else {
+            self.inject_client_fault(client, &fault);
+        }
+        true
+    }
+
+    fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
+        let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
+        let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
+        let state = self.clients.get(client);
+        // Without a handler a stop would be a kill, which seeds have anyway.
+        let is_ignored =
+            fault.action == ClientAction::Stop && state.process() != Process::Stoppable;
+        if lasts.is_zero() || !state.is_up() || is_ignored {
+            return;
+        }
+        let until = self.now().saturating_add(lasts);
+        self.clients.get_mut(client).inject(fault.action, lasts, until);
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the others leave the process alone")]
+        match fault.action {
+            ClientAction::Kill => self.end_client(client, true, Some(lasts)),
+            ClientAction::Stop => {
+                self.push_task(ClientTask::Stop(client));
+                self.plan_client(lasts, ClientDue::Kill(client, self.clients.get(client).starts()));
+            }
+            ClientAction::Pause if self.clients.are_of_user() => {
+                self.push_task(ClientTask::Pause(client));
+                self.plan_client(lasts, ClientDue::Resume(client));
+            }
+            ClientAction::Disconnect => self.push_task(ClientTask::Disconnect(client)),
+            _ => {}
+        }
+        self.note_until(client, "fault", &describe(fault.action, lasts), Some(until));
+    }
+}
+
+fn describe(action: ClientAction, lasts: Duration) -> String {
+    let what = match action {
+        ClientAction::Pause => "paused for",
+        ClientAction::Kill => "killed, down for",
+        ClientAction::CutOff => "cut off for",
+        ClientAction::Delay => "next message delayed for",
+        ClientAction::Overtake => "next call held back, cut off for",
+        ClientAction::Stall => "one task stalled for",
+        ClientAction::Stop => "asked to stop within",
+        ClientAction::Disconnect => "disconnected for",
+        ClientAction::Partition => "partitioned from the other clients for",
+        ClientAction::FailCalls => "calls fail before they apply, for",
+        ClientAction::LoseResponses => "calls fail after they apply, for",
+        ClientAction::HangCalls => "new calls hang, for",
+        ClientAction::ClockForward => "wall clock steps forward by",
+        ClientAction::ClockBack => "wall clock steps back by",
+    };
+    format!("{what} {lasts:.1?}")
+}

@@ -1,0 +1,104 @@
+//! What invariants and failure reports show of an application's clients.
+
+use std::time::Duration;
+
+use lessor::{Item, LeaseId, LogIndex};
+
+use super::World;
+use super::parts::locks::Wait;
+use crate::judge::Finding;
+use crate::scenario::client_fault::ClientWindow;
+
+impl World {
+    pub(crate) fn client_named(&self, name: &str) -> Option<usize> {
+        self.clients.position(name)
+    }
+
+    pub(crate) fn client_is_up(&self, client: usize) -> bool {
+        self.clients.get(client).is_up()
+    }
+
+    pub(crate) fn client_is_paused(&self, client: usize) -> bool {
+        self.client_is_up(client) && self.clients.get(client).is_paused(self.now())
+    }
+
+    pub(crate) fn faults_end(&self) -> Duration {
+        self.scenario.ending.as_ref().map_or(self.scenario.duration, |ending| ending.at)
+    }
+
+    pub(crate) fn client_waits(&mut self, client: usize, lock: &Item) {
+        let holder = self.clients.locks_mut().wait(client, lock);
+        if holder.is_some() && self.clients.are_of_user() {
+            let text = self.describe_wait(Wait { client, lock, holder });
+            self.client_note(client, "operation", &text);
+        }
+    }
+
+    pub(crate) fn client_acquires(
+        &mut self,
+        client: usize,
+        name: &Item,
+        token: LogIndex,
+        lease: Option<LeaseId>,
+    ) {
+        let lease = lease.map_or(String::new(), |lease| format!(" (lease {lease})"));
+        self.client_note(client, "acquire", &format!("acquires {name} with token {token}{lease}"));
+        self.clients.acquire(client, name, token);
+        self.client_reaches(client, ClientWindow::Acquire);
+    }
+
+    /// A client gives up a lock that it holds with this token, or else its wait.
+    pub(crate) fn client_leaves(&mut self, client: usize, lock: &Item, token: Option<LogIndex>) {
+        match token {
+            Some(token) => self.clients.locks_mut().release(lock, token),
+            None => self.clients.locks_mut().end_wait(client, lock),
+        }
+        if self.clients.are_of_user() {
+            let verb = if token.is_some() { "releases" } else { "stops waiting for" };
+            self.client_note(client, "operation", &format!("{verb} {lock}"));
+        }
+    }
+
+    /// Whether this replay explains a failure, so that formatting the state at each access is worth its cost.
+    pub(crate) fn shows_state(&self) -> bool {
+        self.observers.logs_events() && !self.has_ended()
+    }
+
+    pub(crate) fn show_state(&mut self, client: usize, text: &str) {
+        self.observers.show_client(self.run.now(), self.clients.name(client), text);
+    }
+
+    /// The final state is part of the trace, so that it is compared between replays.
+    pub(crate) fn application_ends(&mut self, state: String) {
+        self.observers.recorder_mut().record(self.run.now(), None, "state", state);
+    }
+
+    /// Ends the run, and records who waits for which lock.
+    pub(crate) fn application_fails(&mut self, finding: Finding) {
+        if self.has_ended() {
+            return;
+        }
+        let describe = |wait: Wait<'_>| {
+            format!("{} {}", self.clients.name(wait.client), self.describe_wait(wait))
+        };
+        let (locks, now) = (self.clients.locks(), self.now());
+        let (cycle, waits) = (locks.cycle(), locks.waits());
+        let others = waits.filter(|wait| !cycle.contains(wait)).map(describe);
+        let mut lines: Vec<_> = others.map(|text| format!("waiting: {text}")).collect();
+        if !cycle.is_empty() {
+            let steps: Vec<_> = cycle.iter().copied().map(describe).collect();
+            lines.insert(0, format!("deadlock: {}", steps.join("; ")));
+        }
+        for line in lines {
+            self.observers.recorder_mut().record(now, None, "locks", line);
+        }
+        self.report_violation(finding);
+    }
+
+    fn describe_wait(&self, Wait { lock, holder, .. }: Wait<'_>) -> String {
+        match holder {
+            Some(holder) => format!("waits for {lock}, which {} holds", self.clients.name(holder)),
+            None => format!("waits for {lock}"),
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! One client of an application: its clocks, its connection to a member, its storage and its faults.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::client_storage::ClientStorage;
+use super::machines::Machines;
+use crate::generate::draw::Draw;
+use crate::model::clock::Clock;
+use crate::scenario::Script;
+use crate::scenario::client_fault::ClientAction;
+
+pub(crate) struct Client {
+    clock: Clock,
+    /// For the application, and for its links.
+    random: (Draw, Draw),
+    /// The member that it is connected to.
+    member: MemberId,
+    /// The member whose redirect it has followed, until a request is served.
+    redirected_by: Option<MemberId>,
+    process: Process,
+    /// How often it has started.
+    starts: u64,
+    storage: ClientStorage,
+    /// In nanoseconds, without the steps.
+    wall_clock_skew: i64,
+    /// In nanoseconds, each with the time at which it is corrected.
+    wall_clock_steps: Vec<(i64, Duration)>,
+    paused_until: Duration,
+    cut_off_until: Duration,
+    disconnected_until: Duration,
+    partitioned_until: Duration,
+    /// For the next task that wakes.
+    stalled_until: Duration,
+    /// What happens to its fallible calls, and until when.
+    call_fault: Option<(CallFault, Duration)>,
+    /// Of its next request, resource call or bytes.
+    delay: Duration,
+    /// The same for a resource call that its successor can release.
+    hold: Duration,
+    /// Has taken a lock from it since that call.
+    successor: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Process {
+    /// It has not started yet, or has exited.
+    Down,
+    /// Its machine has crashed.
+    Killed,
+    Running,
+    /// It runs, and awaits a request to stop.
+    Stoppable,
+    Stopping,
+}
+
+/// What happens to a fallible call of the resource.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CallFault {
+    FailsBefore,
+    FailsAfter,
+    Hangs,
+}
+
+impl Client {
+    /// `links` is the client's stream for latencies.
+    pub(super) fn new(scenario: &Script, name: &str, mut links: Draw) -> Self {
+        let stream = |purpose| Draw::stream(scenario.seed, &format!("{purpose}/{name}"));
+        let skew_ms = i64::from(stream("wall-clock").below(2 * MAX_SKEW_MS + 1));
+        Self {
+            clock: Clock::new(links.span(0, 86_400), links.rate(scenario.clocks.bound_ppm)),
+            member: links.member(scenario.members),
+            random: (stream("client"), links),
+            redirected_by: None,
+            process: Process::Down,
+            starts: 0,
+            storage: ClientStorage::default(),
+            wall_clock_skew: (skew_ms - i64::from(MAX_SKEW_MS)) * 1_000_000,
+            wall_clock_steps: Vec::new(),
+            paused_until: Duration::ZERO,
+            cut_off_until: Duration::ZERO,
+            disconnected_until: Duration::ZERO,
+            partitioned_until: Duration::ZERO,
+            stalled_until: Duration::ZERO,
+            call_fault: None,
+            delay: Duration::ZERO,
+            hold: Duration::ZERO,
+            successor: None,
+        }
+    }
+
+    pub(crate) fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    /// How many nanoseconds its wall clock is ahead of the true time.
+    pub(crate) fn wall_clock_offset(&self, now: Duration) -> i64 {
+        let steps = self.wall_clock_steps.iter().filter(|(_, until)| now < *until);
+        steps.fold(self.wall_clock_skew, |sum, (step, _)| sum.saturating_add(*step))
+    }
+
+    pub(crate) fn member(&self) -> MemberId {
+        self.member
+    }
+
+    pub(crate) fn draw(&mut self) -> u64 {
+        self.random.0.bits()
+    }
+
+    pub(crate) fn storage_mut(&mut self) -> &mut ClientStorage {
+        &mut self.storage
+    }
+
+    pub(crate) fn process(&self) -> Process {
+        self.process
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        !matches!(self.process, Process::Down | Process::Killed)
+    }
+
+    pub(crate) fn starts(&self) -> u64 {
+        self.starts
+    }
+
+    /// Returns how many writes to its storage a crash has lost. They go only now, because a task that is killed within
+    /// a poll runs on until it yields.
+    pub(crate) fn start(&mut self) -> usize {
+        let has_crashed = self.process == Process::Killed;
+        (self.process, self.starts) = (Process::Running, self.starts + 1);
+        if has_crashed { self.storage.crash(&mut self.random.1) } else { 0 }
+    }
+
+    /// Returns whether it was up.
+    pub(crate) fn end(&mut self, is_crash: bool) -> bool {
+        let was_up = self.is_up();
+        if was_up {
+            self.process = if is_crash { Process::Killed } else { Process::Down };
+        }
+        was_up
+    }
+
+    pub(crate) fn await_stop(&mut self) {
+        if self.process == Process::Running {
+            self.process = Process::Stoppable;
+        }
+    }
+
+    pub(crate) fn pause_left(&self, now: Duration) -> Duration {
+        self.paused_until.saturating_sub(now)
+    }
+
+    /// Whether it is paused, or has had no turn since. Until then it cannot have noticed what it has missed.
+    pub(crate) fn is_paused(&self, now: Duration) -> bool {
+        !self.paused_until.is_zero() && now < self.paused_until.saturating_add(RESUME_TIME)
+    }
+
+    pub(crate) fn cut_off_left(&self, now: Duration) -> Duration {
+        self.cut_off_until.saturating_sub(now)
+    }
+
+    pub(crate) fn disconnect_left(&self, now: Duration) -> Duration {
+        self.disconnected_until.saturating_sub(now)
+    }
+
+    pub(crate) fn partition_left(&self, now: Duration) -> Duration {
+        self.partitioned_until.saturating_sub(now)
+    }
+
+    pub(super) fn is_stalled(&self, now: Duration) -> bool {
+        self.stalled_until > now
+    }
+
+    pub(crate) fn take_stall(&mut self) -> Duration {
+        std::mem::take(&mut self.stalled_until)
+    }
+
+    pub(crate) fn call_fault(&self, now: Duration) -> Option<CallFault> {
+        self.call_fault.filter(|(_, until)| now < *until).map(|(fault, _)| fault)
+    }
+
+    /// To or from a member. Like TCP, a link that is cut off delivers late.
+    pub(crate) fn latency(&mut self, now: Duration) -> Duration {
+        self.cut_off_left(now) + self.hop()
+    }
+
+    /// The latency of a healthy link or disk.
+    pub(crate) fn hop(&mut self) -> Duration {
+        self.random.1.span_ms(1, 5)
+    }
+
+    pub(crate) fn take_delay(&mut self) -> Duration {
+        std::mem::take(&mut self.delay)
+    }
+
+    /// For a call of the resource: the time there, the longest time that it is then held, and the time back.
+    pub(crate) fn call_latencies(&mut self) -> [Duration; 3] {
+        let Self { random: (_, draw), delay, hold, .. } = self;
+        [draw.span_ms(1, 20) + std::mem::take(delay), std::mem::take(hold), draw.span_ms(1, 20)]
+    }
+
+    pub(super) fn set_successor(&mut self, client: usize) {
+        self.successor = Some(client);
+    }
+
+    /// Whether `client` is its successor, which counts once.
+    pub(super) fn take_successor(&mut self, client: usize) -> bool {
+        self.successor.take_if(|successor| *successor == client).is_some()
+    }
+
+    /// Its member has served a request.
+    pub(crate) fn served(&mut self) {
+        self.redirected_by = None;
+    }
+
+    /// Follows one redirect, and if that fails goes on from the member that gave it. Otherwise an isolated member's stale
+    /// redirect could keep the client from ever reaching the others. Returns whether its member has changed.
+    pub(crate) fn reconnect(&mut self, to: Option<MemberId>, machines: &Machines) -> bool {
+        let next = match (self.redirected_by.take(), to) {
+            (None, Some(_)) => {
+                self.redirected_by = Some(self.member);
+                to
+            }
+            (from, _) => machines.next_up(from.unwrap_or(self.member)),
+        };
+        next.is_some_and(|next| std::mem::replace(&mut self.member, next) != next)
+    }
+
+    /// Applies a fault. Ending the process and its connections is left to the caller.
+    pub(crate) fn inject(&mut self, action: ClientAction, lasts: Duration, until: Duration) {
+        let extend = |end: &mut Duration| *end = until.max(*end);
+        let step = i64::try_from(lasts.as_nanos()).unwrap_or(i64::MAX);
+        match action {
+            ClientAction::Pause => extend(&mut self.paused_until),
+            ClientAction::CutOff => extend(&mut self.cut_off_until),
+            ClientAction::Partition => extend(&mut self.partitioned_until),
+            ClientAction::Disconnect => {
+                extend(&mut self.cut_off_until);
+                extend(&mut self.disconnected_until);
+            }
+            ClientAction::Delay => self.delay = lasts,
+            ClientAction::Overtake => {
+                extend(&mut self.cut_off_until);
+                (self.hold, self.successor) = (lasts, None);
+            }
+            ClientAction::Stall => self.stalled_until = until,
+            ClientAction::Stop => self.process = Process::Stopping,
+            ClientAction::FailCalls => self.call_fault = Some((CallFault::FailsBefore, until)),
+            ClientAction::LoseResponses => self.call_fault = Some((CallFault::FailsAfter, until)),
+            ClientAction::HangCalls => self.call_fault = Some((CallFault::Hangs, until)),
+            ClientAction::ClockForward => self.wall_clock_steps.push((step, until)),
+            ClientAction::ClockBack => self.wall_clock_steps.push((-step, until)),
+            ClientAction::Kill => {}
+        }
+    }
+}
+
+const MAX_SKEW_MS: u32 = 250;
+/// A paused task sleeps for whole milliseconds.
+const RESUME_TIME: Duration = Duration::from_millis(2);

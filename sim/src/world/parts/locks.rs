@@ -1,0 +1,109 @@
+//! Which client holds each lock, and which wait for it. Elections and claimed items count as locks.
+
+use std::collections::BTreeMap;
+
+use lessor::{Item, LogIndex};
+
+#[derive(Default)]
+pub(crate) struct Locks {
+    /// The client that acquired each last, with its token unless it has let go.
+    holders: BTreeMap<Item, (usize, Option<LogIndex>)>,
+    /// In the order of their start.
+    waits: Vec<(usize, Item)>,
+}
+
+/// A client that waits for a lock, and the lock's holder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Wait<'a> {
+    pub(crate) client: usize,
+    pub(crate) lock: &'a Item,
+    pub(crate) holder: Option<usize>,
+}
+
+impl Locks {
+    /// Returns the lock's holder.
+    pub(crate) fn wait(&mut self, client: usize, lock: &Item) -> Option<usize> {
+        self.waits.push((client, lock.clone()));
+        self.holder(lock)
+    }
+
+    pub(crate) fn end_wait(&mut self, client: usize, lock: &Item) {
+        if let Some(position) = self.waits.iter().position(|it| it.0 == client && it.1 == *lock) {
+            self.waits.remove(position);
+        }
+    }
+
+    /// Returns the client that acquired it before.
+    pub(super) fn acquire(&mut self, client: usize, lock: &Item, token: LogIndex) -> Option<usize> {
+        self.end_wait(client, lock);
+        self.holders.insert(lock.clone(), (client, Some(token))).map(|(previous, _)| previous)
+    }
+
+    pub(crate) fn release(&mut self, lock: &Item, token: LogIndex) {
+        if let Some((_, held)) = self.holders.get_mut(lock) {
+            held.take_if(|held| *held == token);
+        }
+    }
+
+    /// Forgets the waits and holds of a process that has ended.
+    pub(crate) fn remove(&mut self, client: usize) {
+        self.waits.retain(|(waiter, _)| *waiter != client);
+        self.holders.values_mut().filter(|it| it.0 == client).for_each(|it| it.1 = None);
+    }
+
+    pub(crate) fn waits(&self) -> impl Iterator<Item = Wait<'_>> {
+        self.waits.iter().map(|(client, lock)| Wait {
+            client: *client,
+            lock,
+            holder: self.holder(lock),
+        })
+    }
+
+    /// A cycle of waits, in which each holder is the next waiter. Empty if there is none.
+    pub(crate) fn cycle(&self) -> Vec<Wait<'_>> {
+        let mut waits: Vec<_> = self.waits().collect();
+        // A wait for a holder that does not wait itself can end.
+        loop {
+            let waiters: Vec<_> = waits.iter().map(|wait| Some(wait.client)).collect();
+            waits.retain(|wait| waiters.contains(&wait.holder));
+            if waits.len() == waiters.len() {
+                break;
+            }
+        }
+        let (mut path, mut next) = (Vec::new(), waits.first());
+        while let Some(wait) = next {
+            if let Some(start) = path.iter().position(|seen| seen == wait) {
+                return path.split_off(start);
+            }
+            path.push(*wait);
+            next = waits.iter().find(|other| Some(other.client) == wait.holder);
+        }
+        path
+    }
+
+    fn holder(&self, lock: &Item) -> Option<usize> {
+        self.holders.get(lock).and_then(|(client, token)| token.map(|_| *client))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cycle_omits_other_waiters() {
+        let (mut locks, [x, y, z]) = (Locks::default(), ["x", "y", "z"].map(Item::from));
+        for (client, lock) in [&x, &y, &z].into_iter().enumerate() {
+            locks.acquire(client, lock, LogIndex(1));
+        }
+        for (client, lock) in [(3, &x), (0, &z), (0, &y)] {
+            locks.wait(client, lock);
+        }
+        assert_eq!(locks.cycle(), []);
+        locks.wait(1, &x);
+        let cycle = Vec::from_iter(locks.cycle().iter().map(|wait| (wait.client, wait.lock)));
+        assert_eq!(cycle, [(0, &y), (1, &x)]);
+        locks.release(&y, LogIndex(1));
+        assert_eq!(locks.cycle(), []);
+    }
+}

@@ -1,0 +1,187 @@
+//! Unmodified tokio in a simulated process.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "applications use what the simulator's own code must not"
+)]
+
+use std::time::Duration;
+
+use lessor_sim::{Client, Simulation};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, sleep, timeout};
+
+use super::{SECOND, failure_of, replay};
+
+#[test]
+fn timers_are_exact() {
+    let simulation = Simulation::new(Vec::new).client("a", async |client| {
+        let mut tasks = JoinSet::new();
+        for millis in [1, 7, 64, 999, 4_097, 15_000] {
+            let (client, duration) = (client.clone(), Duration::from_millis(millis));
+            tasks.spawn(async move {
+                let start = client.elapsed();
+                timeout(duration, sleep(2 * duration + SECOND)).await.unwrap_err();
+                client.state(|late| late.push(client.elapsed() - start - duration));
+            });
+        }
+        tasks.join_all().await;
+        Ok(())
+    });
+    // tokio rounds a deadline up to a millisecond.
+    let is_exact =
+        |late: &Vec<Duration>| late.len() == 6 && late.iter().all(|it| it.as_micros() < 1_100);
+    replay(simulation.finally("exact", is_exact), &[]).unwrap();
+}
+
+#[test]
+fn clock_drifts_with_the_process() {
+    let directory = tempfile::tempdir().unwrap();
+    Simulation::new(|| (0, 0))
+        .client("a", async |client| {
+            let executor = client.handle().executor();
+            let (start, own, real) = (Instant::now(), executor.now(), client.elapsed());
+            sleep(10 * SECOND).await;
+            let passed = start.elapsed();
+            let errors = [executor.now().saturating_since(own), client.elapsed() - real];
+            let [to_own, to_real] = errors.map(|other| passed.abs_diff(other).as_micros());
+            client.state(|state| *state = (to_own, to_real));
+            Ok(())
+        })
+        .invariant("same as the executor's", |(to_own, _)| *to_own == 0)
+        .sometimes("200 ppm off", |(_, to_real), _| *to_real > 1_900)
+        .members(1)
+        .seeds(0..10)
+        .regressions(directory.path())
+        .run();
+}
+
+/// A saved scenario runs twice, and its final state is compared.
+#[test]
+fn select_and_watch_are_seeded() {
+    let simulation = Simulation::new(String::new).clients(["a", "b"], async |client| {
+        let (sender, receiver) = watch::channel(());
+        for name in '0'..='3' {
+            let (client, mut receiver) = (client.clone(), receiver.clone());
+            tokio::spawn(async move {
+                while receiver.changed().await.is_ok() {
+                    client.state(|order| order.push(name));
+                }
+            });
+        }
+        loop {
+            sleep(SECOND).await;
+            let branch = tokio::select! { () = async {} => 'x', () = async {} => 'y' };
+            client.state(|order| order.push(branch));
+            sender.send(())?;
+        }
+    });
+    let is_varied = |order: &String| ["x", "y", "01", "10"].iter().all(|it| order.contains(it));
+    replay(simulation.finally("varied", is_varied), &[]).unwrap();
+}
+
+#[test]
+fn wake_up_from_outside_is_immediate() {
+    let simulation = Simulation::new(|| (None, None))
+        .client("receiver", async |client| {
+            let (sender, mut receiver) = mpsc::unbounded_channel::<Duration>();
+            client.state(|state| state.0 = Some(sender));
+            let task = async move {
+                let sent = receiver.recv().await.unwrap();
+                client.state(|state| *state = (None, Some((client.elapsed() - sent).as_micros())));
+            };
+            Ok(tokio::spawn(task).await?)
+        })
+        .client("sender", async |client| {
+            sleep(SECOND).await;
+            Ok(client.state(|state| state.0.as_ref().unwrap().send(client.elapsed()))?)
+        });
+    replay(simulation.finally("immediate", |state| matches!(state.1, Some(..10))), &[]).unwrap();
+}
+
+#[test]
+fn faults_reach_all_tasks() {
+    // The ticks of a task on tokio and of one on madsim. The fault lasts from 5.5 s to 13.5 s.
+    for (action, expected) in [("pause", 5 + 7), ("kill", 5 + 6), ("cut-off", 19)] {
+        let simulation = Simulation::new(|| [0; 2]).client("a", async |client| {
+            let tick = async |client: Client<[u32; 2]>, task: usize| loop {
+                if task == 0 {
+                    sleep(SECOND).await
+                } else {
+                    madsim::time::sleep(SECOND).await
+                }
+                client.state(|ticks| ticks[task] += 1);
+            };
+            tokio::spawn(tick(client.clone(), 0));
+            madsim::task::spawn(tick(client, 1));
+            std::future::pending().await
+        });
+        let fault = format!("client = 'a', action = '{action}', lasts = '8s'");
+        let simulation = simulation.finally(action, move |ticks| *ticks == [expected; 2]);
+        replay(simulation, &[("5500ms", &fault)]).unwrap();
+    }
+}
+
+#[test]
+fn destructors_of_a_killed_process_have_no_effect() {
+    struct CleanUp(Client<u32>);
+    impl Drop for CleanUp {
+        fn drop(&mut self) {
+            let client = self.0.clone();
+            client.state(|dropped| *dropped += 1);
+            client.storage().put("clean", []);
+            tokio::spawn(async move { client.state(|dropped| *dropped += 100) });
+        }
+    }
+    let simulation = Simulation::new(|| 0).client("a", async |client| {
+        assert_eq!(client.storage().get("clean"), None);
+        let hold = async |_guard: CleanUp| std::future::pending::<()>().await;
+        tokio::spawn(hold(CleanUp(client.clone())));
+        client.handle().executor().spawn(hold(CleanUp(client.clone())));
+        hold(CleanUp(client)).await;
+        Ok(())
+    });
+    let kill = "client = 'a', action = 'kill', lasts = '1s'";
+    let simulation = simulation.finally("dropped", |dropped| *dropped == 3 * 4);
+    replay(simulation, &["2s", "4s", "6s", "8s"].map(|at| (at, kill))).unwrap();
+}
+
+#[test]
+fn panic_in_a_task_fails() {
+    let text = failure_of(async |_| {
+        tokio::spawn(async { panic!("out of range") });
+        interval(SECOND).tick().await;
+        std::future::pending().await
+    });
+    assert!(text.contains("runtime.rs") && text.contains("out of range"), "{text}");
+}
+
+#[test]
+fn what_cannot_be_simulated_names_the_seam() {
+    let thread = failure_of(async |_| Ok(std::thread::spawn(|| {}).join().unwrap()));
+    let blocking = failure_of(async |_| Ok(tokio::task::spawn_blocking(|| {}).await?));
+    let socket =
+        failure_of(async |_| Ok(drop(tokio::net::TcpListener::bind("127.0.0.1:0").await?)));
+    let nested = failure_of(async |_| Ok(tokio::runtime::Handle::current().block_on(async {})));
+    let outside = failure_of(async |client| Ok(client.call("", |_| drop(sleep(SECOND))).await));
+    for (text, remedy) in [
+        (thread, "Use `tokio::spawn`"),
+        (blocking, "Use `tokio::spawn`"),
+        (socket, "`Client::listen`"),
+        (nested, "Await your async code"),
+        (outside, "Move this out of `call`"),
+    ] {
+        assert!(text.contains(remedy), "{text}");
+    }
+}
+
+#[test]
+fn busy_loop_fails() {
+    let simulation = Simulation::new(|| ()).client("a", async |_| {
+        loop {
+            tokio::task::yield_now().await;
+        }
+    });
+    let text = replay(simulation, &[]).unwrap_err().to_string();
+    assert!(text.contains("sleep in the loop"), "{text}");
+}
