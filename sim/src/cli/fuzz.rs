@@ -13,9 +13,11 @@ use strum::VariantArray as _;
 use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Ended, Outcome, Plan, Tally, fuzz};
+use crate::compat::successor;
 use crate::host::HANG_TIMEOUT;
 use crate::judge::{Property, Situation};
 use crate::model::text;
+use crate::record::basis::Basis;
 use crate::record::picture::picture;
 use crate::record::reach::Cell;
 use crate::record::report::{LIVENESS_MARKER, Report, Verdict};
@@ -281,7 +283,7 @@ pub(super) fn keep(directory: &Path, scenario: &Scenario, report: &Report, event
 
 fn summary(tool: &Tool, tally: &Tally) -> String {
     let mut text = if tool.verbose { statistics(tally) } else { String::new() };
-    if !tally.hidden.is_empty() {
+    if tool.verbose && !tally.hidden.is_empty() {
         let hidden: Vec<_> = tally.hidden.iter().map(String::as_str).collect();
         let hidden = hidden.join(", ");
         let _ = writeln!(text, "not checked on this host or log: {hidden}");
@@ -317,7 +319,25 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
     for what in tally.vacuous() {
         let _ = writeln!(text, "{}: {what}", painted(Verdict::Vacuous));
     }
-    text + &verdict_line(tally)
+    text + &basis_line(tool, tally) + &verdict_line(tally)
+}
+
+/// What the verdict rests on, in one line.
+fn basis_line(tool: &Tool, tally: &Tally) -> String {
+    let current = || tally.judged.iter().filter(|(id, _)| successor(id).is_none());
+    let checked = current().filter(|(_, count)| **count > 0).map(|(id, _)| id.as_str());
+    let checked: Vec<_> = checked.collect();
+    let basis = Basis::new(|id| tally.hidden.contains(id));
+    let mut line =
+        format!("checked {} of {} properties, {basis}", checked.len(), current().count());
+    if (1..=MOST_LISTED).contains(&checked.len()) {
+        let _ = write!(line, " ({})", checked.join(", "));
+    }
+    let waived: Vec<_> = tool.testbed.selected_guarantees().waived().collect();
+    if !waived.is_empty() {
+        let _ = write!(line, "; the host does not promise {}", waived.join(" or "));
+    }
+    line + "\n"
 }
 
 /// Check counts, fault counters, coverage and speed.
@@ -425,6 +445,8 @@ pub(super) fn verdict_line(tally: &Tally) -> String {
 /// `bugs` recognises a hung campaign by this text.
 pub(super) const HANGS_AT: &str = "hangs at";
 const SEEDS: u64 = 200;
+/// More checked properties than this are only counted.
+const MOST_LISTED: usize = 16;
 /// The number of marks shown.
 const RAREST: usize = 10;
 /// The number of seeds saved per fingerprint.

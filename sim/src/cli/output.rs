@@ -205,8 +205,13 @@ pub(crate) const INTERRUPTED: u8 = 130;
 /// How many lines of its trace a failed scenario shows in the summary.
 pub(crate) const LAST_LINES: usize = 30;
 
-/// The suffix for the verdict of a clean run that did not check liveness.
-pub(crate) fn liveness_caveat(report: &Report) -> &'static str {
-    let is_unchecked = report.verdict() == Verdict::Clean && !report.is_liveness_checked();
-    if is_unchecked { " (liveness not checked)" } else { "" }
+/// The suffix for the verdict of a clean run that was checked without the tap, or not for liveness.
+pub(crate) fn caveats(report: &Report) -> String {
+    let basis = Some(report.basis()).filter(|basis| !basis.has_tap()).map(|it| it.to_string());
+    let liveness = (!report.is_liveness_checked()).then(|| "liveness not checked".to_owned());
+    let caveats: Vec<_> = basis.into_iter().chain(liveness).collect();
+    if report.verdict() != Verdict::Clean || caveats.is_empty() {
+        return String::new();
+    }
+    format!(" ({})", caveats.join("; "))
 }

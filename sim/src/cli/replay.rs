@@ -23,7 +23,7 @@ use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::log::{self, Level};
 use super::output::{
-    BAD_INPUT, Target, liveness_caveat, next_steps, painted, print, print_error, to_paste,
+    BAD_INPUT, Target, caveats, next_steps, painted, print, print_error, to_paste,
 };
 use super::pager::print_paged;
 use super::progress::Progress;
@@ -353,7 +353,7 @@ fn text(
     for finding in replayed.findings() {
         let _ = writeln!(text, "  {finding}");
     }
-    format!("{text}{next}{}: {}{}\n", report.name, painted(verdict), liveness_caveat(report))
+    format!("{text}{next}{}: {}{}\n", report.name, painted(verdict), caveats(report))
 }
 
 fn lease(text: &str) -> Result<LeaseId, String> {

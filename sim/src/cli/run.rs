@@ -1,5 +1,6 @@
 //! `cargo sim run`: scenarios, each twice.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -156,8 +157,13 @@ fn summary(
     let virtual_time: Duration = replayed.iter().map(|one| one.report.virtual_time).sum();
     let worst = replayed.iter().map(Replayed::verdict).max().unwrap_or(Verdict::Clean);
     let mut text = String::new();
+    let untapped = replayed.iter().map(|one| one.report.basis()).filter(|basis| !basis.has_tap());
+    let mut bases = BTreeMap::<String, usize>::new();
+    untapped.for_each(|basis| *bases.entry(basis.to_string()).or_default() += 1);
+    let bases: String =
+        bases.iter().map(|(basis, runs)| format!("; {runs} checked {basis}")).collect();
     let verdict = format!(
-        "{}: {}: {clean} clean, {} failed; liveness checked in {}; {} virtual s in {:.1} s, each replayed twice\n",
+        "{}: {}: {clean} clean, {} failed{bases}; liveness checked in {}; {} virtual s in {:.1} s, each replayed twice\n",
         painted(worst),
         count(replayed.len(), "scenario", "scenarios"),
         replayed.len() - clean,

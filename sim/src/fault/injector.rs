@@ -51,6 +51,8 @@ pub struct Context {
     pub(crate) now: Duration,
     pub(crate) member: MemberId,
     pub(crate) members: u8,
+    /// Whether the events include the members' inputs and outputs.
+    pub(crate) has_tap: bool,
     pub(crate) actions: Vec<Instruction>,
     pub(crate) operation: Option<Operation>,
     pub(crate) wake_after: Option<Duration>,

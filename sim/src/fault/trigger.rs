@@ -51,13 +51,15 @@ impl Injector for Trigger {
             return;
         }
         self.state.track_subject(&event.kind);
-        if (opens(self.spec.on, &event.kind)
-            || self.spec.on == Window::Reconfiguration && is_reconfiguration)
-            && self
-                .spec
-                .role
-                .map_or(member == context.member(), |role| self.state.has_role(member, role))
-        {
+        let mut is_open = opens(self.spec.on, &event.kind)
+            || self.spec.on == Window::Reconfiguration && is_reconfiguration;
+        if let (Kind::Sent { request, .. }, false) = (&event.kind, context.has_tap) {
+            self.state.track_request(request);
+            is_open |= is_opened_by(self.spec.on, request);
+        }
+        // Without the tap, roles are unknown.
+        let has_role = |role| !context.has_tap || self.state.has_role(member, role);
+        if is_open && self.spec.role.map_or(member == context.member(), has_role) {
             self.state.fired += 1;
             self.state.burst = Some((member, 0));
             if let Some(span) = self.spec.hold {
@@ -138,6 +140,21 @@ fn opens(window: Window, kind: &Kind<'_>) -> bool {
         | (Window::Snapshot, Kind::Input(MemberInput::Installed(_)))
         | (Window::Pause, Kind::Fault { fault: Fault::Pause { .. }, .. })
         | (Window::Stop, Kind::Fault { fault: Fault::Stop { .. }, .. }) => true,
+        _ => false,
+    }
+}
+
+/// Without the tap, the request that will cause an activity stands for it.
+fn is_opened_by(window: Window, request: &Request) -> bool {
+    match request {
+        _ if window == Window::Request => true,
+        Request::Revoke { .. } => matches!(window, Window::Commit | Window::Deletion),
+        Request::Grant { .. }
+        | Request::GrantOnce { .. }
+        | Request::Attach { .. }
+        | Request::Detach { .. }
+        | Request::Claim { .. } => window == Window::Commit,
+        Request::Leases { .. } => window == Window::Listing,
         _ => false,
     }
 }
@@ -238,6 +255,13 @@ impl State {
             _ => command.and_then(|command| text::leases_of_command(command).pop_first()),
         };
         self.lease = lease.or(self.lease);
+    }
+
+    fn track_request(&mut self, request: &Request) {
+        if let Request::Attach { items, .. } | Request::Claim { items, .. } = request {
+            self.items = items.iter().rev().take(3).cloned().collect();
+        }
+        self.lease = request.lease().or(self.lease);
     }
 
     fn request(&self, related: Related) -> Request {

@@ -443,7 +443,8 @@ pub(super) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Script) 
     lag_behind_compaction(draw, scenario, member, cut_off, 700_001);
 }
 
-const UNSYNCED: [Unsynced; 4] = [Unsynced::Drop, Unsynced::Keep, Unsynced::Tear, Unsynced::Tear];
+pub(super) const UNSYNCED: [Unsynced; 4] =
+    [Unsynced::Drop, Unsynced::Keep, Unsynced::Tear, Unsynced::Tear];
 
 /// Makes hosts fail to delete the keys of ended leases, up to three times, and adds such leases.
 pub(super) fn refuse_deletions(draw: &mut Draw, until: Duration, scenario: &mut Script) {

@@ -21,6 +21,7 @@ mod application;
 mod clients;
 pub(crate) mod draw;
 mod faults;
+mod interrupted_writes;
 mod operations;
 mod recipes;
 mod standalone;
@@ -30,6 +31,7 @@ mod workload;
 
 pub(crate) use self::application::for_application;
 pub(crate) use self::clients::add_recipes;
+pub(crate) use self::interrupted_writes::add_interrupted_writes;
 pub(crate) use self::operations::{is_raft_seed, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::triggers::add_triggers;

@@ -27,7 +27,7 @@ impl SimBackend {
         member: MemberId,
         open: &Opener,
     ) -> Result<Self, BackendError> {
-        let mount = shared.world().disk(member).mount();
+        let mount = shared.world().store_disk(member).mount();
         let store = open(mount, KeyHost::new(shared.clone(), member))?;
         let open = Arc::new(());
         lock(&shared.stores).insert(member, Arc::downgrade(&open));

@@ -31,6 +31,7 @@ mod cluster;
 mod data;
 mod driver;
 mod forward;
+mod guarantees;
 mod keys;
 mod log;
 mod metrics;
@@ -55,6 +56,7 @@ struct Chapter;
 pub use redb::StorageBackend;
 
 pub use self::backend::SimBackend;
+pub use self::guarantees::Guarantees;
 pub use self::log::{LogSeat, Network, SimLog};
 pub use self::runtime::SimRuntime;
 pub use self::seat::Seat;
@@ -147,6 +149,9 @@ impl Testbed {
         }
         catch_panics();
         world.set_checkers(self.checkers());
+        if !self.guarantees(&scenario.host).durability {
+            world.set_volatile();
+        }
         match &options.events {
             None => world.set_focus(&options.focus),
             Some(detail) => {

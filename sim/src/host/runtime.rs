@@ -65,7 +65,15 @@ impl Runtime for SimRuntime {
             while shared.world().store_is_held(member) {
                 shared.time.sleep(POLL_INTERVAL).await;
             }
+            // The commits of a host with its own files can be anywhere in its blocking work.
+            let is_commit = shared.world().has_own_files();
+            if is_commit {
+                shared.world().before_commit(member);
+            }
             let result = work();
+            if is_commit {
+                shared.world().after_commit(member, true);
+            }
             if shared.world().power_is_off(member) {
                 // A machine without power never sees the result.
                 shared.update(|world| world.power_lost(member));

@@ -23,8 +23,8 @@ use crate::judge::Kind;
 /// A simulated machine, on which a [`Host`](super::Host) runs one member.
 ///
 /// The host gets its configuration, clock, store and log from here. It reports its member's inputs and outputs to the
-/// [tap](Self::tap), and starts [serving](Self::serve) requests. It need not use all of these, but properties that
-/// depend on an unused one are not checked.
+/// [tap](Self::tap), and starts [serving](Self::serve) requests. It need not use all of these: its responses are
+/// always checked, and each part that it uses adds properties.
 pub struct Seat {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
@@ -139,7 +139,8 @@ impl Seat {
         }
     }
 
-    /// The raw disk, for a host that stores its leases without a [`Backend`](lessor::backend::Backend).
+    /// The raw disk, for a host that stores its leases without a [`Backend`](lessor::backend::Backend). Use it
+    /// inside [`run_blocking`](lessor::driver::Runtime::run_blocking), where I/O takes time and power cuts are aimed.
     #[must_use]
     pub fn disk(&self) -> Mount {
         self.shared.world().disk(self.member).mount()

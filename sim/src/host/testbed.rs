@@ -11,17 +11,18 @@ use lessor::driver::{LocalLog, Log};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Seat;
 use super::app::{AnyApplication, WrapStore, recipes};
 use super::driver::DriverHost;
 use super::keys::{KeyHost, KeyedStore};
 use super::log::{AnyLog, LogSeat};
 use super::raft;
+use super::{Guarantees, Seat};
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::{
-    add_recipes, add_triggers, for_cluster, for_standalone, is_raft_seed, on_raft,
+    add_interrupted_writes, add_recipes, add_triggers, for_cluster, for_standalone, is_raft_seed,
+    on_raft,
 };
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario, Script};
@@ -36,8 +37,14 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Why the member failed. Failing on a healthy disk violates S4.
+    /// Why the member failed. Failing on a healthy disk violates S43, or S4 if the host uses the
+    /// scenario's store.
     fn run(&self, seat: Seat) -> impl Future<Output = Result<(), HostError>> + Send;
+
+    /// What the host promises its clients; by default everything.
+    fn guarantees(&self) -> Guarantees {
+        Guarantees::default()
+    }
 }
 
 /// The error with which a host exits.
@@ -108,6 +115,8 @@ pub(super) trait AnyHost: Send + Sync {
         &'a self,
         seat: Seat,
     ) -> Pin<Box<dyn Future<Output = Result<(), HostError>> + Send + 'a>>;
+
+    fn guarantees(&self) -> Guarantees;
 }
 
 impl<H: Host> AnyHost for H {
@@ -116,6 +125,10 @@ impl<H: Host> AnyHost for H {
         seat: Seat,
     ) -> Pin<Box<dyn Future<Output = Result<(), HostError>> + Send + 'a>> {
         Box::pin(Host::run(self, seat))
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Host::guarantees(self)
     }
 }
 
@@ -212,7 +225,25 @@ impl Testbed {
 
     pub(crate) fn validate_script(&self, scenario: &Script) -> Result<(), HostError> {
         self.faults.validate(scenario)?;
-        Ok(self.check_parts(scenario)?)
+        self.check_parts(scenario)?;
+        let Script { name, host, members, .. } = scenario;
+        if *members > 1 && !self.guarantees(host).replication {
+            let error = format!(
+                "{name}: it has {members} members, but the host \"{host}\" does not promise replication; set members = 1"
+            );
+            return Err(error.into());
+        }
+        Ok(())
+    }
+
+    /// The guarantees of a registered host.
+    pub(super) fn guarantees(&self, host: &PartName) -> Guarantees {
+        self.hosts[host].guarantees()
+    }
+
+    /// The guarantees of the host that generated scenarios use.
+    pub(crate) fn selected_guarantees(&self) -> Guarantees {
+        self.guarantees(self.host.as_ref().unwrap_or(&PartName::DRIVER))
     }
 
     fn add_store<B: Backend + 'static>(
@@ -324,7 +355,8 @@ impl Testbed {
     #[must_use]
     pub fn scenario(&self, seed: u64) -> Scenario {
         let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
-        let mut scenario = if is_local { for_standalone(seed) } else { for_cluster(seed) };
+        let is_alone = is_local || !self.selected_guarantees().replication;
+        let mut scenario = if is_alone { for_standalone(seed) } else { for_cluster(seed) };
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
@@ -339,6 +371,9 @@ impl Testbed {
             Some(log) => scenario.on_log(log.clone()),
             None => scenario,
         };
+        if scenario.host != PartName::DRIVER {
+            add_interrupted_writes(&mut scenario);
+        }
         add_triggers(&mut scenario);
         add_recipes(&mut scenario, &self.application.names());
         self.faults.generate(&mut scenario);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
+use super::history::{Call, History};
 use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene};
 
 /// Checks one property during one run. Register it with
@@ -15,6 +16,10 @@ use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene};
 pub trait Checker: Send + 'static {
     /// The property under which its checks are counted and reported.
     const PROPERTY: PropertyDef;
+
+    /// Whether `on_response` is called, instead of the other methods.
+    #[doc(hidden)]
+    const READS_HISTORY: bool = false;
 
     /// Whether the property applies to this run; called once, at the start. A property that applies
     /// to none of a campaign's runs does not make it vacuous.
@@ -35,6 +40,12 @@ pub trait Checker: Send + 'static {
 
     #[doc(hidden)]
     fn on_cluster_event(&mut self, _now: Duration, _event: &ClusterEvent<'_>) -> Check {
+        Check::skip()
+    }
+
+    /// Checks a response, which the history has already recorded.
+    #[doc(hidden)]
+    fn on_response(&mut self, _history: &History, _call: Call<'_>) -> Check {
         Check::skip()
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use strum::EnumCount as _;
 
 use super::fact::FactKind;
-use super::obligation::WAKE_UP;
+use super::history::{Call, History};
+use super::invariant::SPURIOUS_EXIT;
+use super::obligation::{EVENTUAL_EXPIRY, WAKE_UP};
 use super::{
     Checker, ClusterEvent, Event, Fact, Finding, Invariant, Judgements, PropertyDef, Scene,
     invariant,
@@ -29,6 +31,7 @@ pub(super) enum Input<'a> {
     Event(&'a Event<'a>),
     Cluster(Duration, &'a ClusterEvent<'a>),
     Fact(&'a Scene<'a>, &'a Fact<'a>),
+    Response(&'a History, Call<'a>),
 }
 
 impl Input<'_> {
@@ -37,6 +40,7 @@ impl Input<'_> {
             Self::Fact(_, fact) => FactKind::from(fact) as usize,
             Self::Event(_) => FactKind::COUNT,
             Self::Cluster(..) => FactKind::COUNT + 1,
+            Self::Response(..) => FactKind::COUNT + 2,
         }
     }
 }
@@ -66,7 +70,8 @@ impl Registry {
     pub(crate) fn properties(&self) -> impl Iterator<Item = PropertyDef> {
         let released = super::Property::ALL.into_iter().map(PropertyDef::from);
         let registered = self.checkers.iter().map(|(property, _)| *property);
-        released.chain([WAKE_UP]).chain(compat::RETIRED_DEFINITIONS).chain(registered)
+        let without_checker = [WAKE_UP, EVENTUAL_EXPIRY, SPURIOUS_EXIT];
+        released.chain(without_checker).chain(compat::RETIRED_DEFINITIONS).chain(registered)
     }
 
     pub(crate) fn title_of(&self, id: &str) -> Option<&'static str> {
@@ -93,7 +98,7 @@ impl Registry {
 pub(super) struct Checkers {
     all: Vec<Box<dyn AnyChecker>>,
     /// For each kind of input, the indexes of the checkers that subscribe to it. Filled lazily.
-    subscribers: [Option<Vec<usize>>; FactKind::COUNT + 2],
+    subscribers: [Option<Vec<usize>>; FactKind::COUNT + 3],
     inapplicable: Vec<&'static str>,
 }
 
@@ -137,8 +142,8 @@ trait AnyChecker: Send {
 struct Registered<C>(C);
 
 impl<C: Checker> AnyChecker for Registered<C> {
-    fn wants(&self, _: Input<'_>) -> bool {
-        true
+    fn wants(&self, input: Input<'_>) -> bool {
+        matches!(input, Input::Response(..)) == C::READS_HISTORY
     }
 
     fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Option<Finding> {
@@ -146,6 +151,7 @@ impl<C: Checker> AnyChecker for Registered<C> {
             Input::Event(event) => self.0.on_event(event),
             Input::Cluster(now, event) => self.0.on_cluster_event(now, event),
             Input::Fact(scene, fact) => self.0.on_fact(scene, fact),
+            Input::Response(history, call) => self.0.on_response(history, call),
         };
         check.count(C::PROPERTY, checks)
     }

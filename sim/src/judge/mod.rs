@@ -10,6 +10,7 @@ mod cluster_event;
 mod event;
 mod fact;
 pub(crate) mod health;
+pub(crate) mod history;
 mod invariant;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod oracle;
@@ -23,9 +24,11 @@ pub(crate) use self::checkers::Registry;
 pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
+pub(crate) use self::invariant::{
+    HISTORY_PROPERTIES, entry_bytes, message_bytes, obligation, registry,
+};
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub use self::invariant::{Invariant, all};
-pub(crate) use self::invariant::{entry_bytes, message_bytes, obligation, registry};
 pub use self::property::Property;
 pub use self::situation::{Doing, Role, Situation};
 pub(crate) use self::violation::Finding;

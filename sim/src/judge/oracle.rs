@@ -8,10 +8,10 @@ use lessor::{
     Config, Entry, Instant, LeaseId, LogIndex, MemberId, Output, Request, RequestError, Response,
 };
 
-use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
 use crate::judge::checkers::{Checkers, Input, Registry};
-use crate::judge::invariant::check_barrier;
+use crate::judge::history::History;
+use crate::judge::invariant::{Exit, SPURIOUS_EXIT, check_barrier};
 use crate::judge::{
     Broken, ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property,
     PropertyDef, Scene, Unanswered, Violation,
@@ -49,6 +49,7 @@ pub struct Oracle {
     checkers: Checkers,
     checks: Judgements,
     violations: Vec<Violation>,
+    history: History,
     /// The committed entries.
     log: Vec<Entry>,
     /// The commit time of each entry.
@@ -57,8 +58,10 @@ pub struct Oracle {
     inspects_always: bool,
     /// Whether committed entries cannot be observed.
     is_log_opaque: bool,
-    /// Whether members run on a custom host that has not used the tap so far.
+    /// Whether members run on a custom host that has not used the tap, the log or the store so far.
     is_tap_unused: bool,
+    is_log_unused: bool,
+    is_store_unused: bool,
     /// Whether hosts limit admitted requests to `Config::queue`.
     has_queue: bool,
     /// Whether the log is a standalone member's, whose entries commit only once stored.
@@ -90,11 +93,14 @@ impl Oracle {
             checkers: Checkers::new(super::all()),
             checks: Judgements::default(),
             violations: Vec::new(),
+            history: History::new(clocks),
             log: Vec::new(),
             committed_at: Vec::new(),
             inspects_always: false,
             is_log_opaque: false,
             is_tap_unused: false,
+            is_log_unused: false,
+            is_store_unused: false,
             has_queue: true,
             local: false,
             restored_at: Duration::ZERO,
@@ -164,9 +170,10 @@ impl Oracle {
                 if *rotten && *opening {
                     self.check_fact(now, member, Instant::ZERO, &Fact::Refused);
                 }
-                if *met == DiskFailures::default() && !rotten {
-                    let what = format!("expected no failure on a healthy disk, got: {error}");
-                    self.report_violation(now, member, Broken::new(Property::S4, what));
+                let uses_store = !self.is_store_unused;
+                let exit = Exit { error, failures: *met, is_corrupt: *rotten, uses_store };
+                if let Err(finding) = exit.check() {
+                    self.report_violation(now, member, finding);
                 }
             }
             Kind::Down { .. } => {
@@ -311,7 +318,14 @@ impl Oracle {
         for finding in self.checkers.check(Input::Event(event), &mut self.checks) {
             self.report_violation(now, member, finding);
         }
+        if let Some(call) = self.history.handle_event(event) {
+            let input = Input::Response(&self.history, call);
+            for finding in self.checkers.check(input, &mut self.checks) {
+                self.report_violation(now, member, finding);
+            }
+        }
         if let Kind::Ended(_) = event.kind {
+            self.count_check(SPURIOUS_EXIT);
             self.tell_deviation();
         }
     }
@@ -350,14 +364,41 @@ impl Oracle {
         self.checkers.inapplicable()
     }
 
-    /// Declares that the log cannot be observed, so that only panics and twins are checked.
+    /// Declares that the log cannot be observed, so that nothing is checked against it.
     pub fn knows_no_log(&mut self) {
         self.is_log_opaque = true;
     }
 
-    /// Declares that members run on a custom host, which need not use the tap.
-    pub(crate) fn tap_is_optional(&mut self) {
-        self.is_tap_unused = true;
+    /// Declares that members run on a custom host, which need not use the tap, the log or the store.
+    pub(crate) fn parts_are_optional(&mut self) {
+        (self.is_tap_unused, self.is_log_unused, self.is_store_unused) = (true, true, true);
+    }
+
+    pub(crate) fn log_is_used(&mut self) {
+        self.is_log_unused = false;
+    }
+
+    pub(crate) fn store_is_used(&mut self) {
+        self.is_store_unused = false;
+    }
+
+    /// Whether the host has started the testbed's log, or is known to.
+    pub(crate) fn uses_log(&self) -> bool {
+        !self.is_log_unused
+    }
+
+    /// Whether the host has opened the testbed's store, or is known to.
+    pub(crate) fn uses_store(&self) -> bool {
+        !self.is_store_unused
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Declares that the host does not promise durability.
+    pub(crate) fn host_is_volatile(&mut self) {
+        self.history.set_volatile();
     }
 
     /// Declares that some member's host is not the built-in driver.
@@ -430,7 +471,7 @@ impl Oracle {
         answer: &Result<Response, RequestError>,
     ) {
         // A response that was in flight during a restore is about the history that the restore discarded.
-        if *answer != Err(RequestError::Unknown) && sent >= self.restored_at {
+        if *answer != Err(RequestError::Unknown) && sent >= self.restored_at && self.uses_log() {
             let (began, sent) = (sent, self.clocks.of_lessees(sent));
             let answered = Fact::Answered { request, began, sent, answer };
             self.check_fact(now, NO_MEMBER, Instant::ZERO, &answered);
@@ -480,11 +521,15 @@ impl Oracle {
         if self.is_log_opaque && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
             return;
         }
-        // These are checked against renews, expired batches and promotions, which only the tap shows.
+        // These are checked against requests, expired batches and promotions, which only the tap shows.
         if self.is_tap_unused
             && matches!(
                 fact,
-                Fact::Guard { .. } | Fact::Heard { .. } | Fact::Missed | Fact::Ended { .. }
+                Fact::Guard { .. }
+                    | Fact::Heard { .. }
+                    | Fact::Missed
+                    | Fact::Stopped { .. }
+                    | Fact::Ended { .. }
             )
         {
             return;
@@ -519,6 +564,7 @@ impl Oracle {
 
     fn report_violation(&mut self, now: Duration, member: MemberId, finding: impl Into<Finding>) {
         let mut finding = finding.into();
+        self.checks.count_violation(&finding.id);
         finding.member = finding.member.or((member != NO_MEMBER).then_some(member));
         self.violations.push(finding.into_violation(now));
     }

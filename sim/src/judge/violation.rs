@@ -174,6 +174,14 @@ impl Judgements {
         self.by_id().find(|(other, _)| *other == id).map_or(0, |(_, count)| count)
     }
 
+    /// Makes sure that a violated property counts as checked.
+    pub(super) fn count_violation(&mut self, id: &str) {
+        let released = Property::of_id(id).map(|property| &mut self.fixed[property as usize]);
+        if let Some(count) = released.or_else(|| self.open.get_mut(id)) {
+            *count = (*count).max(1);
+        }
+    }
+
     pub(super) fn add_open(&mut self, id: &'static str, count: u64) {
         *self.open.entry(id).or_default() += count;
     }

@@ -1,5 +1,6 @@
 //! The records of a run: report, trace, events, timeline and coverage.
 
+pub(crate) mod basis;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod coverage;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use lessor::LeaseId;
 
 use crate::judge::{Judgements, Property, Violation};
+use crate::record::basis::Basis;
 use crate::record::coverage::MARKS;
 use crate::record::events;
 use crate::record::reach::Reach;
@@ -195,6 +196,11 @@ impl Report {
     #[must_use]
     pub fn is_liveness_checked(&self) -> bool {
         self.judged.of(LIVENESS_MARKER.id()) > 0
+    }
+
+    /// What the verdict rests on.
+    pub(crate) fn basis(&self) -> Basis {
+        Basis::new(|id| self.hidden.contains(id))
     }
 
     /// When the first violation or unmet expectation occurred; without one, the end of the run.

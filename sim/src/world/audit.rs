@@ -2,7 +2,8 @@
 //!
 //! A scenario with an `[ending]` is audited: its workload stops, and the run goes on until nothing is pending, or fails
 //! at the bound. Then a probe uses each healthy member, and the same must hold again. The probes come second because
-//! their traffic would make up for a lost timer. Any other run ends on time, and fails for what is overdue by then.
+//! their traffic would make up for a lost timer. Last, the audit reads back what clients have seen. Any other run ends on
+//! time, and fails for what is overdue by then.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::parts::observers::Unseen;
 use super::parts::recipes::Recipes;
 use super::{HostAction, World};
 use crate::judge::bound::{Backlog, Promise};
-use crate::judge::obligation::{Healthy, MEMBERSHIP_PROGRESS, WAKE_UP};
+use crate::judge::obligation::{EVENTUAL_EXPIRY, Healthy, MEMBERSHIP_PROGRESS, WAKE_UP};
 use crate::judge::{Property, PropertyDef};
 use crate::model::text;
 use crate::scenario::PartName;
@@ -28,8 +29,8 @@ impl World {
 
     pub(super) fn time_is_up(&mut self) {
         self.check_expectations();
-        if !self.observers.sees(Unseen::Log) {
-            return self.end_unchecked("the host shows no log");
+        if !self.observers.oracle().uses_log() {
+            self.observers.oracle_mut().knows_no_log();
         }
         if self.has_audit() { self.begin_audit() } else { self.check_overdue() }
     }
@@ -93,7 +94,7 @@ impl World {
         let Some(audit) = self.run.audit_mut() else { return };
         audit.retain_awaited(now, &mut pending);
         let Some(first) = pending.first() else {
-            if !self.start_probes(&members) {
+            if !self.start_probes(&members) && !self.start_read_back(&members) {
                 self.note_audit("nothing is pending".to_owned());
                 self.end_checked();
             }
@@ -151,7 +152,7 @@ impl World {
     }
 
     /// The members of the core that are to stay in the cluster.
-    fn audited_members(&self) -> Vec<MemberId> {
+    pub(super) fn audited_members(&self) -> Vec<MemberId> {
         let stays = |member: &MemberId| !self.deployment.is_leaving(*member);
         self.members().filter(|member| self.is_in_core_and_intact(*member)).filter(stays).collect()
     }
@@ -161,8 +162,10 @@ impl World {
     }
 
     fn recovery_bound(&self) -> Duration {
+        let oracle = self.observers.oracle();
+        let logged = oracle.agreed_state().leases.len();
         self.health.bounds().of(Promise::Recovery(Backlog {
-            leases: self.observers.oracle().agreed_state().leases.len(),
+            leases: if self.shows_state() { logged } else { oracle.history().most_leases() },
             requests: self.calls.len(),
             operations: self.clients.recipes().map_or(0, Recipes::unfinished),
             transfer: self.health.record().catch_up(),
@@ -181,8 +184,8 @@ impl World {
 
     fn end_checked(&mut self) {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
-        let (scenario, shows_inside) = (&self.scenario, self.observers.sees(Unseen::Inside));
-        let checked: [(PropertyDef, bool); 9] = [
+        let (scenario, shows_inside) = (&self.scenario, self.shows_state());
+        let checked: [(PropertyDef, bool); 10] = [
             (L1.into(), shows_inside),
             (L3.into(), shows_inside),
             (L6.into(), true),
@@ -190,6 +193,7 @@ impl World {
             (L10.into(), true),
             (L11.into(), scenario.store == PartName::REDB_KEYS),
             (L12.into(), self.run.audit().is_some()),
+            (EVENTUAL_EXPIRY, self.run.audit().is_some()),
             (WAKE_UP, scenario.has_recipes()),
             (MEMBERSHIP_PROGRESS, self.health.was_reconfigured()),
         ];

@@ -56,8 +56,19 @@ impl World {
     /// Whether the fault's target is in a state in which it can be hit.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other faults have no precondition")]
     fn is_applicable(&self, fault: &Fault) -> bool {
-        let machines = &self.machines;
+        let (machines, oracle) = (&self.machines, self.observers.oracle());
         match *fault {
+            // Only the testbed's log can refill a store.
+            Fault::Rot { .. }
+            | Fault::ReplaceDisk { .. }
+            | Fault::PutBack { .. }
+            | Fault::Restore { .. }
+            | Fault::FailLog { .. }
+                if !oracle.uses_log() =>
+            {
+                false
+            }
+            Fault::OpenAgain { .. } if !oracle.uses_store() => false,
             Fault::Depose {} => self.log.leader().is_some(),
             Fault::Crash(Crash { member, .. }) | Fault::Kill { member } => {
                 machines.is_started(member)
@@ -466,9 +477,11 @@ impl World {
             return;
         }
         let now = self.now();
+        let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
         let mut all = self.faults.take_injectors(now);
         for running in all.iter_mut().filter(|it| step.is_none_or(|step| step == it.step())) {
-            let (mut has_effect, context) = running.call(now, self.scenario.members, &mut call);
+            let (mut has_effect, context) =
+                running.call(now, self.scenario.members, has_tap, &mut call);
             let is_harmless = context.operation.as_ref().is_some_and(Operation::is_harmless);
             if let Some(operation) = context.operation {
                 has_effect |= self.operate(context.member, operation, running.until());

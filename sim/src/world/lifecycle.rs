@@ -10,8 +10,8 @@ use super::{HostAction, World};
 use crate::env::disk::DiskFailures;
 use crate::judge::health::Part;
 use crate::judge::{ClusterEvent, Kind, OverBy};
-use crate::model::Metrics;
 use crate::model::clock::Clock;
+use crate::model::{Metrics, text};
 use crate::scenario::FaultKind;
 
 impl World {
@@ -50,9 +50,21 @@ impl World {
 
     pub(super) fn restart(&mut self, member: MemberId) {
         self.emit(Some(member), Kind::Restarted);
+        if !self.observers.oracle().uses_log() {
+            self.reset_clock(member);
+        }
         self.machines.storage(member).power_on();
         self.boot(member);
         self.update_health();
+    }
+
+    /// A host of the bare core handles instants itself, and must not rely on those of an earlier process.
+    fn reset_clock(&mut self, member: MemberId) {
+        let reading = self.machines.reset_clock(self.now(), member);
+        let (ppm, role) = (self.clock(member).ppm(), self.with_role(member));
+        self.emit(Some(member), Kind::ClockSet { ppm, step: None });
+        let words = format!("its clock has a new epoch, and reads {}", text::span(reading));
+        self.observers.recorder_mut().record(self.run.now(), Some(role), "boot", words);
     }
 
     /// Resumes a paused process.

@@ -12,6 +12,11 @@ use crate::record::report::Panic;
 use crate::scenario::FaultKind;
 
 impl World {
+    /// Whether the oracle knows the members' leases and deadlines, for which it needs the tap and the log.
+    pub(super) fn shows_state(&self) -> bool {
+        self.observers.sees(Unseen::Inside) && self.observers.sees(Unseen::Log)
+    }
+
     /// A member is about to handle an input.
     pub(crate) fn before_input(&mut self, member: MemberId, clock: Instant, input: &MemberInput) {
         if self.is_dead(member) {

@@ -42,6 +42,7 @@ mod messages;
 mod obligations;
 mod operations;
 mod parts;
+mod read_back;
 mod recorded;
 mod replication;
 mod report;
@@ -152,6 +153,11 @@ impl World {
         self.observers.oracle_mut().set_checkers(registry, &self.scenario);
     }
 
+    /// Declares that the host does not promise durability.
+    pub(crate) fn set_volatile(&mut self) {
+        self.observers.oracle_mut().host_is_volatile();
+    }
+
     /// Enables the event log.
     pub(crate) fn record_events(&mut self, detail: &Detail) {
         self.observers.record_events(&self.scenario, detail);
@@ -211,6 +217,7 @@ impl World {
                 Due::Client(due) => self.client_due(due),
                 Due::Ending => self.begin_ending(),
                 Due::Probe(number) => self.send_probe(number),
+                Due::ReadBack => self.send_read(),
                 Due::Audit => self.continue_audit(),
                 Due::Elect => self.hold_election(),
                 Due::Revive(member) => self.revive(member),

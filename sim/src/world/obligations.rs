@@ -7,7 +7,6 @@ use lessor::driver::simulation::QUEUES;
 
 use super::World;
 use super::parts::audit::Audit;
-use super::parts::observers::Unseen;
 use super::parts::process::ProcessState;
 use crate::judge::Property;
 use crate::judge::obligation::{MEMBERSHIP_PROGRESS, Obligation, WAKE_UP};
@@ -20,7 +19,7 @@ impl World {
         let mut pending = Vec::new();
         pending.extend(members.iter().filter_map(|member| self.unfinished_transition(*member)));
         let primary = self.primary().filter(|primary| members.contains(primary));
-        let shows_inside = self.observers.sees(Unseen::Inside);
+        let shows_inside = self.shows_state();
         if primary.is_none() && shows_inside {
             let expected = format!("a primary among members {}", text::list(members, "none"));
             pending.push(Obligation::new(Property::L7, Duration::ZERO, expected));

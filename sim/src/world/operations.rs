@@ -106,7 +106,10 @@ impl World {
                 return self.log.modelled().map(|raft| raft.send_snapshot_next(to)).is_some();
             }
             Operation::EditStore(edit) => {
+                let oracle = self.observers.oracle();
                 return is_editable(&self.scenario)
+                    && oracle.uses_store()
+                    && oracle.uses_log()
                     && self.machines.disk_is_free(member)
                     && self.machines.storage_mut(member).edit(edit);
             }

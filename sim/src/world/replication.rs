@@ -79,6 +79,7 @@ impl World {
     /// A member's driver starts its log.
     pub(crate) fn log_started(&mut self, member: MemberId, applied: LogIndex) {
         self.observers.reveal(Unseen::Log);
+        self.observers.oracle_mut().log_is_used();
         self.log.consensus_mut().stands(member, applied);
         self.with_modelled_log(|raft, now| raft.start(now, member, applied));
         self.drain_log();

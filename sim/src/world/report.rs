@@ -8,8 +8,8 @@ use strum::VariantArray as _;
 use super::World;
 use super::parts::observers::Unseen;
 use crate::compat;
-use crate::judge::Property;
 use crate::judge::obligation::WAKE_UP;
+use crate::judge::{HISTORY_PROPERTIES, Property};
 use crate::record::coverage::MARKS;
 use crate::record::report::Report;
 use crate::scenario::{FaultKind, PartName};
@@ -39,8 +39,7 @@ impl World {
 
     /// The properties, marks and faults that this run's host, log or store cannot show.
     fn hidden(&self, report: &Report) -> BTreeSet<&'static str> {
-        let shown = self.observers.sees(Unseen::Inside) && self.observers.sees(Unseen::Log);
-        let unseen = self.unobserved(report).filter(|_| !shown);
+        let unseen = self.unobserved(report).filter(|_| !self.shows_state());
         let no_handle = !self.observers.sees(Unseen::Handle);
         let other_log = self.scenario.log_name != PartName::MODELLED;
         let same_disk = self.scenario.log_name.is_beside_the_leases();
@@ -58,6 +57,8 @@ impl World {
             .chain(NEEDS_RAFT.into_iter().filter(|_| self.scenario.log_name != PartName::RAFT))
             .chain([WAKE_UP.id].into_iter().filter(|_| !self.scenario.has_recipes()))
             .chain(NEEDS_OTHERS.into_iter().filter(|_| self.machines.len() == 1))
+            .filter(|name| HISTORY_PROPERTIES.iter().all(|property| property.id != *name))
+            .filter(|name| report.violations.iter().all(|violation| violation.id() != *name))
             .collect()
     }
 

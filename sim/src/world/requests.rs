@@ -39,6 +39,14 @@ impl World {
             call,
             Call { caller, request: request.clone(), member, process, sent, timer, route },
         );
+        if is_local(&request) && !self.observers.oracle().uses_log() {
+            // No log reports the role, and requests can overtake each other. So the audit follows any demotion with a
+            // promotion of its own.
+            if request == Request::Demote || matches!(caller, Caller::Operator) {
+                self.machines.process_mut(member).set_resigned(request == Request::Demote);
+            }
+            self.disturb_cluster();
+        }
         let is_lost = self.faults.active().has(FaultKind::LoseRequests, member)
             && self.crosses_network(caller, &request);
         if is_up && is_lost {
@@ -127,9 +135,11 @@ impl World {
                 let elsewhere = answer.is_ok() && matches!(client.whom(), Whom::After(_));
                 (elsewhere, Some(client.answered(self.run.now(), sent, Some((member, answer)))))
             }
-            Caller::Expect(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => {
-                (false, None)
-            }
+            Caller::Expect(_)
+            | Caller::Client(..)
+            | Caller::Probe(_)
+            | Caller::ReadBack
+            | Caller::Operator => (false, None),
         };
         let origin = self.origin(caller);
         let by = origin.asker(next.map_or("", |next| next.label));
@@ -145,6 +155,7 @@ impl World {
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
             Caller::Probe(number) => self.probe_answered(number, answer),
+            Caller::ReadBack => self.read_answered(answer),
             Caller::Operator => {}
             Caller::Expect(position) => self.check_remaining(position, answer),
             Caller::Herd(number) => self.plan_herd_client(number, next.and_then(|next| next.at)),
@@ -161,7 +172,11 @@ impl World {
             Caller::Herd(number) => {
                 Some(self.herds.client_mut(number).gave_up(self.run.now(), member))
             }
-            Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => None,
+            Caller::Step(_)
+            | Caller::Client(..)
+            | Caller::Probe(_)
+            | Caller::ReadBack
+            | Caller::Operator => None,
             Caller::Expect(_) => unreachable!("an expectation has no timeout"),
         };
         let origin = self.origin(caller);
@@ -175,6 +190,7 @@ impl World {
             // It has its own timer.
             Caller::Client(..) | Caller::Operator | Caller::Expect(_) => {}
             Caller::Probe(number) => self.probe_answered(number, &Err(RequestError::Unknown)),
+            Caller::ReadBack => self.read_answered(&Err(RequestError::Unknown)),
             Caller::Step(step) => {
                 self.steps.handle_timeout(step, member);
                 self.agenda.plan(self.now(), Due::Retry(step));
@@ -235,9 +251,11 @@ impl World {
     /// demotions are local to the member.
     fn crosses_network(&self, caller: Caller, request: &Request) -> bool {
         match caller {
-            Caller::Step(_) | Caller::Client(..) | Caller::Probe(_) | Caller::Operator => {
-                !is_local(request)
-            }
+            Caller::Step(_)
+            | Caller::Client(..)
+            | Caller::Probe(_)
+            | Caller::ReadBack
+            | Caller::Operator => !is_local(request),
             Caller::Herd(number) => !self.herds.client(number).wants_guard(),
             Caller::Expect(_) => false,
         }
@@ -248,7 +266,7 @@ impl World {
         match caller {
             Caller::Step(step) => self.steps.timeout(step),
             Caller::Herd(number) => Some(self.herds.client(number).patience()),
-            Caller::Client(..) | Caller::Probe(_) => Some(self.client_timeout()),
+            Caller::Client(..) | Caller::Probe(_) | Caller::ReadBack => Some(self.client_timeout()),
             Caller::Expect(_) | Caller::Operator => None,
         }
     }
@@ -258,7 +276,7 @@ impl World {
             Caller::Step(step) => self.steps.origin(step),
             Caller::Herd(_) => Origin::Herd,
             Caller::Client(client, _) => Origin::named(self.clients.name(client)),
-            Caller::Probe(_) | Caller::Operator => Origin::named("audit"),
+            Caller::Probe(_) | Caller::ReadBack | Caller::Operator => Origin::named("audit"),
             Caller::Expect(_) => Origin::Expectation,
         }
     }

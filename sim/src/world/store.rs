@@ -20,6 +20,17 @@ impl World {
         self.machines.storage(member).disk().clone()
     }
 
+    /// The disk on which a member opens the scenario's store.
+    pub(crate) fn store_disk(&mut self, member: MemberId) -> FaultyDisk {
+        self.observers.oracle_mut().store_is_used();
+        self.disk(member)
+    }
+
+    /// Whether the host writes to its disk without the scenario's store, if at all.
+    pub(crate) fn has_own_files(&self) -> bool {
+        !self.observers.oracle().uses_store()
+    }
+
     /// The disk of a member's custom log.
     pub(crate) fn log_disk(&self, member: MemberId) -> FaultyDisk {
         self.machines.storage(member).log_disk().clone()

@@ -28,6 +28,8 @@ mod guard;
 #[cfg(madsim)]
 mod guided;
 #[cfg(madsim)]
+mod history;
+#[cfg(madsim)]
 mod installed;
 mod laws;
 mod layering;

@@ -34,12 +34,16 @@ mod cluster;
 mod conformance;
 mod driver;
 mod expiry;
+mod history;
 mod liveness;
 mod recipes;
 mod replication;
 mod storage;
 
+pub(crate) use self::client::ttl_guarantee::guaranteed_part;
 pub(crate) use self::cluster::{entry_bytes, message_bytes};
+pub(crate) use self::driver::exit::{Exit, SPURIOUS_EXIT};
+pub(crate) use self::history::HISTORY_PROPERTIES;
 pub(crate) use self::liveness::obligation;
 pub(crate) use self::replication::agreement::check_barrier;
 
@@ -101,6 +105,11 @@ pub(crate) fn registry() -> Registry {
         .with(cluster::redirect::Redirect::new)
         .with(cluster::administration::MembershipProgress::new)
         .with(cluster::eviction::Eviction::new)
+        .with(|_| history::lease::LastingLease)
+        .with(|_| history::revoke::LastingRevoke)
+        .with(|_| history::holder::SingleHolder)
+        .with(|_| history::token::TokenOrder)
+        .with(history::grant::ValidGrant::new)
 }
 
 /// The checkers of [`Property`], in the order in which they run.

@@ -46,6 +46,8 @@ pub(crate) enum Due {
     Ending,
     /// The audit's probe of this number sends its next request.
     Probe(usize),
+    /// The audit sends its next read.
+    ReadBack,
     /// The audit checks what is pending.
     Audit,
     Elect,

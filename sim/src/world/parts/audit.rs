@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
+use super::read_back::ReadBack;
 use crate::env::probe::Probe;
 use crate::judge::Property;
 use crate::judge::obligation::{Healthy, Obligation, WAKE_UP};
@@ -13,6 +14,8 @@ pub(crate) struct Audit {
     bound: Duration,
     stage: Stage,
     probes: Vec<Probe>,
+    /// Starts once the probes have left nothing pending.
+    read_back: Option<ReadBack>,
     /// When the lease that a probe has abandoned is due.
     abandoned_until: Duration,
 }
@@ -34,7 +37,7 @@ enum Stage {
 impl Audit {
     pub(crate) fn new(began: Duration, bound: Duration) -> Self {
         let (probes, abandoned_until) = (Vec::new(), Duration::ZERO);
-        Self { began, bound, stage: Stage::Draining, probes, abandoned_until }
+        Self { began, bound, stage: Stage::Draining, probes, read_back: None, abandoned_until }
     }
 
     /// Starts a probe at each member. Returns `None` if the probes have already run.
@@ -72,6 +75,19 @@ impl Audit {
             }
             _ => obligation.since <= until,
         });
+        pending.extend(self.read_back.as_ref().and_then(ReadBack::obligation));
+    }
+
+    pub(crate) fn start_read_back(&mut self, read_back: ReadBack) {
+        self.read_back = Some(read_back);
+    }
+
+    pub(crate) fn has_read_back(&self) -> bool {
+        self.read_back.is_some()
+    }
+
+    pub(crate) fn read_back_mut(&mut self) -> Option<&mut ReadBack> {
+        self.read_back.as_mut()
     }
 
     /// The deadline of this stage, for members that are healthy since then.
@@ -125,7 +141,7 @@ impl Audit {
     }
 }
 
-fn back_off(now: Duration, since: Duration) -> Duration {
+pub(super) fn back_off(now: Duration, since: Duration) -> Duration {
     now + POLL_INTERVAL.max((now - since) / 16)
 }
 

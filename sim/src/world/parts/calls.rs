@@ -48,6 +48,8 @@ pub(crate) enum Caller {
     Client(usize, u64),
     /// A probe of the audit.
     Probe(usize),
+    /// The audit, to read back what clients have seen.
+    ReadBack,
     /// The audit, to promote a standalone member.
     Operator,
 }

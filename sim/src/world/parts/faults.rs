@@ -165,11 +165,12 @@ impl RunningInjector {
         &mut self,
         now: Duration,
         members: u8,
+        has_tap: bool,
         call: impl FnOnce(&mut dyn Injector, &mut Context) -> bool,
     ) -> (bool, Context) {
         let (member, actions) = (self.member, Vec::new());
         let mut context =
-            Context { now, member, members, actions, operation: None, wake_after: None };
+            Context { now, member, members, has_tap, actions, operation: None, wake_after: None };
         let result = call(&mut *self.injector, &mut context);
         if let Some(Operation::Recipe(_)) = context.operation {
             // A run has dozens, and each running injector is called with every event.

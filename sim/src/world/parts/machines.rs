@@ -170,6 +170,16 @@ impl Machines {
         clock.step(now, by, back);
     }
 
+    /// Gives the clock a new epoch within the last month, and returns its reading.
+    pub(crate) fn reset_clock(&mut self, now: Duration, member: MemberId) -> Duration {
+        let reading = Duration::from_secs(self.draw_for_disk() % (30 * 86_400));
+        let clock = &mut self.all[position(member)].clock;
+        let ppm = clock.ppm();
+        *clock = Clock::that_shows(Instant::ZERO.saturating_add(reading), now);
+        clock.set_rate(now, ppm);
+        reading
+    }
+
     /// For how long the process's time will stand still, because its clock has stepped back.
     pub(crate) fn clock_deficit(&self, now: Duration, member: MemberId) -> Duration {
         let machine = &self.all[position(member)];

@@ -19,6 +19,7 @@ pub(super) mod observers;
 pub(super) mod pipe;
 pub(super) mod process;
 mod random;
+pub(super) mod read_back;
 pub(super) mod recipes;
 pub(super) mod run;
 pub(super) mod steps;

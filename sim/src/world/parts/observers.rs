@@ -46,7 +46,7 @@ impl Observers {
             oracle.log_is_local();
         }
         if scenario.host != PartName::DRIVER {
-            oracle.tap_is_optional();
+            oracle.parts_are_optional();
         }
         if scenario.log_is_in_store() {
             oracle.log_makes_durable();

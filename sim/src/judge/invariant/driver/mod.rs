@@ -1,6 +1,7 @@
 //! Request handling and subscriptions.
 
 pub(super) mod admission;
+pub(super) mod exit;
 pub(super) mod forwarding;
 pub(super) mod role_change;
 pub(super) mod single_response;

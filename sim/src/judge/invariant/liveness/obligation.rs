@@ -10,6 +10,7 @@
 //! - L1, timely revoke: a lease exists past its deadline.
 //! - L11, deletion retry: a host has keys of ended leases.
 //! - L19, wake-up: a client waits for a lock, or has left an item in a queue.
+//! - L23, eventual expiry: clients can still read a lease that none of them renews.
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::judge::{Finding, Property, PropertyDef};
 use crate::model::text;
 
 pub(crate) const WAKE_UP: PropertyDef = PropertyDef::liveness("L19", "wake-up");
+pub(crate) const EVENTUAL_EXPIRY: PropertyDef = PropertyDef::liveness("L23", "eventual expiry");
 pub(crate) const MEMBERSHIP_PROGRESS: PropertyDef =
     PropertyDef::liveness("L21", "membership progress");
 
@@ -114,7 +116,8 @@ mod tests {
     fn canary_overdue_obligation() {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
         let released = [L1, L3, L6, L7, L10, L11, L12].map(PropertyDef::from);
-        for property in released.into_iter().chain([WAKE_UP, MEMBERSHIP_PROGRESS]) {
+        for property in released.into_iter().chain([WAKE_UP, MEMBERSHIP_PROGRESS, EVENTUAL_EXPIRY])
+        {
             // A fault postpones the first; the second arose later.
             for (since, due) in [(2, 40), (25, 55)] {
                 let pending = [Obligation::new(property, secs(since), "it".to_owned())];

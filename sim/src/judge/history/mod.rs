@@ -1,0 +1,378 @@
+//! What the clients have sent and received. It needs neither a log nor a tap, so every host has one.
+//!
+//! A request takes effect at one instant between its send and its response; without a definite
+//! response, at any later time or never. The history keeps each lease's and item's writes, and what
+//! the last responses showed of it. It forgets older responses, which can hide a violation but never
+//! cause one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::{Item, LeaseId, LogIndex, Request, RequestError, Response, Ttl};
+
+pub(crate) use self::call::{Call, Evidence, Interval};
+use super::invariant::guaranteed_part;
+use super::{Event, GuardNews, Kind};
+use crate::scenario::Clocks;
+
+mod call;
+
+/// The requests and responses of a run's clients.
+#[derive(Default)]
+pub struct History {
+    clocks: Clocks,
+    /// Whether the host may lose everything when a process ends.
+    is_volatile: bool,
+    /// By call, the latest time at which a write can take effect. A denied write has no entry.
+    write_ends: BTreeMap<u64, Duration>,
+    leases: BTreeMap<LeaseId, LeaseHistory>,
+    items: BTreeMap<Item, ItemHistory>,
+    /// Grants without an ID, whose lease no response has named.
+    unnamed_grants: usize,
+    last_call: u64,
+    /// The responses to calls up to this one are about a state that was lost legitimately.
+    last_void_call: u64,
+    /// Since when no clock has run too fast.
+    clocks_hold_since: Duration,
+}
+
+#[derive(Default)]
+struct LeaseHistory {
+    /// Call numbers.
+    grants: Vec<u64>,
+    revokes: Vec<u64>,
+    /// When a grant or renew was last sent or answered.
+    renewed_at: Duration,
+    seen: SeenLease,
+}
+
+#[derive(Default)]
+struct SeenLease {
+    /// The first response that showed the lease.
+    first: Option<Duration>,
+    is_gone: bool,
+    /// How many grants without an ID have returned it.
+    times_generated: u32,
+    promises: Vec<(Interval, Ttl)>,
+    ends: Vec<Interval>,
+}
+
+#[derive(Default)]
+struct ItemHistory {
+    writes: Vec<(u64, ItemWrite)>,
+    seen: SeenItem,
+}
+
+#[derive(Default)]
+struct SeenItem {
+    holders: Vec<(Interval, LeaseId)>,
+    detaches: Vec<(Interval, LeaseId)>,
+    tokens: Vec<(Interval, LogIndex)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ItemWrite {
+    Claim(LeaseId),
+    /// Takes the item from its holder, for this lease or for none.
+    Move(Option<LeaseId>),
+    Detach(LeaseId),
+}
+
+impl History {
+    pub(crate) fn new(clocks: &Clocks) -> Self {
+        Self { clocks: clocks.clone(), ..Self::default() }
+    }
+
+    /// Declares that the host does not promise durability.
+    pub(crate) fn set_volatile(&mut self) {
+        self.is_volatile = true;
+    }
+
+    /// Records an event. Returns the call that it completes, if its response is to be checked.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "clients see few events")]
+    pub(crate) fn handle_event<'a>(&mut self, event: &Event<'a>) -> Option<Call<'a>> {
+        match event.kind {
+            Kind::Sent { call, request } => self.handle_request(event.now, call, request),
+            Kind::Answered { call, request, sent, answer, .. } => {
+                let during = Interval { sent, answered: event.now };
+                return self.handle_response(call, Call { request, answer, during });
+            }
+            // A guard renews without further events.
+            Kind::Guard { lease, news: GuardNews::Wanted { .. }, .. } => {
+                self.lease_mut(lease).renewed_at = Duration::MAX;
+            }
+            Kind::ClockUnsteady { ahead: true } => self.clocks_hold_since = Duration::MAX,
+            Kind::Healed { .. } => self.clocks_hold_since = self.clocks_hold_since.min(event.now),
+            Kind::BeganAnew { .. } => self.void_responses(),
+            Kind::Down { .. } if self.is_volatile => self.void_responses(),
+            _ => {}
+        }
+        None
+    }
+
+    // Leases.
+
+    /// An earlier grant or renew by which the lease must exist throughout `during`.
+    pub(crate) fn promise(&self, id: LeaseId, during: Interval) -> Option<(Interval, Ttl)> {
+        let lease = self.leases.get(&id)?;
+        let now = self.clocks.of_lessees(during.answered);
+        lease.seen.promises.iter().rev().copied().find(|(promised, ttl)| {
+            let lasts = guaranteed_part(ttl.as_duration(), self.clocks.bound_ppm);
+            promised.precedes(during)
+                && promised.sent >= self.clocks_hold_since
+                && now < self.clocks.of_lessees(promised.sent).saturating_add(lasts)
+                && !self.any_may_follow(lease.revokes.iter().copied(), *promised)
+        })
+    }
+
+    /// The calls before `during` which showed that the lease had ended.
+    pub(crate) fn ends(&self, id: LeaseId, during: Interval) -> impl Iterator<Item = Interval> {
+        let ends = self.leases.get(&id).into_iter().flat_map(|lease| &lease.seen.ends);
+        ends.rev().copied().filter(move |end| end.precedes(during))
+    }
+
+    /// Whether a grant of the lease can have taken effect after that call did.
+    pub(crate) fn may_be_granted_after(&self, id: LeaseId, call: Interval) -> bool {
+        let grants = self.leases.get(&id).into_iter().flat_map(|lease| &lease.grants);
+        self.any_may_follow(grants.copied(), call)
+    }
+
+    /// How many grants without an ID have returned this one.
+    pub(crate) fn times_generated(&self, id: LeaseId) -> u32 {
+        self.leases.get(&id).map_or(0, |lease| lease.seen.times_generated)
+    }
+
+    /// The last time at which a client was granting or renewing the lease.
+    pub(crate) fn renewed_at(&self, id: LeaseId) -> Duration {
+        self.leases.get(&id).map_or(Duration::ZERO, |lease| lease.renewed_at)
+    }
+
+    /// At least the number of leases that exist.
+    pub(crate) fn most_leases(&self) -> usize {
+        self.leases.len() + self.unnamed_grants
+    }
+
+    /// The leases that responses have shown: first those not known to be gone, the last renewed first.
+    pub(crate) fn known_leases(&self) -> Vec<LeaseId> {
+        let known = self.leases.iter().filter(|(_, lease)| lease.seen.first.is_some());
+        let mut known: Vec<_> = known.collect();
+        known.sort_by_key(|(_, lease)| (lease.seen.is_gone, Duration::MAX - lease.renewed_at));
+        known.into_iter().map(|(id, _)| *id).collect()
+    }
+
+    // Items.
+
+    /// The leases that held the item in calls before `during`.
+    pub(crate) fn holders(
+        &self,
+        item: &Item,
+        during: Interval,
+    ) -> impl Iterator<Item = (Interval, LeaseId)> {
+        earlier(self.items.get(item).map(|item| &item.seen.holders), during)
+    }
+
+    /// The leases that detached the item in calls before `during`.
+    pub(crate) fn detaches(
+        &self,
+        item: &Item,
+        during: Interval,
+    ) -> impl Iterator<Item = (Interval, LeaseId)> {
+        earlier(self.items.get(item).map(|item| &item.seen.detaches), during)
+    }
+
+    /// The fencing tokens of the item's claims before `during`.
+    pub(crate) fn tokens(
+        &self,
+        item: &Item,
+        during: Interval,
+    ) -> impl Iterator<Item = (Interval, LogIndex)> {
+        earlier(self.items.get(item).map(|item| &item.seen.tokens), during)
+    }
+
+    /// Whether a write can have given the item to the lease after that call took effect.
+    pub(crate) fn may_be_attached_after(&self, item: &Item, id: LeaseId, call: Interval) -> bool {
+        let attaches = |write| write == ItemWrite::Claim(id) || write == ItemWrite::Move(Some(id));
+        self.any_may_follow(self.item_writes(item, attaches), call)
+    }
+
+    /// Whether a write can have taken the item from the lease after that call took effect.
+    pub(crate) fn may_be_released_after(&self, item: &Item, id: LeaseId, call: Interval) -> bool {
+        let releases = |write| match write {
+            ItemWrite::Claim(_) => false,
+            ItemWrite::Move(to) => to != Some(id),
+            ItemWrite::Detach(from) => from == id,
+        };
+        self.any_may_follow(self.item_writes(item, releases), call)
+    }
+
+    /// The items that responses have shown with a holder, the last seen first.
+    pub(crate) fn known_items(&self) -> Vec<&Item> {
+        let last_seen = |history: &ItemHistory| Some(history.seen.holders.last()?.0.answered);
+        let known =
+            self.items.iter().filter_map(|(item, history)| Some((item, last_seen(history)?)));
+        let mut known: Vec<_> = known.collect();
+        known.sort_by_key(|(_, seen)| Duration::MAX - *seen);
+        known.into_iter().map(|(item, _)| item).collect()
+    }
+
+    fn item_writes(
+        &self,
+        item: &Item,
+        is_relevant: impl Fn(ItemWrite) -> bool,
+    ) -> impl DoubleEndedIterator<Item = u64> {
+        let writes = self.items.get(item).into_iter().flat_map(|item| &item.writes);
+        writes.filter(move |(_, write)| is_relevant(*write)).map(|(call, _)| *call)
+    }
+
+    fn any_may_follow(&self, writes: impl DoubleEndedIterator<Item = u64>, call: Interval) -> bool {
+        writes.rev().any(|write| self.write_ends.get(&write).is_some_and(|end| *end >= call.sent))
+    }
+
+    fn handle_request(&mut self, now: Duration, number: u64, request: &Request) {
+        self.last_call = number;
+        self.note_renew(now, request);
+        let mut write_items = |items: &[Item], write| {
+            for item in items {
+                self.items.entry(item.clone()).or_default().writes.push((number, write));
+            }
+        };
+        match request {
+            Request::Claim { id, items } => write_items(items, ItemWrite::Claim(*id)),
+            Request::Attach { id, items } => write_items(items, ItemWrite::Move(Some(*id))),
+            Request::Host(command) => write_items(&command.items, ItemWrite::Move(command.lease)),
+            Request::Detach { id, items } => write_items(items, ItemWrite::Detach(*id)),
+            Request::Grant { .. } | Request::GrantOnce { .. } => match request.lease() {
+                Some(id) => self.lease_mut(id).grants.push(number),
+                None => self.unnamed_grants += 1,
+            },
+            Request::Revoke { id } => self.lease_mut(*id).revokes.push(number),
+            Request::Renew { .. }
+            | Request::Lookup { .. }
+            | Request::TimeToLive { .. }
+            | Request::Items { .. }
+            | Request::Leases { .. }
+            | Request::LeaseOf { .. }
+            | Request::Promote
+            | Request::Demote => return,
+        }
+        self.write_ends.insert(number, Duration::MAX);
+    }
+
+    fn handle_response<'a>(&mut self, number: u64, call: Call<'a>) -> Option<Call<'a>> {
+        let now = call.during.answered;
+        match call.answer {
+            Err(RequestError::Unknown) => return None,
+            Err(_) => drop(self.write_ends.remove(&number)),
+            Ok(_) => drop(self.write_ends.entry(number).and_modify(|end| *end = now)),
+        }
+        self.note_renew(now, call.request);
+        if number <= self.last_void_call {
+            return None;
+        }
+        if let Ok(response) = call.answer {
+            self.record_write(number, call, response);
+        }
+        for evidence in call.evidence() {
+            self.record_evidence(call, evidence);
+        }
+        Some(call)
+    }
+
+    fn note_renew(&mut self, now: Duration, request: &Request) {
+        if let Request::Grant { .. } | Request::GrantOnce { .. } | Request::Renew { .. } = request
+            && let Some(id) = request.lease()
+        {
+            let lease = self.lease_mut(id);
+            lease.renewed_at = lease.renewed_at.max(now);
+        }
+    }
+
+    fn record_write(&mut self, number: u64, call: Call<'_>, response: &Response) {
+        let during = call.during;
+        match (call.request, response) {
+            (Request::Grant { id: None, .. }, &Response::Granted { id, ttl, .. }) => {
+                self.unnamed_grants = self.unnamed_grants.saturating_sub(1);
+                let lease = self.lease_mut(id);
+                lease.grants.push(number);
+                lease.renewed_at = lease.renewed_at.max(during.answered);
+                lease.seen.times_generated += 1;
+                keep_recent(&mut lease.seen.promises, (during, ttl));
+            }
+            // It promises nothing if it may have found the lease of another grant.
+            (Request::GrantOnce { .. }, &Response::Granted { id, .. })
+                if self.lease_mut(id).grants != [number] => {}
+            (_, &Response::Granted { id, ttl, .. })
+            | (&Request::Renew { id }, &Response::Renewed { ttl }) => {
+                keep_recent(&mut self.lease_mut(id).seen.promises, (during, ttl));
+            }
+            (Request::Claim { items, .. }, &Response::Applied { index }) => {
+                for item in items {
+                    keep_recent(&mut self.item_mut(item).tokens, (during, index));
+                }
+            }
+            (Request::Detach { id, items }, _) => {
+                for item in items {
+                    keep_recent(&mut self.item_mut(item).detaches, (during, *id));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn record_evidence(&mut self, call: Call<'_>, evidence: Evidence<'_>) {
+        match evidence {
+            Evidence::Exists(id) => {
+                let seen = &mut self.lease_mut(id).seen;
+                seen.first.get_or_insert(call.during.answered);
+                seen.is_gone = false;
+            }
+            Evidence::Missing(id) => {
+                let is_revoke =
+                    matches!((call.request, call.answer), (Request::Revoke { .. }, Ok(_)));
+                let seen = &mut self.lease_mut(id).seen;
+                // Otherwise its first grant, whose ID no client may know, can be yet to come.
+                if is_revoke || seen.first.is_some_and(|first| first < call.during.sent) {
+                    keep_recent(&mut seen.ends, call.during);
+                    seen.is_gone = true;
+                }
+            }
+            Evidence::Holder(item, Some(id)) => {
+                keep_recent(&mut self.item_mut(item).holders, (call.during, id));
+            }
+            Evidence::Holder(_, None) => {}
+        }
+    }
+
+    /// The state was lost or rolled back, so no earlier response says anything about it.
+    fn void_responses(&mut self) {
+        self.last_void_call = self.last_call;
+        self.leases.values_mut().for_each(|lease| lease.seen = SeenLease::default());
+        self.items.values_mut().for_each(|item| item.seen = SeenItem::default());
+    }
+
+    fn lease_mut(&mut self, id: LeaseId) -> &mut LeaseHistory {
+        self.leases.entry(id).or_default()
+    }
+
+    fn item_mut(&mut self, item: &Item) -> &mut SeenItem {
+        &mut self.items.entry(item.clone()).or_default().seen
+    }
+}
+
+/// The entries whose calls ended before `during`, the latest first.
+fn earlier<T: Copy>(
+    entries: Option<&Vec<(Interval, T)>>,
+    during: Interval,
+) -> impl Iterator<Item = (Interval, T)> {
+    entries.into_iter().flatten().rev().copied().filter(move |(call, _)| call.precedes(during))
+}
+
+fn keep_recent<T>(entries: &mut Vec<T>, entry: T) {
+    if entries.len() == RECENT {
+        entries.remove(0);
+    }
+    entries.push(entry);
+}
+
+/// How many responses of each kind are kept for a lease or an item.
+const RECENT: usize = 8;

@@ -1,0 +1,43 @@
+//! S43, no spurious exit: a host returns an error only after its disk has failed or was corrupted.
+//! If it uses the testbed's store, that store is the usual cause, and the violation is one of S4.
+
+use crate::env::disk::DiskFailures;
+use crate::judge::{Finding, Property, PropertyDef};
+
+pub(crate) const SPURIOUS_EXIT: PropertyDef = PropertyDef::safety("S43", "no spurious exit");
+
+/// A host has returned an error.
+pub(crate) struct Exit<'a> {
+    pub(crate) error: &'a str,
+    pub(crate) failures: DiskFailures,
+    pub(crate) is_corrupt: bool,
+    pub(crate) uses_store: bool,
+}
+
+impl Exit<'_> {
+    pub(crate) fn check(&self) -> Result<(), Finding> {
+        if self.failures != DiskFailures::default() || self.is_corrupt {
+            return Ok(());
+        }
+        let property = if self.uses_store { Property::S4.into() } else { SPURIOUS_EXIT };
+        let message = format!("expected no failure on a healthy disk, got: {}", self.error);
+        Err(Finding::new(property, message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::invariant::harness::is_disabled;
+
+    #[test]
+    fn canary_exit_on_healthy_disk() {
+        let id = |exit: Exit<'_>| Some(exit.check().err()?.id).filter(|id| !is_disabled(id));
+        let failures = DiskFailures::default();
+        let exit = Exit { error: "no", failures, is_corrupt: false, uses_store: false };
+        assert_eq!(id(Exit { is_corrupt: true, ..exit }), None);
+        assert_eq!(id(Exit { failures: DiskFailures { refused: 1, ..failures }, ..exit }), None);
+        assert_eq!(id(Exit { uses_store: true, ..exit }).as_deref(), Some("S4"));
+        assert_eq!(id(exit).as_deref(), Some("S43"));
+    }
+}

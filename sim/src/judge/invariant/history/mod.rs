@@ -1,0 +1,34 @@
+//! Guarantees that are checked from the clients' [history](crate::judge::history) alone, on any host.
+//!
+//! Each is a necessary condition of linearizability for one lease or item, so none needs a search.
+
+use crate::judge::{Check, Checker as _, PropertyDef};
+
+pub(super) mod grant;
+pub(super) mod holder;
+pub(super) mod lease;
+pub(super) mod revoke;
+#[cfg(test)]
+mod tests;
+pub(super) mod token;
+
+/// The properties that need nothing but responses.
+pub(crate) const HISTORY_PROPERTIES: [PropertyDef; 5] = [
+    lease::LastingLease::PROPERTY,
+    revoke::LastingRevoke::PROPERTY,
+    holder::SingleHolder::PROPERTY,
+    token::TokenOrder::PROPERTY,
+    grant::ValidGrant::PROPERTY,
+];
+
+/// The first failure, or else a pass if there is any check.
+fn all(checks: impl Iterator<Item = Check>) -> Check {
+    let mut result = Check::skip();
+    for check in checks {
+        if check.is_failure() {
+            return check;
+        }
+        result = check;
+    }
+    result
+}
