@@ -1,0 +1,175 @@
+//! The file format: an append-only journal with one record per transaction.
+//!
+//! A record is a length, a checksum and rows. A row is a tag and its fields. All numbers are 64 bits, little-endian.
+//! A real host would also compact the file, and tell corruption from a torn last record.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound::Unbounded;
+
+use lessor::{Digest, Instant, Item, LeaseId, LeaseRecord, LogIndex, Snapshot, Ttl, Write};
+use lessor_sim::host::{HostError, Mount, StorageBackend as _};
+
+/// The locked file.
+pub(crate) struct Journal {
+    disk: Mount,
+}
+
+/// One change of the stored state.
+pub(crate) enum Row {
+    Write(Write),
+    /// The index of the last command, and the core's digest after it.
+    Applied(LogIndex, Digest),
+    /// Only the bug `stored-deadline` writes it.
+    Deadline(LeaseId, Instant),
+}
+
+/// The state after all complete records.
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub(crate) leases: BTreeMap<LeaseId, LeaseRecord>,
+    pub(crate) items: BTreeMap<Item, LeaseId>,
+    pub(crate) applied: Option<(LogIndex, Digest)>,
+    pub(crate) deadlines: BTreeMap<LeaseId, Instant>,
+}
+
+impl Journal {
+    /// Returns `None` while the file is locked.
+    pub(crate) fn open(disk: Mount) -> Result<Option<(Self, Stored)>, HostError> {
+        if !disk.try_lock_range(Unbounded, Unbounded)? {
+            return Ok(None);
+        }
+        let journal = Self { disk };
+        let mut bytes = vec![0; usize::try_from(journal.disk.len()?)?];
+        journal.disk.read(0, &mut bytes)?;
+        let (mut rest, mut stored) = (Reader(&bytes), Stored::default());
+        while let Some((mut rows, next)) = rest.record() {
+            while !rows.0.is_empty() {
+                stored.apply(rows.row().ok_or("the journal has a malformed row")?);
+            }
+            rest = next;
+        }
+        if !rest.0.is_empty() {
+            // A power cut tore this record, so it was never acknowledged.
+            journal.disk.set_len((bytes.len() - rest.0.len()) as u64)?;
+        }
+        // A killed process may have left a record that is readable, but not yet durable.
+        journal.disk.sync_data()?;
+        Ok(Some((journal, stored)))
+    }
+
+    /// Stores the rows atomically and durably.
+    pub(crate) fn commit(&self, rows: &[Row]) -> io::Result<()> {
+        let body: Vec<u8> = rows.iter().flat_map(Row::encode).collect();
+        let record = [numbers(&[body.len() as u64, checksum(&body)]), body].concat();
+        let end = self.disk.len()?;
+        self.disk.set_len(end + record.len() as u64)?;
+        self.disk.write(end, &record)?;
+        self.disk.sync_data()
+    }
+}
+
+/// Unlocks the file for the next process.
+impl Drop for Journal {
+    fn drop(&mut self) {
+        // A killed process holds no lock anyway.
+        let _ = self.disk.close();
+    }
+}
+
+impl Stored {
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let items = self.items.iter().map(|(item, id)| (item.clone(), *id)).collect();
+        Snapshot { leases: self.leases.values().copied().collect(), items }
+    }
+
+    fn apply(&mut self, row: Row) {
+        match row {
+            Row::Write(Write::PutLease(record)) => drop(self.leases.insert(record.id, record)),
+            Row::Write(Write::DeleteLease(id)) => drop(self.leases.remove(&id)),
+            Row::Write(Write::PutItem(item, id)) => drop(self.items.insert(item, id)),
+            Row::Write(Write::DeleteItem(item)) => drop(self.items.remove(&item)),
+            Row::Applied(index, digest) => self.applied = Some((index, digest)),
+            Row::Deadline(id, deadline) => drop(self.deadlines.insert(id, deadline)),
+        }
+    }
+}
+
+impl Row {
+    fn encode(&self) -> Vec<u8> {
+        let number = |id: &LeaseId| id.get().cast_unsigned();
+        let key = |item: &Item| [&numbers(&[item.key().len() as u64]), item.key()].concat();
+        match self {
+            Self::Write(Write::PutLease(LeaseRecord { id, ttl, remaining })) => {
+                numbers(&[1, number(id), ttl.as_millis(), remaining.map_or(0, Ttl::as_millis)])
+            }
+            Self::Write(Write::DeleteLease(id)) => numbers(&[2, number(id)]),
+            Self::Write(Write::PutItem(item, id)) => {
+                [numbers(&[3]), key(item), numbers(&[number(id)])].concat()
+            }
+            Self::Write(Write::DeleteItem(item)) => [numbers(&[4]), key(item)].concat(),
+            Self::Applied(index, digest) => numbers(&[5, index.0, digest.as_u64()]),
+            Self::Deadline(id, deadline) => numbers(&[6, number(id), deadline.as_nanos()]),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    /// The rows of the first record and what follows it, if that record is complete.
+    fn record(mut self) -> Option<(Self, Self)> {
+        let (length, sum) = (self.number()?, self.number()?);
+        let body = self.bytes(length).filter(|body| checksum(body) == sum)?;
+        Some((Self(body), self))
+    }
+
+    fn row(&mut self) -> Option<Row> {
+        Some(match self.number()? {
+            1 => {
+                let (id, ttl, remaining) = (self.id()?, self.number()?, self.number()?);
+                let remaining = (remaining > 0).then(|| Ttl::from_millis(remaining));
+                Row::Write(Write::PutLease(LeaseRecord {
+                    id,
+                    ttl: Ttl::from_millis(ttl),
+                    remaining,
+                }))
+            }
+            2 => Row::Write(Write::DeleteLease(self.id()?)),
+            3 => Row::Write(Write::PutItem(self.item()?, self.id()?)),
+            4 => Row::Write(Write::DeleteItem(self.item()?)),
+            5 => Row::Applied(LogIndex(self.number()?), Digest::from_u64(self.number()?)),
+            6 => Row::Deadline(self.id()?, Instant::from_nanos(self.number()?)),
+            _ => return None,
+        })
+    }
+
+    fn id(&mut self) -> Option<LeaseId> {
+        LeaseId::new(self.number()?.cast_signed())
+    }
+
+    fn item(&mut self) -> Option<Item> {
+        let length = self.number()?;
+        self.bytes(length).map(Item::new)
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        Some(u64::from_le_bytes(self.bytes(8)?.try_into().ok()?))
+    }
+
+    fn bytes(&mut self, length: u64) -> Option<&'a [u8]> {
+        self.0.split_off(..usize::try_from(length).ok()?)
+    }
+}
+
+fn numbers(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
+}
+
+/// FNV-1a.
+fn checksum(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
