@@ -60,7 +60,7 @@ impl World {
     }
 
     /// Whether this replay explains a failure, so that formatting the state at each access is worth its cost.
-    pub(crate) fn shows_state(&self) -> bool {
+    pub(crate) fn explains_failure(&self) -> bool {
         self.observers.logs_events() && !self.has_ended()
     }
 

@@ -27,8 +27,8 @@ fn audit_ends_once_nothing_is_pending() {
         let report = replay(&format!("{THREE}\nlog.name = '{log}'"), &[]);
         assert_eq!(audit_lines(&report), ["begins at members 1, 2, 3", "nothing is pending"]);
         assert!(report.is_liveness_checked() && report.virtual_time < Duration::from_secs(15));
-        // Five requests through each member, and the lease that is left to expire.
-        assert_eq!(report.acknowledged, 3 * 5 + 1);
+        // Five requests through each member, the lease that is left to expire, and the read-back.
+        assert_eq!(report.acknowledged, 3 * 5 + 1 + 4);
     }
 }
 

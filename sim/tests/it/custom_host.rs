@@ -321,7 +321,8 @@ fn self_replicating_host() {
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     let cut = "[[step]]\nat = \"0s\"\nisolate = { member = 1 }\n";
     let report = replay(&testbed, &story(cut));
-    assert_eq!(report.unmet.len(), 1, "the message is lost: {:?}", report.unmet);
+    let violated = Vec::from_iter(report.violations.iter().map(|violation| violation.id()));
+    assert_eq!(violated, ["S38"], "the message is lost, and with it the lease");
 }
 
 #[test]

@@ -121,7 +121,7 @@ impl<S: Debug> RunState<S> {
         self.is_exercised.store(true, Ordering::Relaxed);
         let mut value = lock(&self.value);
         let result = access(&mut value);
-        if shared.world().shows_state() {
+        if shared.world().explains_failure() {
             let (text, mut shown) = (format!("{value:?}"), lock(&self.shown));
             if text != *shown {
                 shared.world().show_state(client, &format!("state: {}", change(&shown, &text)));
