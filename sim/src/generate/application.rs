@@ -78,6 +78,9 @@ impl Environment<'_> {
         if self.draw.chance(50) {
             self.correlated();
         }
+        if self.draw.chance(40) {
+            self.start_up();
+        }
     }
 
     fn some(&mut self, on: Option<ClientWindow>, actions: &[ClientAction]) {
@@ -90,6 +93,16 @@ impl Environment<'_> {
                 &ClientFault { action, lasts, client, on, holder: None, skip },
             ));
         }
+    }
+
+    /// Some code runs only once, with a client's first requests.
+    fn start_up(&mut self) {
+        use ClientAction::{CutOff, Kill, Pause};
+        let action = self.draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
+        let (client, skip) = (Some(self.draw.pick(self.clients)), Some(self.draw.below(3)));
+        let (lasts, on) = (self.span(), Some(ClientWindow::Request));
+        let fault = ClientFault { action, lasts, client, on, holder: None, skip };
+        self.steps.push(client_step(Duration::ZERO, &fault));
     }
 
     /// A step misleads a client most while it cannot renew.

@@ -81,7 +81,7 @@ fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
         "tokio's tasks and timers need `--cfg tokio_unstable`; add it to the rustflags beside `--cfg madsim`. Without \
          it, sleep and spawn through `Handle::executor`."
     } else if message.contains("no reactor running") {
-        "Only a client's own tasks run on tokio. Move this out of `call`, the invariants and `madsim::task::spawn`."
+        "Only a client's own tasks run on tokio. Move this out of `call`, the invariants and madsim's tasks."
     } else if is_in_thread_creation {
         "Threads cannot be simulated, nor can `spawn_blocking`, `tokio::fs` and DNS lookups, which use them. Use \
          `tokio::spawn` for work, `Client::storage` for files, and `Client::connect` or `Client::try_call` for the network."

@@ -17,11 +17,14 @@ use tokio::time::{interval, sleep, timeout};
 
 use super::SECOND;
 
-const TTL: Duration = Duration::from_secs(5);
+pub(super) const TTL: Duration = Duration::from_secs(5);
 
 /// `program` takes whether it has the mistake. The report must contain `cause`.
 #[track_caller]
-fn assert_found<S: Debug + Send + 'static>(cause: &str, program: impl Fn(bool) -> Simulation<S>) {
+pub(super) fn assert_found<S: Debug + Send + 'static>(
+    cause: &str,
+    program: impl Fn(bool) -> Simulation<S>,
+) {
     let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let failure = program(true).regressions(directory.path()).try_run().unwrap_err();
     let text = failure.to_string();
@@ -161,9 +164,9 @@ fn resynchronisation_keeps_dead_routes() {
                         WatchEvent::Holders(all) => {
                             *routes = all.into_iter().map(|it| it.0).collect()
                         }
-                        WatchEvent::Attached(route, _) => drop(routes.insert(route)),
+                        WatchEvent::Attached(route, _) => _ = routes.insert(route),
                         WatchEvent::Detached(route) | WatchEvent::Revoked(route, _) => {
-                            drop(routes.remove(&route))
+                            routes.remove(&route);
                         }
                         WatchEvent::Lagged | _ => {}
                     });

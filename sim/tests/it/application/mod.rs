@@ -12,6 +12,7 @@ use lessor_sim::{Client, ClientError, Failure, Simulation};
 
 mod environment;
 mod mistakes;
+mod reported;
 mod reports;
 mod runtime;
 
