@@ -5,6 +5,8 @@ use std::time::Duration;
 use lessor::concurrency::{Election, Error, Session};
 use lessor::driver::Handle;
 use lessor::{LogIndex, Ttl};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// What the scheduler acts on.
 pub trait Environment {
@@ -33,23 +35,52 @@ impl Jobs {
     }
 }
 
-/// Waits to be elected, then runs jobs until the leadership is lost.
-pub async fn run(name: &str, leases: &Handle, environment: &impl Environment) -> Result<(), Error> {
+/// Waits to be elected, then runs jobs until the leadership is lost or `stop` completes.
+pub async fn run(
+    name: &str,
+    leases: &Handle,
+    environment: &impl Environment,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
     let session = Session::new(leases, Ttl::from_secs(5)).await?;
-    let leadership = Election::new(&session, "scheduler")?.campaign(name).await?;
-    let (token, executor) = (leadership.token(), leases.executor());
+    let (attempts, progress) = watch::channel(0);
+    tokio::spawn(report(progress));
+    tokio::select! {
+        result = lead(name, leases, &session, environment, attempts) => result?,
+        () = stop => {}
+    }
+    session.close().await
+}
+
+async fn lead(
+    name: &str,
+    leases: &Handle,
+    session: &Session,
+    environment: &impl Environment,
+    attempts: watch::Sender<u32>,
+) -> Result<(), Error> {
+    let leadership = Election::new(session, "scheduler")?.campaign(name).await?;
+    let (token, mut ticks) = (leadership.token(), interval(Duration::from_secs(1)));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tracing::info!(%token, "elected");
     loop {
+        ticks.tick().await;
         let job = run_job(environment, token);
         if cfg!(feature = "ignore-loss") {
             job.await;
         } else if cfg!(feature = "ttl-from-response") {
             let ttl = leases.renew(session.lease()).await?;
-            executor.timeout(ttl.as_duration(), job).await;
+            let _ = timeout(ttl.as_duration(), job).await;
         } else {
             leadership.run(job).await?;
         }
-        executor.sleep(Duration::from_secs(1)).await;
+        attempts.send_modify(|count| *count += 1);
+    }
+}
+
+async fn report(mut progress: watch::Receiver<u32>) {
+    while progress.changed().await.is_ok() {
+        tracing::debug!(attempts = *progress.borrow(), "progress");
     }
 }
 

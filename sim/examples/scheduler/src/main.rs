@@ -27,11 +27,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             finished,
         });
     }
-    tokio::select! {
-        biased;
-        () = finished.notified() => println!("done: {:?}", jobs.borrow().done),
-        _ = async { tokio::join!(nodes[0].run(), nodes[1].run(), nodes[2].run()) } => return Err("all nodes failed".into()),
-    }
+    tokio::join!(nodes[0].run(), nodes[1].run(), nodes[2].run());
+    println!("done: {:?}", jobs.borrow().done);
     assert_eq!(jobs.borrow().done, [0, 1, 2, 3]);
     Ok(())
 }
@@ -45,7 +42,9 @@ struct Node<'a> {
 
 impl Node<'_> {
     async fn run(&self) {
-        while let Err(error) = scheduler::run(&self.name, &self.leases, self).await {
+        while let Err(error) =
+            scheduler::run(&self.name, &self.leases, self, self.finished.notified()).await
+        {
             println!("{}: {error}", self.name);
             if !matches!(error, lessor::concurrency::Error::SessionLost(_)) {
                 return;
@@ -59,7 +58,7 @@ impl Environment for Node<'_> {
         println!("{} runs a job with token {token}", self.name);
         match self.jobs.borrow().done.len() {
             1 => self.leases.abort(),
-            3 => self.finished.notify_one(),
+            3 => self.finished.notify_waiters(),
             _ => {}
         }
     }

@@ -28,7 +28,8 @@ fn schedules_each_job_once() {
     Simulation::new(State::default)
         .members(3)
         .clients(["node-1", "node-2", "node-3"], async |client| {
-            Ok(scheduler::run(client.name(), client.handle(), &Simulated(client.clone())).await?)
+            let (environment, stop) = (Simulated(client.clone()), client.stop_requested());
+            Ok(scheduler::run(client.name(), client.handle(), &environment, stop).await?)
         })
         .invariant("no job is done twice", |state| state.jobs.done.is_sorted_by(|a, b| a < b))
         .invariant("a deposed scheduler starts no worker", |state| state.workers.is_sorted())
