@@ -105,6 +105,20 @@ pub async fn check_tls(secure: impl Fn(&mut Config, &Path) -> Result<(), TlsErro
     lessor_raft::status(&Security::None, "leases", id, &address).await.unwrap_err();
 }
 
+/// A client takes a lock from a group of one.
+#[tokio::main]
+pub async fn check_remote_client(
+    serve: impl Fn(&mut Config, &str),
+    lock: impl AsyncFn(Vec<String>) -> Result<(), Box<dyn std::error::Error>>,
+) {
+    let (directory, mut members) = (tempfile::tempdir().unwrap(), addresses(2));
+    let (_, for_clients) = members.pop().unwrap();
+    let mut config = Config::new(MemberId(1), directory.path().join("store"), members);
+    serve(&mut config, &for_clients);
+    let _member = lessor_raft::open(config).await.unwrap();
+    retry(|| lock(vec![for_clients.clone()])).await;
+}
+
 fn addresses(members: usize) -> Vec<(MemberId, String)> {
     let ports: Vec<_> = (0..members).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     (1..)

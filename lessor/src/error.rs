@@ -24,7 +24,8 @@ pub enum Error {
     /// An item to attach or claim has an empty key. A [`Member`](crate::Member) rejects it. A lessor applies it,
     /// because its log may hold some of earlier versions.
     ///
-    /// A driver's handle also rejects a request above its size limit with this; see `Handle::check_size`.
+    /// A driver's handle also rejects a request above its size limit with this; see `Handle::check_size`. A remote
+    /// client's does so for any call beyond its limits, its permissions or the quota, and logs which.
     EmptyItem,
 }
 
@@ -37,7 +38,7 @@ impl fmt::Display for Error {
             Self::LeaseExists => "lease already exists",
             Self::TtlTooLarge => "too large lease TTL",
             Self::EmptyItem => {
-                "an item's key must not be empty, and a request must not exceed `max_request_bytes`"
+                "an item's key is empty, or the request exceeds `max_request_bytes` or a limit for remote clients; see the log"
             }
         })
     }

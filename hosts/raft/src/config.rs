@@ -9,7 +9,7 @@ use lessor::MemberId;
 use lessor::backend::RedbBackend;
 use siphasher::sip::SipHasher13;
 
-use crate::{OpenError, Security};
+use crate::{ClientListener, OpenError, Security};
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
@@ -53,6 +53,8 @@ pub struct Config {
     pub max_log_bytes: u64,
     /// The size of redb's page cache, in bytes. Default 32 MiB.
     pub cache_bytes: usize,
+    /// Where it serves the processes that [`connect`](crate::connect) to it. Default: nowhere.
+    pub clients: Option<ClientListener>,
     /// A number that was in the list twice.
     twice: Option<MemberId>,
 }
@@ -85,6 +87,7 @@ impl Config {
             max_request_bytes: 8 << 20,
             max_log_bytes: Limits::DEFAULT.log,
             cache_bytes: 32 << 20,
+            clients: None,
             twice,
         }
     }

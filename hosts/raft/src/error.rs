@@ -45,6 +45,16 @@ pub enum OpenError {
         #[source]
         error: io::Error,
     },
+    /// The listener for clients is neither on loopback nor secured.
+    #[error(
+        "any host that reaches {0} could revoke every lease; give the listener for clients TLS, or set `allow_insecure`"
+    )]
+    InsecureListener(String),
+    /// An authority for clients is also one of the group.
+    #[error(
+        "clients and members have the same authority, so a client could act as a member; give the clients their own"
+    )]
+    SharedAuthority,
     /// The engine cannot start.
     #[error(transparent)]
     Engine(#[from] DriverError),
@@ -189,7 +199,11 @@ impl OpenError {
     #[must_use]
     pub fn remedy(&self) -> Remedy {
         match self {
-            Self::NotAMember(_) | Self::Twice(_) | Self::SameAddress { .. } => Remedy::Reconfigure,
+            Self::NotAMember(_)
+            | Self::Twice(_)
+            | Self::SameAddress { .. }
+            | Self::InsecureListener(_)
+            | Self::SharedAuthority => Remedy::Reconfigure,
             Self::Backend(error) => Remedy::of_backend(error),
             Self::Log { error, .. } => Remedy::of_log(error),
             Self::Listen { .. } => Remedy::Restart,

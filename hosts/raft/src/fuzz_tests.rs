@@ -12,13 +12,16 @@ use crate::storage::snapshot;
 use crate::transport::frame::tests::pipe;
 use crate::transport::handshake::Hello;
 
-/// Frames of the fixtures with a few bytes changed, inserted, removed or spliced in from another one.
-#[expect(clippy::disallowed_methods, reason = "sets only how many seeds run")]
 fn mutants(prepare: fn(Vec<u8>) -> Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
     let corpus =
         ["a143d00/wire.txt", "protocol-5.txt"].into_iter().flat_map(frames).map(|frame| frame.1);
     let hello = Hello::of_admin(codec::PROTOCOL, "leases", MemberId(2)).encode();
-    let corpus: Vec<_> = corpus.chain([hello]).map(prepare).collect();
+    mutants_of(corpus.chain([hello]).map(prepare).collect())
+}
+
+/// Frames with a few bytes changed, inserted, removed or spliced in from another one.
+#[expect(clippy::disallowed_methods, reason = "sets only how many seeds run")]
+pub(crate) fn mutants_of(corpus: Vec<Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {
     let cases = std::env::var("FUZZ_CASES").map_or(30_000, |cases| cases.parse().unwrap());
     (0..cases).map(move |seed| {
         let mut random = ChaCha8Rng::seed_from_u64(seed);

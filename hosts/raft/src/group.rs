@@ -1,8 +1,10 @@
 //! Who belongs to a group, and how that changes while it runs.
 
+use std::sync::Arc;
+
 use lessor::{LogIndex, MemberId, Term};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::Roster;
 use crate::peer::Stats;
@@ -13,6 +15,7 @@ use crate::peer::Stats;
 #[derive(Clone, Debug)]
 pub struct Group {
     pub(crate) asks: mpsc::UnboundedSender<Ask>,
+    pub(crate) role_changed: Arc<Notify>,
 }
 
 /// What a [`Group`] wants from the log of its member.
@@ -190,6 +193,23 @@ impl Group {
     #[doc(hidden)]
     pub async fn inspect(&self) -> Result<(Stats, Status), GroupError> {
         self.ask(Ask::Inspect).await
+    }
+
+    /// Completes when this member's role or leader next changes, counted from this call, or when it has stopped.
+    #[doc(hidden)]
+    pub fn role_changed(&self) -> impl Future<Output = ()> + Send {
+        let changed = self.role_changed.notified();
+        async {
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = self.stopped() => {}
+            }
+        }
+    }
+
+    pub(crate) async fn stopped(&self) {
+        self.asks.closed().await;
     }
 
     async fn change(&self, member: MemberId, goal: Goal) -> Result<(), GroupError> {

@@ -18,6 +18,8 @@
 //! # Ok(()) }
 //! ```
 //!
+//! Other processes get a handle from [`connect`].
+//!
 //! The consensus is [`raft`], the Raft of TiKV. [`RaftLog`] puts it under the driver of the lease engine, over any
 //! [`Transport`]; `cargo sim fuzz --log raft` runs the same code in the simulator.
 
@@ -40,6 +42,7 @@ mod metrics;
 mod open;
 mod peer;
 mod recovery;
+mod remote;
 mod roster;
 mod startup;
 mod storage;
@@ -52,6 +55,8 @@ pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
 pub use self::log::RaftLog;
 pub use self::open::{StoreInfo, open, open_with, open_with_backend, open_with_group};
 pub use self::recovery::{compact, leave_group, leave_group_with_backend, restore};
+pub use self::remote::client::{ClientConfig, ConnectError, connect, connect_with};
+pub use self::remote::listener::ClientListener;
 pub use self::roster::{Roster, RosterEntry, is_replacement_id, member_id};
 pub use self::transport::Transport;
 pub use self::transport::handshake::{Refusal, Security};
@@ -70,12 +75,20 @@ pub mod simulation {
     pub use crate::codec::to_oldest_protocol;
     pub use crate::peer::Stats;
     pub use crate::recovery::{detach, strip_log};
+    pub use crate::remote::client::start_client;
     pub use crate::startup::{Server, Startup};
     pub use crate::storage::backend::StreamingBackend;
     pub use crate::storage::snapshot::Spools;
     pub use crate::transport::activity::Activity;
     pub use crate::transport::describe::{StreamDescriber, describe_message};
     pub use crate::transport::platform::{ByteStream, Callback, Listener, Platform, Stream};
+}
+
+/// For serving remote clients from another engine than a member's own handle. Not a stable API.
+#[doc(hidden)]
+pub mod serving {
+    pub use crate::remote::listener::ClientPort;
+    pub use crate::remote::server::{ClientServer, Engine, Outcome};
 }
 
 /// What `lessor-server` shares with this crate. Not a stable API.

@@ -94,7 +94,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             job: None,
             asks,
             changes: Vec::new(),
-            group: Group { asks: sender },
+            group: Group { asks: sender, role_changed: Arc::default() },
             #[cfg(feature = "metrics")]
             metrics: crate::metrics::Metrics::new(),
         })
@@ -163,6 +163,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         match output {
             Output::Event(event) => {
                 if let LogEvent::Role(role) = event {
+                    self.group.role_changed.notify_waiters();
                     self.transport.set_leader(if let Role::Follower { leader } = role {
                         leader
                     } else {

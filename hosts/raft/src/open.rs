@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::{Driver, Handle, Runtime, TokioRuntime};
+use tokio::sync::Semaphore;
 use tracing::{Instrument as _, info_span};
 
+use crate::remote::listener::ClientPort;
 use crate::startup::Startup;
 use crate::storage::backend::StreamingBackend;
 use crate::storage::spool::directory_of;
@@ -92,6 +94,15 @@ pub async fn open_with<B: Backend>(
     let startup = Startup::new(config.clone(), Arc::new(TokioPlatform::current()), seed)?;
     let span = info_span!("member", group = config.group, member = config.member.0);
     let (runtime, absolute) = (TokioRuntime::new(), config.absolute_path());
+    let mut clients = None;
+    if let Some(listener) = &config.clients {
+        let connections =
+            Arc::new(Semaphore::new(listener.max_connections.min(Semaphore::MAX_PERMITS)));
+        clients = Some((
+            ClientPort::bind(listener, &config, connections).await?,
+            listener.allow_host_commands,
+        ));
+    }
 
     let open_store = move || RedbBackend::open_with_cache(config.path, config.cache_bytes);
     let store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
@@ -106,6 +117,11 @@ pub async fn open_with<B: Backend>(
 
     let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
     // The handles report how it ends.
-    drop(tokio::spawn(driver.run().instrument(span)));
-    Ok((server.serve(handle), group))
+    drop(tokio::spawn(driver.run().instrument(span.clone())));
+    let handle = server.serve(handle);
+    if let Some((port, allow_host_commands)) = clients {
+        let serving = port.serve_member(handle.downgrade(), group.clone(), allow_host_commands);
+        drop(tokio::spawn(serving.instrument(span)));
+    }
+    Ok((handle, group))
 }

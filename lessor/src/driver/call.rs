@@ -21,7 +21,7 @@ pub(super) enum Call {
     Subscribe {
         subscriber: u64,
         sender: mpsc::Sender<Result<ExpiredBatch, Missed>>,
-        reply: oneshot::Sender<()>,
+        reply: oneshot::Sender<Result<(), RequestError>>,
     },
     /// This subscriber is gone.
     Unsubscribe { subscriber: u64 },

@@ -480,7 +480,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             Call::Subscribe { subscriber, sender, reply } => {
                 self.subscribers.add(subscriber, sender);
                 // If the caller cancelled, its queue is closed and will be removed.
-                let _ = reply.send(());
+                let _ = reply.send(Ok(()));
                 Ok(())
             }
             Call::Unsubscribe { subscriber } => {

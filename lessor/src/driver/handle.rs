@@ -316,7 +316,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// If the engine has ended.
+    /// If the engine has ended, and [`Error::EmptyItem`] at a remote client.
     pub async fn expired(&self) -> Result<Expired, CallError> {
         let (sender, batches) = mpsc::channel(EXPIRED_BATCHES);
         let (reply, ready) = oneshot::channel();
@@ -324,7 +324,7 @@ impl Handle {
         // Created first, so that cancelling this call also unsubscribes.
         let expired = Expired { batches, subscriber, calls: self.calls.downgrade() };
         self.send(Call::Subscribe { subscriber, sender, reply })?;
-        ready.await.map_err(|_| self.engine.ended.error())?;
+        ready.await.map_err(|_| self.engine.ended.error())??;
         Ok(expired)
     }
 

@@ -29,6 +29,8 @@ mod observer;
 mod open;
 mod pinned;
 mod platform;
+#[doc(hidden)]
+pub mod proxy;
 mod request_size;
 mod runtime;
 #[doc(hidden)]

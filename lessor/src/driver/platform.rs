@@ -36,6 +36,8 @@ pub enum Milestone<'a> {
     Acquired(&'a Item, LogIndex),
     /// It stops waiting for this name, or gives up the lock with this token.
     Left(&'a Item, Option<LogIndex>),
+    /// Its own watch of this item or prefix has lagged, and starts over.
+    Lagged(&'a Item),
     /// It found a lease or a lock valid.
     Checked,
 }

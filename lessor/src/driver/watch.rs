@@ -3,8 +3,9 @@
 use tokio::sync::mpsc;
 
 use super::call::Call;
-use super::watchers::{Holders, Scope, WatchEvent, Watcher};
-use super::{CallError, Handle};
+use super::proxy::REFUSED;
+use super::watchers::{Holders, QUEUES, Scope, WatchEvent, Watcher};
+use super::{CallError, Handle, Milestone};
 use crate::{Item, LogIndex};
 
 /// The holders of an item or a prefix, then every change in log order. Like a handle, it keeps the engine running.
@@ -58,6 +59,11 @@ impl Watch {
             return Ok(event);
         }
         *self = self.handle.watch_from(self.scope.clone(), self.index()).await?;
+        if let Scope::Item(subject) | Scope::Prefix(subject) = &self.scope
+            && !subject.key().starts_with(QUEUES)
+        {
+            self.handle.executor().report(Milestone::Lagged(subject));
+        }
         Ok(WatchEvent::Lagged)
     }
 
@@ -88,7 +94,12 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    pub(super) async fn open(
+    /// Waits for the first event. Up to `capacity` may be unread.
+    ///
+    /// # Errors
+    ///
+    /// If the engine has ended, or a proxy refuses the watch.
+    pub async fn open(
         handle: &Handle,
         scope: Scope,
         min_index: LogIndex,
@@ -100,6 +111,9 @@ impl Subscription {
             Self { id, index: min_index, first: None, events, calls: handle.calls.downgrade() };
         handle.send(Call::Watch(id, Watcher { scope, min_index, sender }))?;
         let Some((_, first)) = this.recv().await else { return Err(handle.ended().await) };
+        if first == WatchEvent::Lagged {
+            return Err(REFUSED.into());
+        }
         this.first = Some(first);
         Ok(this)
     }

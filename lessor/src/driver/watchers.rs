@@ -25,9 +25,12 @@ pub enum WatchEvent {
     Lagged,
 }
 
+/// The items of a watch.
 #[derive(Clone, Debug)]
-pub(crate) enum Scope {
+pub enum Scope {
+    /// One item.
     Item(Item),
+    /// Those that start with these bytes.
     Prefix(Item),
     /// The item that is last in this half-open range within [`QUEUES`] when the watch starts.
     Last(Item, Item),
@@ -36,9 +39,10 @@ pub(crate) enum Scope {
 /// A watch, as the driver gets it.
 #[derive(Debug)]
 pub struct Watcher {
-    pub(super) scope: Scope,
+    /// What it watches.
+    pub scope: Scope,
     /// It starts once the member has persisted this index.
-    pub(super) min_index: LogIndex,
+    pub min_index: LogIndex,
     /// Closed if the watcher lags.
     pub sender: mpsc::Sender<(LogIndex, WatchEvent)>,
 }

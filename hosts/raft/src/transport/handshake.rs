@@ -14,7 +14,7 @@ use crate::codec::{NEWEST_PROTOCOL, OLDEST_PROTOCOL, to_postcard};
 
 const MAGIC: &[u8] = b"lessor-raft\0";
 const MAX_HANDSHAKE_BYTES: u32 = 1_024;
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The waits before each repetition of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
 /// The beginnings of two refusals. Callers match them, so they are part of the protocol.
@@ -46,7 +46,7 @@ impl Refusal {
     }
 }
 
-/// Who may act as a member of a group, or administer it.
+/// Who may use a port: as a member or administrator, or on a [listener for clients](crate::ClientListener) as a client.
 #[derive(Clone, Default, Debug)]
 #[non_exhaustive]
 pub enum Security {
@@ -163,15 +163,30 @@ impl Endpoint {
         self.connect_once(address, hello).await
     }
 
+    /// Opens a connection, with TLS if configured.
+    pub(crate) async fn dial(&self, address: &str) -> io::Result<Connection> {
+        let stream = self.platform.connect(address).await?;
+        let stream = match &self.security {
+            Security::None => stream,
+            #[cfg(feature = "tls")]
+            Security::Tls(tls) => tls.connect(stream, address).await?,
+        };
+        Ok(Connection::new(self.platform.clone(), stream))
+    }
+
+    /// The other end of [`dial`](Self::dial).
+    pub(crate) async fn secure_incoming(&self, stream: Stream) -> io::Result<Connection> {
+        let stream = match &self.security {
+            Security::None => stream,
+            #[cfg(feature = "tls")]
+            Security::Tls(tls) => tls.accept(stream).await?,
+        };
+        Ok(Connection::new(self.platform.clone(), stream))
+    }
+
     async fn connect_once(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
         let handshake = async {
-            let stream = self.platform.connect(address).await?;
-            let stream = match &self.security {
-                Security::None => stream,
-                #[cfg(feature = "tls")]
-                Security::Tls(tls) => tls.connect(stream, address).await?,
-            };
-            let mut connection = Connection::new(self.platform.clone(), stream);
+            let mut connection = self.dial(address).await?;
             connection.writer.send(&hello.encode()).await?;
             match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
                 Ok(refusal) if refusal.is_empty() => Ok(connection),
@@ -205,15 +220,8 @@ impl Endpoint {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             on_first_byte();
-            let stream: Stream = Box::new(stream);
-            let stream = match &self.security {
-                Security::None => stream,
-                #[cfg(feature = "tls")]
-                Security::Tls(tls) => {
-                    tls.accept(stream).await.inspect_err(|error| on_refusal(error.to_string()))?
-                }
-            };
-            let mut connection = Connection::new(self.platform.clone(), stream);
+            let secured = self.secure_incoming(Box::new(stream)).await;
+            let mut connection = secured.inspect_err(|error| on_refusal(error.to_string()))?;
             let hello = own.check(&connection.reader.read(MAX_HANDSHAKE_BYTES).await?);
             let refusal = hello.as_ref().err().inspect(|why| on_refusal((*why).clone()));
             connection.writer.send(refusal.map_or(&[], String::as_bytes)).await?;

@@ -29,7 +29,8 @@ pub trait Platform: Debug + Send + Sync {
     /// Opens a file for reading. This blocks.
     fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>>;
 
-    /// Notes a remote request. The callback runs when it has a response, and is dropped if it is cancelled.
+    /// Notes a request that a client sends, or that a member has received from another. At a member the callback runs
+    /// when it has a response, and is dropped if it is cancelled.
     fn observe_request(&self, _request: &Request) -> Option<Callback> {
         None
     }

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, ServerConfig};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::pem::{PemFile, TlsError, explain_handshake, provider};
@@ -27,6 +27,7 @@ pub struct Tls(Arc<Mutex<Loaded>>);
 struct Loaded {
     /// The authorities, the certificate and the key.
     files: [PemFile; 3],
+    roots: Arc<RootCertStore>,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     /// Why these authorities do not vouch for this certificate.
@@ -75,6 +76,12 @@ impl Tls {
         Ok(true)
     }
 
+    pub(crate) fn shares_authority_with(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|tls| lock(&tls.0).roots.clone());
+        let is_shared = |key| other.roots.iter().any(|root| root.subject_public_key_info == key);
+        own.roots.iter().any(|root| is_shared(root.subject_public_key_info.clone()))
+    }
+
     /// Opens a connection to the member at an address.
     pub(crate) async fn connect(&self, stream: Stream, address: &str) -> io::Result<Stream> {
         let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
@@ -107,7 +114,7 @@ impl Loaded {
             .expect("ring has cipher suites for it")
             .with_root_certificates(roots.clone())
             .with_client_cert_resolver(identity.clone());
-        let members = WebPkiClientVerifier::builder_with_provider(roots, provider())
+        let members = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
             .build()
             .map_err(|error| authorities.error(error))?;
         let distrust = certificate.check_with(&*members).err();
@@ -116,6 +123,6 @@ impl Loaded {
             .expect("ring has cipher suites for it")
             .with_client_cert_verifier(members)
             .with_cert_resolver(identity);
-        Ok(Self { files, client: Arc::new(client), server: Arc::new(server), distrust })
+        Ok(Self { files, roots, client: Arc::new(client), server: Arc::new(server), distrust })
     }
 }

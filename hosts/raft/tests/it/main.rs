@@ -7,6 +7,7 @@ mod log_contract;
 mod membership;
 mod processes;
 mod released;
+mod remote;
 mod spawnable;
 mod timing;
 #[cfg(feature = "tls")]

@@ -29,6 +29,13 @@ fn open<B: Backend>(config: Config, wrap: fn(Box<dyn Backend>) -> B) {
     );
 }
 
+fn connect(addresses: Vec<String>) {
+    spawn!(
+        lessor_raft::connect(&addresses),
+        lessor_raft::connect_with(lessor_raft::ClientConfig::new(["address"]))
+    );
+}
+
 fn group(group: Group) {
     spawn!(
         group.add(ID),

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::{Request, Ttl};
-use lessor_raft::{Admin, Config, Security, Tls};
+use lessor_raft::{
+    Admin, ClientConfig as RemoteConfig, ClientListener, Config, OpenError, Security, Tls,
+    connect_with,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -16,7 +19,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::version::TLS12;
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error, RootCertStore};
 
-use crate::group::{Group, lease};
+use crate::group::{Group, free_address, lease};
 
 /// A certificate authority for members on loopback.
 struct Authority {
@@ -128,5 +131,39 @@ async fn admin_requires_certificate_and_tls_1_3() {
     assert_eq!(
         error.downcast::<Error>().unwrap(),
         Error::AlertReceived(AlertDescription::ProtocolVersion)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_certificate_opens_only_the_client_port() {
+    let (members, clients, mut group) = (Authority::new(), Authority::new(), Group::prepare(1));
+    let (mut config, address) = (secured(&group, 1, members.sign("127.0.0.1")), free_address());
+    let mut listener = ClientListener::new(&address);
+    listener.security = members.sign("127.0.0.1");
+    config.clients = Some(listener.clone());
+    assert!(matches!(group.open_as(1, config.clone()).await, Err(OpenError::SharedAuthority)));
+    listener.security = clients.sign("127.0.0.1");
+    config.clients = Some(listener);
+    group.open_as(1, config).await.unwrap();
+
+    let credentials = clients.sign("client");
+    for (security, is_accepted) in
+        [(Security::None, false), (members.sign("client"), false), (credentials.clone(), true)]
+    {
+        let mut config = RemoteConfig::new([&address]);
+        config.security = security;
+        assert_eq!(connect_with(config).await.is_ok(), is_accepted);
+    }
+    // Even a client that trusts the member is not trusted by it.
+    let both = [&members, &clients]
+        .map(|it| fs::read_to_string(it.file("authority.pem")).unwrap())
+        .concat();
+    fs::write(clients.file("authority.pem"), both).unwrap();
+    let (member, peer_port) = &group.addresses[0];
+    assert!(
+        Admin::new(&clients.sign("client"), "leases", *member, peer_port).status().await.is_err()
+    );
+    assert!(
+        Admin::new(&members.sign("admin"), "leases", *member, peer_port).status().await.is_ok()
     );
 }

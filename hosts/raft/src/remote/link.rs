@@ -1,0 +1,100 @@
+//! A client's connection to one member, which it reopens for as long as it lives.
+
+use std::convert::identity;
+use std::io;
+use std::time::Duration;
+
+use lessor::MemberId;
+use tokio::sync::{mpsc, oneshot};
+
+use super::protocol::{self, MAX_HANDSHAKE_BYTES, Reply, View};
+use crate::transport::frame::Connection;
+use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
+use crate::transport::platform::timeout;
+
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// More frames than the calls in flight can be, unless the member has stopped reading.
+const QUEUE: usize = 1 << 15;
+
+pub(super) enum Event {
+    Connected(MemberId, View, Writer),
+    Reply(Reply),
+    /// The connection has closed, or an attempt has failed.
+    Closed(io::Error),
+}
+
+/// Dropping it closes the connection.
+pub(super) struct Writer {
+    pub(super) frames: mpsc::Sender<Vec<u8>>,
+    _is_wanted: oneshot::Sender<()>,
+}
+
+pub(super) struct Link {
+    pub(super) position: usize,
+    pub(super) address: String,
+    pub(super) hello: Vec<u8>,
+    pub(super) endpoint: Endpoint,
+    pub(super) events: mpsc::Sender<(usize, Event)>,
+}
+
+impl Link {
+    pub(super) async fn run(self) {
+        let (platform, mut backoff) = (&*self.endpoint.platform, MIN_BACKOFF);
+        loop {
+            let error = match timeout(platform, HANDSHAKE_TIMEOUT, self.connect()).await.flatten() {
+                Ok((connection, member, view)) => {
+                    backoff = MIN_BACKOFF;
+                    self.exchange(connection, member, view).await
+                }
+                Err(error) => error,
+            };
+            self.report(Event::Closed(error)).await;
+            platform.sleep(backoff).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
+        }
+    }
+
+    async fn connect(&self) -> io::Result<(Connection, MemberId, View)> {
+        let mut connection = self.endpoint.dial(&self.address).await?;
+        connection.writer.send(&self.hello).await?;
+        let welcome = match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
+            Ok(frame) => protocol::decode_welcome(&frame),
+            Err(error) if error.get_ref().is_none() && error.kind() != io::ErrorKind::TimedOut => {
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        let why = "it sends no welcome; check that this is a member's port for lessor's clients, and that both sides or \
+                   neither use TLS";
+        let (member, view) =
+            welcome.unwrap_or_else(|| Err(why.to_owned())).map_err(io::Error::other)?;
+        Ok((connection, member, view))
+    }
+
+    async fn exchange(&self, connection: Connection, member: MemberId, view: View) -> io::Error {
+        let Connection { mut reader, mut writer } = connection;
+        let ((frames, mut queued), (_is_wanted, dropped)) =
+            (mpsc::channel(QUEUE), oneshot::channel());
+        self.report(Event::Connected(member, view, Writer { frames, _is_wanted })).await;
+        let recv_loop = async {
+            loop {
+                let reply =
+                    Reply::decode(&reader.next().await?).ok_or(io::ErrorKind::InvalidData)?;
+                self.report(Event::Reply(reply)).await;
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            _ = dropped => Ok(()),
+            sent = writer.send_loop(&mut queued, identity::<Vec<u8>>) => sent,
+            received = recv_loop => received,
+        };
+        ended.err().unwrap_or_else(|| io::Error::other("the member does not read"))
+    }
+
+    async fn report(&self, event: Event) {
+        // If the client has ended, so will this task.
+        let _ = self.events.send((self.position, event)).await;
+    }
+}

@@ -1,0 +1,154 @@
+//! The port on which a member serves clients.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use lessor::Request;
+use lessor::RequestError::Stopped;
+use lessor::driver::{Handle, WeakHandle};
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use super::server::{ClientServer, Engine, Outcome};
+use crate::transport::platform::{Listener, Platform as _, TokioPlatform};
+use crate::{Config, Group, OpenError, Security};
+
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Where and how a member serves the clients that [`connect`](crate::connect); see [`Config::clients`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClientListener {
+    /// Where it listens, such as `10.0.0.7:7401`. It is not the members' port.
+    pub address: String,
+    /// The member's certificate for clients, and the authorities that sign theirs. These must not be the
+    /// [group's](Config::security). Default: no TLS, which is allowed only on loopback.
+    pub security: Security,
+    /// Allows an address beyond loopback without TLS: any host that reaches it can revoke every lease. Default false.
+    pub allow_insecure: bool,
+    /// Further clients are refused. Keep it below the process's limit of open files. Default 512.
+    pub max_connections: usize,
+    /// Whether clients may send [host commands](Handle::host). Your tables must then survive any payload. Default false.
+    pub allow_host_commands: bool,
+}
+
+impl ClientListener {
+    /// This address, with everything else at its default.
+    #[must_use]
+    pub fn new(address: impl Into<String>) -> Self {
+        Self {
+            address: address.into(),
+            security: Security::default(),
+            allow_insecure: false,
+            max_connections: 512,
+            allow_host_commands: false,
+        }
+    }
+
+    /// Checks it against the security of the members' port.
+    #[doc(hidden)]
+    pub fn check(&self, of_members: &Security) -> Result<(), OpenError> {
+        let host =
+            self.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        match (&self.security, of_members) {
+            (Security::None, _) if !is_loopback && !self.allow_insecure => {
+                Err(OpenError::InsecureListener(self.address.clone()))
+            }
+            #[cfg(feature = "tls")]
+            (Security::Tls(own), Security::Tls(other)) if own.shares_authority_with(other) => {
+                Err(OpenError::SharedAuthority)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A bound port.
+pub struct ClientPort {
+    incoming: Listener,
+    /// Serves its connections.
+    pub server: Arc<ClientServer>,
+}
+
+impl ClientPort {
+    /// Listens. A connection takes one permit of `connections`.
+    pub async fn bind(
+        listener: &ClientListener,
+        config: &Config,
+        connections: Arc<Semaphore>,
+    ) -> Result<Self, OpenError> {
+        listener.check(&config.security)?;
+        let (platform, address) = (Arc::new(TokioPlatform::current()), listener.address.clone());
+        let incoming = platform.listen(&listener.address).await;
+        let incoming = incoming.map_err(|error| OpenError::Listen { address, error })?;
+        let security = listener.security.clone();
+        Ok(Self {
+            incoming,
+            server: ClientServer::new(
+                config.member,
+                &config.group,
+                security,
+                connections,
+                platform,
+            ),
+        })
+    }
+
+    /// Accepts connections.
+    pub async fn serve(mut self, engine: Arc<dyn Engine>) -> Infallible {
+        loop {
+            match self.incoming.next().await.expect("a listener never ends") {
+                Ok(stream) => self.server.accept(stream, engine.clone()),
+                Err(error) => {
+                    warn!(%error, "cannot accept a client");
+                    self.server.platform().sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Serves a member's handle until the member ends.
+    pub(crate) async fn serve_member(
+        self,
+        handle: WeakHandle,
+        group: Group,
+        allow_host_commands: bool,
+    ) {
+        let server = self.server.clone();
+        tokio::select! {
+            biased;
+            () = server.follow(&group) => {}
+            never = self.serve(Arc::new(Embedded { handle, allow_host_commands })) => match never {},
+        }
+    }
+}
+
+struct Embedded {
+    handle: WeakHandle,
+    allow_host_commands: bool,
+}
+
+impl Engine for Embedded {
+    fn handle(&self) -> Option<Handle> {
+        self.handle.upgrade()
+    }
+
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+        Box::pin(async move {
+            if matches!(request, Request::Host(_)) && !self.allow_host_commands {
+                return Err(
+                    "clients may send no host commands; see `ClientListener::allow_host_commands`"
+                        .to_owned(),
+                );
+            }
+            let Some(handle) = self.handle() else { return Ok(Err(Stopped)) };
+            Ok(handle.request(request).await.map_err(Into::into))
+        })
+    }
+}

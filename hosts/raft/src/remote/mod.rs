@@ -1,0 +1,11 @@
+//! Clients in processes that are not members. They have a port, credentials and a protocol of their own.
+
+pub(crate) mod client;
+mod connection;
+mod link;
+pub(crate) mod listener;
+pub(crate) mod protocol;
+mod router;
+pub(crate) mod server;
+#[cfg(test)]
+mod tests;

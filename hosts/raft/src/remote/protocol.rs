@@ -1,0 +1,238 @@
+//! Client protocol 1: postcard in the transport's frames. A client sends a [`hello`] and then [`Call`]s with IDs; a member
+//! sends a [`welcome`] and then [`Reply`]s, in any order. A change needs a new version and a fixture.
+
+use lessor::driver::WatchEvent;
+use lessor::driver::proxy::{QUEUES, Scope};
+use lessor::{Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term};
+use serde::{Deserialize, Serialize};
+
+use crate::codec::to_postcard;
+
+const MAGIC: &[u8] = b"lessor-client\0";
+const VERSION: u16 = 1;
+pub(super) const MAX_HANDSHAKE_BYTES: u32 = 1_024;
+
+/// Of keys and payload, as a handle counts them.
+pub(super) const MAX_REQUEST_BYTES: usize = 1 << 20;
+/// Leaves room for the lengths of the keys.
+pub(super) const MAX_CALL_BYTES: u32 = (1 << 20) + (32 << 10);
+pub(super) const MAX_WATCH_KEY_BYTES: usize = 4 << 10;
+/// In flight on one connection, as are the next three. Renews have their own limit, so that they wait for no write.
+const MAX_RENEWS: usize = 4_096;
+pub(super) const MAX_REQUESTS: usize = 256;
+const MAX_BYTES: usize = 4 << 20;
+pub(super) const MAX_WATCHES: usize = 4_096;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    Request(Request),
+    Watch(ScopeRecord, LogIndex),
+    /// Ends the watch with this ID. Requests cannot be cancelled, or they would escape the limits.
+    Unwatch,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Reply {
+    /// The member's view has changed.
+    View(View),
+    Response(u64, Result<Response, RequestError>),
+    /// The request is not allowed, for this reason. Nothing was done.
+    Refused(u64, String),
+    Event(u64, LogIndex, EventRecord),
+    /// The watch has missed events, and has ended.
+    Lagged(u64),
+}
+
+/// Who leads, as far as one member knows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct View {
+    pub(super) term: Term,
+    pub(super) leader: Option<MemberId>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum ScopeRecord {
+    Item(Item),
+    Prefix(Item),
+    Last(Item, Item),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum EventRecord {
+    Holders(Vec<(Item, LeaseId)>),
+    Attached(Item, LeaseId),
+    Detached(Item),
+    Revoked(Item, LeaseId),
+}
+
+/// With a group's name, only a member of that group accepts it.
+pub(super) fn hello(group: Option<&str>) -> Vec<u8> {
+    [MAGIC, &to_postcard(&(VERSION, group))].concat()
+}
+
+/// Says why a member of `group` refuses a hello.
+pub(super) fn check_hello(frame: &[u8], group: &str) -> Result<(), String> {
+    let bytes = frame.strip_prefix(MAGIC).ok_or("this port is for clients; check the address")?;
+    let version: u16 = postcard::from_bytes(bytes).unwrap_or_default();
+    if version != VERSION {
+        return Err(format!(
+            "client protocol {version} is not supported, only {VERSION}; upgrade the older side"
+        ));
+    }
+    match postcard::from_bytes(bytes).map_err(|_| "malformed handshake")? {
+        (VERSION, Some::<&str>(wanted)) if wanted != group => {
+            Err(format!("this is a member of the group {group:.200}; check the addresses"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The form of a refusal is the same in all versions.
+pub(super) fn welcome(verdict: &Result<(MemberId, View), String>) -> Vec<u8> {
+    [MAGIC, &to_postcard(verdict)].concat()
+}
+
+pub(super) fn decode_welcome(frame: &[u8]) -> Option<Result<(MemberId, View), String>> {
+    postcard::from_bytes(frame.strip_prefix(MAGIC)?).ok()
+}
+
+impl Call {
+    pub(super) fn encode(&self, id: u64) -> Vec<u8> {
+        to_postcard(&(id, self))
+    }
+
+    pub(super) fn decode(frame: &[u8]) -> Option<(u64, Self)> {
+        let (id, call) = postcard::from_bytes(frame).ok()?;
+        let is_valid = if let Self::Watch(scope, _) = &call { scope.is_valid() } else { true };
+        is_valid.then_some((id, call))
+    }
+}
+
+impl Reply {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        to_postcard(self)
+    }
+
+    pub(super) fn decode(frame: &[u8]) -> Option<Self> {
+        postcard::from_bytes(frame).ok()
+    }
+}
+
+impl ScopeRecord {
+    /// The engine assumes that a range is ordered.
+    pub(super) fn is_valid(&self) -> bool {
+        let fits = |item: &Item| item.key().len() <= MAX_WATCH_KEY_BYTES;
+        match self {
+            Self::Item(item) | Self::Prefix(item) => fits(item),
+            Self::Last(start, end) => {
+                fits(start) && fits(end) && start <= end && start.key().starts_with(QUEUES)
+            }
+        }
+    }
+}
+
+/// What a connection has in flight. Both ends count alike, so a client that exceeds a limit is faulty.
+#[derive(Default)]
+pub(super) struct Load {
+    renews: usize,
+    requests: usize,
+    bytes: usize,
+    watches: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cost {
+    Renew,
+    /// With the size of its frame.
+    Request(usize),
+    Watch,
+}
+
+impl Cost {
+    pub(super) fn of(call: &Call, frame: &[u8]) -> Self {
+        match call {
+            Call::Request(Request::Renew { .. }) => Self::Renew,
+            Call::Request(_) => Self::Request(frame.len()),
+            Call::Watch(..) | Call::Unwatch => Self::Watch,
+        }
+    }
+}
+
+impl Load {
+    /// Returns false, and adds nothing, if there is no room. The last request may exceed the bytes.
+    pub(super) fn try_add(&mut self, cost: Cost) -> bool {
+        if !self.has_room(cost) {
+            return false;
+        }
+        match cost {
+            Cost::Renew => self.renews += 1,
+            Cost::Request(bytes) => {
+                (self.requests, self.bytes) = (self.requests + 1, self.bytes + bytes);
+            }
+            Cost::Watch => self.watches += 1,
+        }
+        true
+    }
+
+    pub(super) fn has_room(&self, cost: Cost) -> bool {
+        match cost {
+            Cost::Renew => self.renews < MAX_RENEWS,
+            Cost::Request(_) => self.requests < MAX_REQUESTS && self.bytes < MAX_BYTES,
+            Cost::Watch => self.watches < MAX_WATCHES,
+        }
+    }
+
+    pub(super) fn remove(&mut self, cost: Cost) {
+        match cost {
+            Cost::Renew => self.renews -= 1,
+            Cost::Request(bytes) => {
+                (self.requests, self.bytes) = (self.requests - 1, self.bytes - bytes);
+            }
+            Cost::Watch => self.watches -= 1,
+        }
+    }
+}
+
+impl From<Scope> for ScopeRecord {
+    fn from(scope: Scope) -> Self {
+        match scope {
+            Scope::Item(item) => Self::Item(item),
+            Scope::Prefix(prefix) => Self::Prefix(prefix),
+            Scope::Last(start, end) => Self::Last(start, end),
+        }
+    }
+}
+
+impl From<ScopeRecord> for Scope {
+    fn from(record: ScopeRecord) -> Self {
+        match record {
+            ScopeRecord::Item(item) => Self::Item(item),
+            ScopeRecord::Prefix(prefix) => Self::Prefix(prefix),
+            ScopeRecord::Last(start, end) => Self::Last(start, end),
+        }
+    }
+}
+
+impl EventRecord {
+    /// `None` for an event that this protocol lacks. The watch then lags.
+    pub(super) fn of(event: WatchEvent) -> Option<Self> {
+        Some(match event {
+            WatchEvent::Holders(all) => Self::Holders(all),
+            WatchEvent::Attached(item, lease) => Self::Attached(item, lease),
+            WatchEvent::Detached(item) => Self::Detached(item),
+            WatchEvent::Revoked(item, lease) => Self::Revoked(item, lease),
+            WatchEvent::Lagged | _ => return None,
+        })
+    }
+}
+
+impl From<EventRecord> for WatchEvent {
+    fn from(record: EventRecord) -> Self {
+        match record {
+            EventRecord::Holders(all) => Self::Holders(all),
+            EventRecord::Attached(item, lease) => Self::Attached(item, lease),
+            EventRecord::Detached(item) => Self::Detached(item),
+            EventRecord::Revoked(item, lease) => Self::Revoked(item, lease),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The router's decisions, the protocol's bytes, and a member's defence against faulty clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use lessor::backend::MemoryBackend;
+use lessor::driver::proxy::{ProxyCall, Scope, Watcher};
+use lessor::driver::{Driver, Handle, LocalLog, TokioRuntime, WatchEvent};
+use lessor::{Instant, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::protocol::{self, Call, EventRecord, MAX_REQUESTS, Reply, ScopeRecord, View};
+use super::router::Router;
+use super::server::{ClientServer, Engine, Outcome};
+use crate::Security;
+use crate::format_tests::frames;
+use crate::fuzz_tests::mutants_of;
+use crate::transport::frame::Connection;
+use crate::transport::platform::TokioPlatform;
+
+const LEASE: LeaseId = LeaseId::new(7).unwrap();
+const RENEW: Request = Request::Renew { id: LEASE };
+const REVOKE: Request = Request::Revoke { id: LEASE };
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+fn view(term: u64, leader: u64) -> View {
+    View { term: Term(term), leader: Some(MemberId(leader)) }
+}
+
+/// Link N goes to member N, and member 1 leads.
+fn router() -> Router {
+    let mut router = Router::new(TIMEOUT);
+    (1..=3).for_each(|link| router.handle_connected(link, MemberId(link as u64), view(1, 1)));
+    router
+}
+
+fn request(router: &mut Router, id: u64, request: Request) -> oneshot::Receiver<Outcome> {
+    let (responder, response) = oneshot::channel();
+    router.handle_call(Instant::ZERO, ProxyCall::Request(id, request, responder));
+    response
+}
+
+fn watch(router: &mut Router, id: u64) -> mpsc::Receiver<(LogIndex, WatchEvent)> {
+    let (sender, events) = mpsc::channel(4);
+    let watcher = Watcher { scope: Scope::Item("a".into()), min_index: LogIndex(0), sender };
+    router.handle_call(Instant::ZERO, ProxyCall::Watch(id, watcher));
+    events
+}
+
+/// The link and wire ID of each new frame.
+fn sent(router: &mut Router) -> Vec<(usize, u64)> {
+    std::iter::from_fn(|| router.poll_frame())
+        .map(|(link, frame)| (link, Call::decode(&frame).unwrap().0))
+        .collect()
+}
+
+#[test]
+fn new_leader_gets_renews_but_no_write_twice() {
+    let mut router = router();
+    let (mut renewed, mut revoked) =
+        (request(&mut router, 1, RENEW), request(&mut router, 2, REVOKE));
+    assert_eq!(sent(&mut router), [(1, 1), (1, 2)]);
+    router.handle_reply(3, Reply::View(view(2, 2)));
+    assert_eq!(sent(&mut router), [(2, 3)]);
+    // The deposed leader's claim to lead, and its response to the first copy, are ignored.
+    router.handle_reply(1, Reply::Response(1, Err(RequestError::Unknown)));
+    let response = Response::Renewed { ttl: Ttl::from_secs(5) };
+    router.handle_reply(2, Reply::Response(3, Ok(response.clone())));
+    assert_eq!(renewed.try_recv(), Ok(Ok(response)));
+    assert!(revoked.try_recv().is_err());
+    router.handle_disconnected(1);
+    assert_eq!((revoked.try_recv(), sent(&mut router)), (Ok(Err(RequestError::Unknown)), vec![]));
+}
+
+#[test]
+fn unreachable_leader_is_served_by_its_follower() {
+    let mut router = router();
+    router.handle_reply(3, Reply::View(View { term: Term(1), leader: None }));
+    router.handle_disconnected(1);
+    let _renewed = request(&mut router, 1, RENEW);
+    assert_eq!(sent(&mut router), [(2, 1)]);
+}
+
+#[test]
+fn only_a_sent_request_times_out_as_unknown() {
+    let mut router = router();
+    let mut writes =
+        Vec::from_iter((0..=MAX_REQUESTS as u64).map(|id| request(&mut router, id, REVOKE)));
+    assert_eq!(sent(&mut router).len(), MAX_REQUESTS);
+    let _renewed = request(&mut router, 999, RENEW);
+    assert_eq!(sent(&mut router).len(), 1, "a renew waits for no write");
+    let deadline = router.poll_timeout().unwrap();
+    router.handle_timeout(deadline);
+    assert_eq!(deadline, Instant::ZERO.saturating_add(TIMEOUT));
+    assert_eq!(writes[0].try_recv(), Ok(Err(RequestError::Unknown)));
+    assert_eq!(writes[MAX_REQUESTS].try_recv(), Ok(Err(RequestError::NotPrimary { leader: None })));
+}
+
+#[test]
+fn only_a_watch_that_has_begun_lags() {
+    let mut router = router();
+    let (begun, waiting) = (watch(&mut router, 1), watch(&mut router, 2));
+    sent(&mut router);
+    router.handle_reply(1, Reply::Event(1, LogIndex(5), EventRecord::Holders(Vec::new())));
+    router.handle_reply(2, Reply::View(view(2, 2)));
+    assert_eq!((begun.len(), begun.is_closed(), waiting.is_closed()), (1, true, false));
+    // Both end at the old leader.
+    assert_eq!(sent(&mut router), [(1, 1), (1, 2), (2, 3)]);
+}
+
+#[test]
+fn response_of_another_kind_is_unknown() {
+    let mut router = router();
+    let mut renewed = request(&mut router, 1, RENEW);
+    sent(&mut router);
+    router.handle_reply(1, Reply::Response(1, Ok(Response::Done)));
+    assert_eq!(renewed.try_recv(), Ok(Err(RequestError::Unknown)));
+}
+
+const FIXTURE: &str = "client-protocol-1.txt";
+
+/// The bytes of a frame's meaning, and that meaning.
+fn transcode(kind: &str, frame: &[u8]) -> Option<(Vec<u8>, String)> {
+    match kind {
+        "hello" => protocol::check_hello(frame, "leases")
+            .ok()
+            .map(|()| (frame.to_vec(), "accepted".to_owned())),
+        "welcome" => {
+            protocol::decode_welcome(frame).map(|it| (protocol::welcome(&it), format!("{it:?}")))
+        }
+        "call" => Call::decode(frame).map(|(id, call)| (call.encode(id), format!("{id} {call:?}"))),
+        _ => Reply::decode(frame).map(|reply| (reply.encode(), format!("{reply:?}"))),
+    }
+}
+
+#[test]
+fn protocol_1_is_unchanged() {
+    for (kind, bytes, meaning) in frames(FIXTURE) {
+        assert_eq!(transcode(&kind, &bytes), Some((bytes, meaning)));
+    }
+    assert_eq!(protocol::hello(Some("leases")), frames(FIXTURE)[0].1);
+    let newer = protocol::check_hello(b"lessor-client\0\x02", "leases").unwrap_err();
+    assert!(newer.contains("protocol 2 is not supported"), "{newer}");
+}
+
+struct Local(Handle);
+
+impl Engine for Local {
+    fn handle(&self) -> Option<Handle> {
+        Some(self.0.clone())
+    }
+
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+        Box::pin(async move { Ok(self.0.request(request).await.map_err(Into::into)) })
+    }
+}
+
+/// One engine, with room for two clients.
+struct Member(Arc<ClientServer>, Arc<Local>);
+
+impl Member {
+    async fn open() -> Self {
+        let config = lessor::Config::default();
+        let opened =
+            Driver::open(&config, TokioRuntime::new(), MemoryBackend::new(), LocalLog::new());
+        let (handle, driver) = opened.await.unwrap();
+        tokio::spawn(driver.run());
+        handle.grant(Some(LEASE), Ttl::MAX).await.unwrap();
+        let (connections, platform) =
+            (Arc::new(Semaphore::new(2)), Arc::new(TokioPlatform::current()));
+        Self(
+            ClientServer::new(MemberId(1), "leases", Security::None, connections, platform),
+            Arc::new(Local(handle)),
+        )
+    }
+
+    fn dial(&self) -> Connection {
+        let (near, far) = tokio::io::duplex(1 << 10);
+        self.0.accept(Box::new(far), self.1.clone());
+        Connection::new(Arc::new(TokioPlatform::current()), Box::new(near))
+    }
+
+    async fn connect(&self) -> Result<Connection, String> {
+        let mut connection = self.dial();
+        connection.writer.send(&protocol::hello(None)).await.unwrap();
+        protocol::decode_welcome(&connection.reader.next().await.unwrap())
+            .unwrap()
+            .map(|_| connection)
+    }
+}
+
+async fn assert_renews(connection: &mut Connection) {
+    connection.writer.send(&Call::Request(RENEW).encode(1)).await.unwrap();
+    let reply = Reply::decode(&connection.reader.next().await.unwrap());
+    assert!(matches!(reply, Some(Reply::Response(1, Ok(Response::Renewed { .. })))), "{reply:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_client_is_closed_and_costs_others_nothing() {
+    let member = Member::open().await;
+    let (mut stalled, mut healthy) =
+        (member.connect().await.unwrap(), member.connect().await.unwrap());
+    assert!(member.connect().await.err().unwrap().contains("most connections"));
+    for id in 0..4_000 {
+        stalled.writer.send(&Call::Request(RENEW).encode(id)).await.unwrap();
+    }
+    let renew_loop = async {
+        loop {
+            assert_renews(&mut healthy).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stalled.writer.keepalive_loop() => {}
+        () = tokio::time::sleep(2 * TIMEOUT) => panic!("it is still open"),
+        never = renew_loop => never,
+    }
+    let _silent = Vec::from_iter((0..1_000).map(|_| member.dial()));
+    assert_renews(&mut member.connect().await.unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_beyond_the_protocol_is_closed() {
+    let member = Member::open().await;
+    let queue = |name: &str| format!("lessor.queue/{name}").into();
+    let reversed = Call::Watch(ScopeRecord::Last(queue("b"), queue("a")), LogIndex(0)).encode(1);
+    let future = |id| Call::Watch(ScopeRecord::Item("a".into()), LogIndex(u64::MAX)).encode(id);
+    let oversized = Call::Request(Request::LeaseOf { item: vec![0; 2 << 20].into() }).encode(1);
+    for frames in [
+        vec![reversed],
+        vec![future(1), future(1)],
+        (0..=4_096).map(future).collect(),
+        vec![oversized],
+    ] {
+        let mut faulty = member.connect().await.unwrap();
+        for frame in &frames {
+            let _ = faulty.writer.send(frame).await;
+        }
+        let closed = tokio::time::timeout(Duration::from_secs(1), faulty.reader.next()).await;
+        assert_eq!(closed.unwrap().unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
+    }
+    assert_renews(&mut member.connect().await.unwrap()).await;
+}
+
+/// Every call that decodes also reaches an engine, which must survive it.
+#[tokio::test(start_paused = true)]
+async fn fuzzed_frames_are_rejected_or_harmless() {
+    let (member, mut router, mut accepted) = (Member::open().await, router(), 0);
+    for bytes in mutants_of(frames(FIXTURE).into_iter().map(|frame| frame.1).collect()) {
+        for kind in ["hello", "welcome", "call", "reply"] {
+            let Some((again, meaning)) = transcode(kind, &bytes) else { continue };
+            assert_eq!(
+                transcode(kind, &again).map(|it| it.1),
+                Some(meaning),
+                "{kind} {bytes:02x?}"
+            );
+        }
+        if let Some(reply) = Reply::decode(&bytes) {
+            let _callers = (request(&mut router, 1, RENEW), watch(&mut router, 2));
+            sent(&mut router);
+            router.handle_reply(1, reply);
+            (1..=2).for_each(|id| router.handle_call(Instant::ZERO, ProxyCall::Cancel(id)));
+            router.handle_disconnected(1);
+            router = self::router();
+        }
+        if Call::decode(&bytes).is_some() {
+            let mut connection = member.connect().await.unwrap();
+            connection.writer.send(&bytes).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            accepted += 1;
+        }
+    }
+    assert!(accepted > 1_000, "only {accepted} calls were decoded");
+    assert!(member.1.0.grant(None, Ttl::MAX).await.is_ok());
+}

@@ -1,0 +1,108 @@
+//! Clients that are not members.
+
+use lessor::concurrency::{Election, Session};
+use lessor::driver::{CallError, Handle, WatchEvent};
+use lessor::{Error, HostCommand, Item, RequestError};
+use lessor_raft::{
+    ClientConfig, ClientListener, ConnectError, OpenError, Remedy, connect, connect_with,
+};
+
+use crate::group::{DAY, Group, free_address, lease};
+use crate::timing::{eventually, within};
+
+/// Returns the addresses for clients.
+async fn bootstrap(members: u64) -> (Group, Vec<String>) {
+    let (mut group, mut addresses) = (Group::prepare(members), Vec::new());
+    for member in 1..=members {
+        let (mut config, address) = (group.config(member), free_address());
+        config.clients = Some(ClientListener::new(&address));
+        group.open_as(member, config).await.unwrap();
+        addresses.push(address);
+    }
+    (group, addresses)
+}
+
+async fn leader(group: &Group) -> u64 {
+    group.submit(lessor::Request::Lookup { id: lease(1) }).await.0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recipes_and_watches_survive_the_leader() {
+    let (mut group, addresses) = bootstrap(3).await;
+    let leases: Handle = tokio::spawn(connect(addresses)).await.unwrap().unwrap();
+    let session = Session::new(&leases, DAY).await.unwrap();
+    let leadership = Election::new(&session, "primary").unwrap().campaign("a").await.unwrap();
+    let mut watch = leases.watch_prefix("service/").await.unwrap();
+    assert_eq!(watch.recv().await.unwrap(), WatchEvent::Holders(Vec::new()));
+
+    group.kill(leader(&group).await).await;
+    assert_eq!(within("a lag", watch.recv()).await.unwrap(), WatchEvent::Lagged);
+    eventually("an attach", async || leases.attach(session.lease(), ["service/web"]).await.ok())
+        .await;
+    let item = Item::from("service/web");
+    let shown = [
+        WatchEvent::Holders(vec![(item.clone(), session.lease())]),
+        WatchEvent::Attached(item, session.lease()),
+    ];
+    while !shown.contains(&within("an event", watch.recv()).await.unwrap()) {}
+    assert!(leadership.is_valid());
+    session.close().await.unwrap();
+
+    leases.stop().await.unwrap();
+    assert_eq!(leases.renew(lease(1)).await, Err(RequestError::Stopped.into()));
+    leader(&group).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_cannot_administer() {
+    let (group, addresses) = bootstrap(1).await;
+    leader(&group).await;
+    let leases = connect(&addresses).await.unwrap();
+    let refusals: [Result<(), CallError>; 6] = [
+        leases.demote().await,
+        leases.promote().await,
+        leases.expired().await.map(drop),
+        leases.host(HostCommand::default()).await.map(drop),
+        leases.lease_of(vec![1; 1 << 20]).await.map(drop),
+        leases.watch(vec![1; 5 << 10]).await.map(drop),
+    ];
+    assert_eq!(refusals.map(|result| result.unwrap_err().refusal()), [Some(Error::EmptyItem); 6]);
+    assert_eq!(
+        eventually("a read", async || leases.lease_of(vec![1; (1 << 20) - 1]).await.ok()).await,
+        None
+    );
+    let status = lessor_raft::status(
+        &lessor_raft::Security::None,
+        "leases",
+        lessor::MemberId(1),
+        &addresses[0],
+    )
+    .await;
+    assert!(status.unwrap_err().to_string().contains("this port is for clients"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_settings_name_their_remedy() {
+    let (mut group, addresses) = bootstrap(1).await;
+    assert!(matches!(connect([""; 0]).await, Err(ConnectError::NoAddress)));
+    let mut other_group = ClientConfig::new(&addresses);
+    other_group.group = Some("other".to_owned());
+    for (config, remedy) in [
+        (ClientConfig::new([free_address()]), "refused"),
+        (ClientConfig::new([&group.addresses[0].1]), "port for lessor's clients"),
+        (other_group, "of the group leases"),
+    ] {
+        let error = connect_with(config).await.unwrap_err().to_string();
+        assert!(error.contains(remedy), "{error}");
+    }
+
+    group.handles[0].take().unwrap().stop().await.unwrap();
+    eventually("the port to close", async || connect(&addresses).await.err()).await;
+    let mut config = group.config(1);
+    config.clients = Some(ClientListener::new("0.0.0.0:0"));
+    let error = group.open_as(1, config).await.unwrap_err();
+    assert!(
+        matches!(error, OpenError::InsecureListener(_)) && error.remedy() == Remedy::Reconfigure,
+        "{error}"
+    );
+}

@@ -1,0 +1,88 @@
+//! A [`Handle`] whose engine is in another process. Only for `lessor-raft` and `lessor-sim`; not a stable API.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::oneshot;
+
+use super::call::Call;
+use super::executor::Timer;
+use super::handle::{self, DriverSide};
+use super::platform::Platform;
+pub use super::watch::Subscription;
+pub use super::watchers::{QUEUES, Scope, Watcher};
+use super::{Executor, Handle, TokioRuntime, WatchEvent};
+use crate::{Error, LogIndex, Request, RequestError, Response};
+
+/// What a handle returns for a call that is not served to it. [`Error`] cannot have a variant of its own for that.
+pub const REFUSED: RequestError = RequestError::Refused(Error::EmptyItem);
+
+/// Takes the calls of a handle in place of a driver. Dropping it ends the handle.
+pub struct Proxy(DriverSide);
+
+/// A call to pass on to a member. Requests and watches share one range of IDs.
+pub enum ProxyCall {
+    /// A request, and where its response goes.
+    Request(u64, Request, Responder),
+    /// A new watch.
+    Watch(u64, Watcher),
+    /// The caller has dropped this request or watch.
+    Cancel(u64),
+}
+
+/// Takes the response to a request.
+pub type Responder = oneshot::Sender<Result<Response, RequestError>>;
+
+impl Proxy {
+    /// A proxy and its handle, which runs on tokio unless it gets a simulated platform.
+    pub fn new(simulated: Option<Arc<dyn Platform>>) -> (Self, Handle) {
+        let (handle, side) = match simulated {
+            Some(platform) => handle::handle(usize::MAX, &Arc::new(Timer(Executor(platform)))),
+            None => handle::handle(usize::MAX, &Arc::new(TokioRuntime::new())),
+        };
+        (Self(side), handle)
+    }
+
+    /// The next call, until the handle is stopped, aborted or dropped. Cancel-safe.
+    pub async fn recv(&mut self) -> Option<ProxyCall> {
+        loop {
+            match self.0.calls.recv().await.unwrap_or(Call::Stop) {
+                Call::Request { ticket, request, caller, .. } => {
+                    self.0.permits.add_permits(caller.has_permit.into());
+                    return Some(ProxyCall::Request(ticket.0, request, caller.reply));
+                }
+                Call::Watch(id, watcher) => return Some(ProxyCall::Watch(id, watcher)),
+                Call::Forget(ticket) => return Some(ProxyCall::Cancel(ticket.0)),
+                Call::Unwatch(id) => return Some(ProxyCall::Cancel(id)),
+                // A subscriber can hold back revokes.
+                Call::Subscribe { reply, .. } => {
+                    tracing::warn!(
+                        "only a member's own process can call `expired`; use `watch_prefix`"
+                    );
+                    let _ = reply.send(Err(REFUSED));
+                }
+                Call::Unsubscribe { .. } => {}
+                Call::Stop => {
+                    self.0.calls.close();
+                    if !self.is_aborted() {
+                        self.0.end.declare(Ok(()));
+                    }
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Whether the handle was aborted, so that requests in flight need no response.
+    #[must_use]
+    pub fn is_aborted(&self) -> bool {
+        self.0.aborted.load(Ordering::Acquire)
+    }
+}
+
+impl Watcher {
+    /// Fails a watch that has had no event yet with [`REFUSED`].
+    pub fn refuse(self) {
+        let _ = self.sender.try_send((LogIndex(0), WatchEvent::Lagged));
+    }
+}
