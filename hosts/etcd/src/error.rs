@@ -120,7 +120,7 @@ impl Error {
             CallError::Request(RequestError::Refused(LeaseNotFound)) => Self::LeaseNotFound,
             CallError::Request(RequestError::Refused(LeaseExists)) => Self::LeaseExists,
             CallError::Request(RequestError::Refused(TtlTooLarge)) => Self::TtlTooLarge,
-            // This host has no items, so only the handle's size limit refuses content.
+            // etcd's clients have no items, so only the handle's size limit refuses content.
             CallError::Request(RequestError::Refused(EmptyItem | ItemHeld(_))) => {
                 Self::RequestTooLarge
             }

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lessor::MemberId;
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
 use lessor_raft::pem::PemFile;
-use lessor_raft::{Security, Tls, member_id};
+use lessor_raft::{ClientListener, Security, Tls, member_id};
 
 use crate::compactor::Retention;
 use crate::flags::{Args, ClusterState, Url};
@@ -19,6 +20,7 @@ pub(crate) const FORCED: &str = "forced";
 const MIN_QUOTA: u64 = 1 << 20;
 /// The log keeps 32 MiB, and every member holds a write in memory several times.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
+pub(crate) const DEFAULT_MAX_STREAMS: u32 = 16_384;
 const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -30,6 +32,8 @@ pub(crate) struct Config {
     pub(crate) client_urls: Vec<Url>,
     pub(crate) metrics_urls: Vec<Url>,
     pub(crate) tls: Option<Arc<ClientTls>>,
+    /// For lessor's own clients.
+    pub(crate) native: Option<ClientListener>,
     pub(crate) max_connections: u32,
     pub(crate) max_streams: u32,
     pub(crate) streams_per_connection: u32,
@@ -50,6 +54,11 @@ impl Config {
         let advertised = advertised_client_urls(&args, warnings);
         let listen = peer_listener(&args, &peer_url, warnings);
         let security = peer_security(&args, listen, &members, warnings)?;
+        let native = args
+            .listen_native_url
+            .as_ref()
+            .map(|url| native_listener(&args, url, &security))
+            .transpose()?;
         let tls = client_tls(&args, warnings)?;
         let forces_new_cluster = args.force_new_cluster;
         let joins = args.initial_cluster_state == ClusterState::Existing;
@@ -106,6 +115,7 @@ impl Config {
             raft,
             node,
             tls,
+            native,
             max_connections: args.max_connections,
             max_streams: args.max_streams,
             streams_per_connection: match args.max_concurrent_streams {
@@ -131,6 +141,35 @@ impl Config {
                 is_learner: false,
             },
         })
+    }
+
+    /// The default flags, without what needs a file, a socket or a thread. Pings would come only after two hours.
+    pub(crate) fn embedded(id: MemberId, client_url: String) -> Self {
+        let mut node = Settings::default();
+        node.member = id;
+        Self {
+            raft: lessor_raft::Config::new(id, STORE, []),
+            node,
+            own: Member {
+                id: id.0,
+                name: id.to_string(),
+                client_ur_ls: vec![client_url],
+                ..Member::default()
+            },
+            client_urls: Vec::new(),
+            metrics_urls: Vec::new(),
+            tls: None,
+            native: None,
+            max_connections: u32::MAX,
+            max_streams: DEFAULT_MAX_STREAMS,
+            streams_per_connection: MAX_STREAMS_PER_CONNECTION,
+            pings: None,
+            retention: None,
+            serves_json: false,
+            serves_admin: false,
+            forces_new_cluster: false,
+            keeps_revision: false,
+        }
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -307,7 +346,11 @@ fn client_tls(args: &Args, warnings: &mut Vec<String>) -> Result<Option<Arc<Clie
     }
     let unused = "--cert-file is set, but no listener uses it; use https in --listen-client-urls";
     match (
-        args.listen_client_urls.iter().chain(&args.listen_metrics_urls).find(|url| url.is_tls),
+        args.listen_client_urls
+            .iter()
+            .chain(&args.listen_metrics_urls)
+            .chain(&args.listen_native_url)
+            .find(|url| url.is_tls),
         files,
     ) {
         (Some(_), Some((certificate, key))) => {
@@ -320,6 +363,27 @@ fn client_tls(args: &Args, warnings: &mut Vec<String>) -> Result<Option<Arc<Clie
             Ok(None)
         }
     }
+}
+
+fn native_listener(
+    args: &Args,
+    url: &Url,
+    of_members: &Security,
+) -> Result<ClientListener, String> {
+    const FLAGS: &str = "--cert-file, --key-file and --trusted-ca-file";
+    let mut listener = ClientListener::new(&url.address);
+    listener.allow_insecure = args.allow_insecure;
+    match (&args.trusted_ca_file, &args.cert_file, &args.key_file) {
+        _ if !url.is_tls => require_loopback(args, url, FLAGS)?,
+        (Some(authorities), Some(certificate), Some(key)) => {
+            let tls =
+                Tls::load(authorities, certificate, key).map_err(|error| error.to_string())?;
+            listener.security = Security::Tls(tls);
+        }
+        _ => return Err(format!("--listen-native-url {url} needs {FLAGS}")),
+    }
+    listener.check(of_members).map_err(|error| format!("--listen-native-url: {error}"))?;
+    Ok(listener)
 }
 
 fn require_loopback(args: &Args, url: &Url, flags: &str) -> Result<(), String> {

@@ -19,7 +19,7 @@ pub(crate) struct Engine {
     pub(crate) group: Group,
     /// Has no permits; closing it ends the streams that wait for this replica.
     pub(crate) closing: Semaphore,
-    handle: Handle,
+    pub(crate) handle: Handle,
 }
 
 impl Engine {
@@ -34,8 +34,12 @@ impl Engine {
             }
         });
         let (handle, group) = opened.await?;
+        Ok(Self::new(handle, group, replica, config))
+    }
+
+    pub(crate) fn new(handle: Handle, group: Group, replica: Replica, config: &Config) -> Self {
         let node = Node::new(handle.clone(), replica, config.node.clone());
-        Ok(Self { node, group, closing: Semaphore::new(0), handle })
+        Self { node, group, closing: Semaphore::new(0), handle }
     }
 
     /// Ends the streams, and returns when the waiters among them have left their queues.

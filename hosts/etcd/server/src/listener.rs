@@ -1,40 +1,34 @@
-//! Accepts connections, and serves HTTP/1.1 and HTTP/2 on each.
+//! Accepts TCP connections, with or without TLS.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
 use lessor_raft::pem::explain_handshake;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::config::Config;
+use crate::connection::{self, Stream};
 use crate::logging::Backoff;
-use crate::rpc;
 use crate::service::Service;
 use crate::tls::ClientTls;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Also closes an idle HTTP/1.1 connection.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(600);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// h2 closes a connection that has more unread small frames than a 512th of this. A client sends one for each lease.
-const CONNECTION_WINDOW: u32 = 64 << 20;
 /// File descriptors for the store, the peers and the metrics listeners.
 const RESERVED_FILES: u64 = 256;
 const MAX_METRICS_CONNECTIONS: usize = 64;
 
-pub(crate) struct Listeners(Vec<Listener>);
+pub(crate) struct Listeners {
+    all: Vec<Listener>,
+    clients: Arc<Semaphore>,
+}
 
 struct Listener {
     socket: TcpListener,
@@ -49,7 +43,7 @@ impl Listeners {
         let monitors = Arc::new(Semaphore::new(MAX_METRICS_CONNECTIONS));
         let mut listeners = Vec::new();
         for (urls, serves_rpcs, connections) in
-            [(&config.client_urls, true, clients), (&config.metrics_urls, false, monitors)]
+            [(&config.client_urls, true, clients.clone()), (&config.metrics_urls, false, monitors)]
         {
             for url in urls {
                 let socket = TcpListener::bind(&url.address).await;
@@ -66,12 +60,17 @@ impl Listeners {
                 });
             }
         }
-        Ok(Self(listeners))
+        Ok(Self { all: listeners, clients })
+    }
+
+    /// One for each connection of a client, in any protocol.
+    pub(crate) fn client_permits(&self) -> Arc<Semaphore> {
+        self.clients.clone()
     }
 
     /// Dropping the future closes the listeners, but not their connections.
     pub(crate) async fn serve(self, service: &Arc<Service>) -> Infallible {
-        join_all(self.0.iter().map(|listener| listener.serve(service))).await;
+        join_all(self.all.iter().map(|listener| listener.serve(service))).await;
         std::future::pending().await
     }
 }
@@ -121,10 +120,6 @@ fn warn_of_handshake(peer: SocketAddr, error: &std::io::Error) {
     }
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 async fn serve_connection(
     stream: TcpStream,
     tls: Option<Arc<ClientTls>>,
@@ -147,35 +142,5 @@ async fn serve_connection(
         }
         None => Box::new(stream),
     };
-    let mut http = Builder::new(TokioExecutor::new());
-    http.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    let Config { streams_per_connection: streams, pings, .. } = service.config;
-    // A client may cancel many calls at once.
-    http.http2()
-        .timer(TokioTimer::new())
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_concurrent_streams(streams)
-        .max_pending_accept_reset_streams(streams as usize)
-        .keep_alive_interval(pings.map(|(interval, _)| interval))
-        .keep_alive_timeout(pings.unwrap_or_default().1);
-    let budget = service.admission.connection();
-    let respond = service_fn(|request| {
-        let (service, budget) = (service.clone(), budget.clone());
-        async move {
-            let response = rpc::route(service, budget.clone(), request, serves_rpcs).await;
-            Ok::<_, Infallible>(response.map(|body| budget.track(body)))
-        }
-    });
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), respond));
-    tokio::select! {
-        biased;
-        result = connection.as_mut() => return result,
-        _ = service.shutdown.acquire() => connection.as_mut().graceful_shutdown(),
-        bytes = budget.stalled() => {
-            warn!(%peer, bytes, "closing a connection that does not read its responses");
-            metrics::counter!("lessor_server_connections_stalled_total").increment(1);
-            return Ok(());
-        }
-    }
-    connection.await
+    connection::serve(stream, &peer.to_string(), service, serves_rpcs).await
 }

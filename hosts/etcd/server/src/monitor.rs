@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{Member, MemberListRequest};
 use lessor_raft::MemberState;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::compactor::Compactor;
@@ -14,6 +14,7 @@ use crate::engine::Engine;
 use crate::service::Service;
 use crate::{Failure, identity};
 
+/// Without a leader. With one, the status is read at each change of the role, and at each probe interval.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const TOKEN_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failur
     tokio::select! {
         biased;
         ended = follow_status(service, engine) => ended,
-        failure = check_token(service, engine) => Err(failure),
+        failure = check_token(service, engine), if service.process.is_some() => Err(failure),
         never = probe(service, engine) => match never {},
         never = compact(service, engine) => match never {},
     }
@@ -36,9 +37,9 @@ pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failur
 
 async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure> {
     let (mut leaderless, election) = (Duration::ZERO, service.config.election_timeout());
-    while let Ok(status) = engine.group.status().await {
-        leaderless =
-            if status.leader.is_some() { Duration::ZERO } else { leaderless + STATUS_INTERVAL };
+    while let (changed, Ok(status)) = (engine.group.role_changed(), engine.group.status().await) {
+        let has_leader = status.leader.is_some();
+        leaderless = if has_leader { Duration::ZERO } else { leaderless + STATUS_INTERVAL };
         if leaderless > election.mul_f64(UNHEALTHY_WITHOUT_LEADER) {
             service.set_health(Err(Error::NoLeader));
         }
@@ -50,7 +51,11 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
             return Err(message.to_owned().into());
         }
         service.set_status(status);
-        sleep(STATUS_INTERVAL).await;
+        if has_leader {
+            let _ = timeout(PROBE_INTERVAL, changed).await;
+        } else {
+            sleep(STATUS_INTERVAL).await;
+        }
     }
     Ok(())
 }
@@ -87,19 +92,21 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
         }
         match health {
             _ if health == service.health() => {}
-            Ok(()) => report_ready(),
+            Ok(()) => report_ready(service),
             Err(error) => warn!(%error, "this member cannot serve reads"),
         }
         service.set_health(health);
-        service.metrics.run_upkeep();
+        service.process.iter().for_each(|process| process.metrics.run_upkeep());
         sleep(PROBE_INTERVAL).await;
     }
 }
 
-fn report_ready() {
+fn report_ready(service: &Service) {
     info!("ready to serve clients");
     #[cfg(unix)]
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+    if service.process.is_some()
+        && let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready])
+    {
         warn!(%error, "cannot notify systemd");
     }
 }

@@ -80,7 +80,7 @@ pub(crate) async fn render(service: &Service) -> String {
         .set(service.admission.calls(Class::KeepAlive) as f64);
     gauge!("etcd_server_id", "server_id" => format!("{:x}", service.config.own.id)).set(1);
     gauge!("etcd_server_version", "server_version" => ETCD_VERSION).set(1);
-    let text = service.metrics.render();
+    let text = service.process.as_ref().map(|process| process.metrics.render()).unwrap_or_default();
     [aliases(&text), process(), text].concat()
 }
 

@@ -20,11 +20,21 @@ pub(crate) const ETCD_VERSION: &str = "3.5.16";
 /// Takes the result of a defragmentation.
 pub(crate) type Defragmented = oneshot::Sender<Result<(), String>>;
 
+/// How long a shutdown waits for calls in flight.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// After the engine has stopped, streams get so long to tell their clients.
+pub(crate) const FAREWELL: Duration = Duration::from_millis(50);
+
+/// What a service has only as a program of its own. Without it, it uses no file and no socket.
+pub(crate) struct Process {
+    pub(crate) metrics: PrometheusHandle,
+    pub(crate) defragmentations: mpsc::UnboundedSender<Defragmented>,
+}
+
 pub(crate) struct Service {
     pub(crate) config: Config,
     pub(crate) admission: Admission,
-    pub(crate) metrics: PrometheusHandle,
-    pub(crate) defragmentations: mpsc::UnboundedSender<Defragmented>,
+    pub(crate) process: Option<Process>,
     /// Calls hold it for reading, and a defragmentation for writing.
     pub(crate) gate: RwLock<()>,
     /// Has no permits; closing it wakes all connections.
@@ -45,14 +55,12 @@ impl Service {
         config: Config,
         engine: Engine,
         status: Status,
-        metrics: PrometheusHandle,
-        defragmentations: mpsc::UnboundedSender<Defragmented>,
+        process: Option<Process>,
     ) -> Self {
         Self {
             admission: Admission::new(config.max_streams as usize),
             config,
-            metrics,
-            defragmentations,
+            process,
             gate: RwLock::new(()),
             shutdown: Semaphore::new(0),
             leader_lost: Notify::new(),
@@ -111,8 +119,14 @@ impl Service {
         }
     }
 
+    /// Lets the calls in flight finish, hands over the leadership, and closes the store.
+    pub(crate) async fn stop(&self) -> Result<(), String> {
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.drain()).await;
+        self.engine().stop().await
+    }
+
     /// Closes the connections to new calls, and returns when those in flight have ended and left their queues.
-    pub(crate) async fn drain(&self) {
+    async fn drain(&self) {
         self.shutdown.close();
         self.engine().drain().await;
         let short = [Class::Request, Class::Release, Class::Admin];
@@ -123,6 +137,9 @@ impl Service {
 
     /// The size of the store's file.
     pub(crate) async fn file_bytes(&self) -> u64 {
+        if self.process.is_none() {
+            return 0;
+        }
         let store = self.config.raft.path.clone();
         blocking(move || store.metadata().map_or(0, |file| file.len())).await
     }

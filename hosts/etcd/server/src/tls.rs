@@ -105,16 +105,27 @@ fn builder(args: &Args) -> Result<Builder, String> {
 
 /// Polls the files, since they are often replaced through symbolic links, which defeats notifications.
 pub(crate) async fn reload_loop(config: &Config) -> Infallible {
-    let peers = if let Security::Tls(tls) = &config.raft.security { Some(tls) } else { None };
-    let mut errors = [None, None];
+    let tls_of = |security: &Security| {
+        if let Security::Tls(tls) = security { Some(tls.clone()) } else { None }
+    };
+    let (peers, native) =
+        (tls_of(&config.raft.security), config.native.as_ref().and_then(|it| tls_of(&it.security)));
+    let mut errors = [None, None, None];
     while config.tls.is_some() || peers.is_some() {
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        let (clients, peers) = (config.tls.clone(), peers.cloned());
-        let results =
-            blocking(move || [clients.map(|it| it.reload()), peers.map(|it| it.reload())]).await;
-        for ((result, logged), side) in
-            results.into_iter().zip(&mut errors).zip(["clients", "peers"])
-        {
+        let (clients, peers, native) = (config.tls.clone(), peers.clone(), native.clone());
+        let reload = move || {
+            [
+                clients.map(|it| it.reload()),
+                peers.map(|it| it.reload()),
+                native.map(|it| it.reload()),
+            ]
+        };
+        for ((result, logged), side) in blocking(reload).await.into_iter().zip(&mut errors).zip([
+            "clients",
+            "peers",
+            "lessor's own clients",
+        ]) {
             if let Some(Ok(true)) = result {
                 info!("reloaded the certificates for {side}");
             }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use lessor::Item;
+
 pub(crate) use self::history::{Cause, History, Key, Version};
 pub(crate) use self::key_range::KeyRange;
 use self::rows::{FORMAT, Loaded, Rows};
@@ -32,12 +34,17 @@ pub(crate) const READ_INDEX: lessor::RequestId =
     lessor::RequestId(u64::from_be_bytes(*b"readindx"));
 /// What a lease counts towards the quota.
 const LEASE_BYTES: u64 = 128;
+/// What an item of lessor's own clients counts, besides its key.
+const ITEM_BYTES: u64 = 128;
 /// Old versions get one part in so many of the quota.
 const HISTORY_SHARE: u64 = 16;
 
 pub(crate) struct KeySpace {
     history: History,
     leases: BTreeSet<i64>,
+    /// The engine's items, only for the quota.
+    items: BTreeSet<Item>,
+    item_bytes: u64,
     cluster_id: u64,
     /// In the order of their IDs.
     members: Vec<Member>,
@@ -48,10 +55,12 @@ pub(crate) struct KeySpace {
 
 impl KeySpace {
     pub(crate) fn new(limits: StoreLimits) -> Self {
-        let (leases, members, rows) = Default::default();
+        let (leases, items, item_bytes, members, rows) = Default::default();
         Self {
             history: History::new(-1, limits),
             leases,
+            items,
+            item_bytes,
             cluster_id: 0,
             members,
             refused_at: None,
@@ -67,7 +76,7 @@ impl KeySpace {
     ) -> Result<Self, String> {
         let Loaded { meta, history, rows } = Rows::load(rows, limits)?;
         let Meta { format, cluster_id, members, .. } = meta;
-        let mut space = Self { history, leases, cluster_id, members, refused_at: None, rows };
+        let mut space = Self { history, leases, cluster_id, members, rows, ..Self::new(limits) };
         if format != FORMAT {
             space.save_compaction();
         }
@@ -95,13 +104,32 @@ impl KeySpace {
         &self.members
     }
 
-    /// The bytes of current keys and leases.
+    /// The bytes of current keys, leases and items.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.history.live_bytes() + self.leases.len() as u64 * LEASE_BYTES
+        self.history.live_bytes() + self.leases.len() as u64 * LEASE_BYTES + self.item_bytes
     }
 
     pub(crate) fn has_room_for_lease(&self, quota: u64) -> bool {
         self.live_bytes() + LEASE_BYTES <= live_limit(quota)
+    }
+
+    /// Those that exist take no more room.
+    pub(crate) fn has_room_for_items(&self, items: &[Item], quota: u64) -> bool {
+        let new: u64 =
+            items.iter().filter(|item| !self.items.contains(*item)).map(item_bytes).sum();
+        new == 0 || self.live_bytes() + new <= live_limit(quota)
+    }
+
+    pub(crate) fn handle_attached(&mut self, item: &Item) {
+        if self.items.insert(item.clone()) {
+            self.item_bytes += item_bytes(item);
+        }
+    }
+
+    pub(crate) fn handle_detached(&mut self, item: &Item) {
+        if self.items.remove(item) {
+            self.item_bytes -= item_bytes(item);
+        }
     }
 
     /// Whether a write was refused for the quota, and nothing was freed since.
@@ -242,6 +270,10 @@ impl KeySpace {
         let meta = Meta { format: FORMAT, compacted, cluster_id: self.cluster_id, members };
         self.rows.save_meta(&meta);
     }
+}
+
+fn item_bytes(item: &Item) -> u64 {
+    item.key().len() as u64 + ITEM_BYTES
 }
 
 fn live_limit(quota: u64) -> u64 {

@@ -22,6 +22,7 @@ mod election;
 mod kv;
 mod lease;
 mod lock;
+mod native;
 mod watch;
 
 /// The settings of a [`Node`].

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use lessor::backend::{Backend, BackendError, Stored, Undeleted};
-use lessor::{Change, HostCommand, LogIndex, StateAt, Transaction, Write};
+use lessor::{Change, HostCommand, Item, LogIndex, StateAt, Transaction, Write};
 use prost::Message as _;
 
 pub use self::replica::Replica;
@@ -69,9 +69,15 @@ impl<B: Backend> KeyStore<B> {
     }
 
     /// Replaces the replica by what is stored. Readers keep the old one until the new one is complete.
-    fn reload(&mut self, applied: LogIndex, leases: BTreeSet<i64>) -> Result<(), BackendError> {
-        let loaded = KeySpace::load(&self.inner.host_state()?, leases, self.replica.limits())
+    fn reload(
+        &mut self,
+        applied: LogIndex,
+        leases: BTreeSet<i64>,
+        items: impl IntoIterator<Item = Item>,
+    ) -> Result<(), BackendError> {
+        let mut loaded = KeySpace::load(&self.inner.host_state()?, leases, self.replica.limits())
             .map_err(BackendError::other)?;
+        items.into_iter().for_each(|item| loaded.handle_attached(&item));
         let mut space = self.replica.lock();
         let _old = std::mem::replace(&mut *space, loaded);
         self.replica.forget_ended();
@@ -85,9 +91,13 @@ impl<B: Backend> KeyStore<B> {
             let Change::Write(Write::PutLease(record)) = change else { return None };
             Some(record.id.get())
         });
-        let (applied, leases) = (snapshot.applied, leases.collect());
+        let items = snapshot.changes.iter().filter_map(|change| {
+            let Change::Write(Write::PutItem(item, _)) = change else { return None };
+            Some(item.clone())
+        });
+        let (applied, leases, items) = (snapshot.applied, leases.collect(), Vec::from_iter(items));
         self.inner.commit(snapshot)?;
-        self.reload(applied, leases)
+        self.reload(applied, leases, items)
     }
 
     /// Runs the commands, and commits the rows that they change in their place.
@@ -119,9 +129,12 @@ impl<B: Backend> KeyStore<B> {
                     self.replies
                         .push((*index, space.handle_command(kind, quota, cause).encode_to_vec()));
                 }
-                Change::Write(Write::PutItem(..) | Write::DeleteItem(_))
-                | Change::RangeDelete(_)
-                | Change::HostState(_) => {}
+                Change::Write(Write::PutItem(item, _)) => space.handle_attached(item),
+                Change::Write(Write::DeleteItem(item)) => space.handle_detached(item),
+                Change::RangeDelete(delete) => {
+                    delete.items.iter().for_each(|item| space.handle_detached(item));
+                }
+                Change::HostState(_) => {}
             }
         }
         transaction.changes.retain(|change| !matches!(change, Change::Host(..)));
@@ -157,6 +170,7 @@ impl<B: Backend> Backend for KeyStore<B> {
             self.reload(
                 stored.applied,
                 stored.snapshot.leases.iter().map(|record| record.id.get()).collect(),
+                stored.snapshot.items.iter().map(|(item, _)| item.clone()),
             )?;
             self.is_loaded = true;
             if let Some(revision) = self.advance_to.filter(|_| stored.applied > LogIndex(0)) {

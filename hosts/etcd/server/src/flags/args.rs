@@ -9,6 +9,7 @@ use clap::{Arg, Parser, ValueEnum};
 use tracing::Level;
 
 use super::values::{Url, duration, level, member, number, quota};
+use crate::config::DEFAULT_MAX_STREAMS;
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.
 #[derive(Parser)]
@@ -47,6 +48,9 @@ pub(crate) struct Args {
     /// Where to serve only the health checks, /metrics and /version, to any host
     #[arg(long, value_name = "URLS", value_delimiter = ',')]
     pub(crate) listen_metrics_urls: Vec<Url>,
+    /// Where to serve lessor's own clients, those of `lessor_raft::connect`; https needs --trusted-ca-file [default: nowhere]
+    #[arg(long, env = "LESSOR_LISTEN_NATIVE_URL", value_name = "URL")]
+    pub(crate) listen_native_url: Option<Url>,
     /// Where to listen for other members; one URL is used [default: the advertised URL, or http://127.0.0.1:2380]
     #[arg(long, value_name = "URLS", value_delimiter = ',')]
     pub(crate) listen_peer_urls: Vec<Url>,
@@ -152,7 +156,7 @@ pub(crate) struct Args {
     #[arg(long, env = "LESSOR_MAX_CONNECTIONS", value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1 << 24))]
     pub(crate) max_connections: u32,
     /// Watch streams, observers and waiting locks; keep-alive streams have the same limit to themselves
-    #[arg(long, env = "LESSOR_MAX_STREAMS", value_name = "N", default_value_t = 16_384, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, env = "LESSOR_MAX_STREAMS", value_name = "N", default_value_t = DEFAULT_MAX_STREAMS, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_streams: u32,
     /// debug, info, warn or error
     #[arg(long, value_name = "LEVEL", default_value = "info", value_parser = level)]

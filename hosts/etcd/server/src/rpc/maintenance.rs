@@ -32,7 +32,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 impl Context {
     pub(super) async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Status> {
         let usage = self.engine.node.usage().await.map_err(status)?;
-        let status = self.service.status();
+        let status = self.engine.group.status().await.map_err(|_| status(Error::Stopped))?;
         let errors = [(status.leader.is_none(), Error::NoLeader), (usage.is_full, Error::NoSpace)];
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Ok(StatusResponse {
@@ -73,7 +73,8 @@ impl Context {
     ) -> Result<DefragmentResponse, Status> {
         self.require_admin()?;
         let (reply, result) = oneshot::channel();
-        let _ = self.service.defragmentations.send(reply);
+        let _ =
+            self.service.process.as_ref().map(move |process| process.defragmentations.send(reply));
         result.await.map_err(|_| status(Error::Stopped))?.map_err(Status::internal)?;
         Ok(DefragmentResponse { header: self.service.engine().node.header() })
     }

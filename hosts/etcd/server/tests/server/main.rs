@@ -5,6 +5,7 @@ mod client;
 mod cluster;
 mod flags;
 mod limits;
+mod native;
 mod operation;
 mod process;
 mod protocol;

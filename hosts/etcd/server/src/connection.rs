@@ -1,0 +1,64 @@
+//! Serves HTTP/1.1 and HTTP/2 on one byte stream.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tracing::warn;
+
+use crate::config::Config;
+use crate::rpc;
+use crate::service::Service;
+
+/// Also closes an idle HTTP/1.1 connection.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(600);
+/// h2 closes a connection that has more unread small frames than a 512th of this. A client sends one for each lease.
+const CONNECTION_WINDOW: u32 = 64 << 20;
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+pub(crate) async fn serve(
+    stream: Box<dyn Stream>,
+    peer: &str,
+    service: Arc<Service>,
+    serves_rpcs: bool,
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let mut http = Builder::new(TokioExecutor::new());
+    http.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    let Config { streams_per_connection: streams, pings, .. } = service.config;
+    // A client may cancel many calls at once.
+    http.http2()
+        .timer(TokioTimer::new())
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_concurrent_streams(streams)
+        .max_pending_accept_reset_streams(streams as usize)
+        .keep_alive_interval(pings.map(|(interval, _)| interval))
+        .keep_alive_timeout(pings.unwrap_or_default().1);
+    let budget = service.admission.connection();
+    let respond = service_fn(|request| {
+        let (service, budget) = (service.clone(), budget.clone());
+        async move {
+            let response = rpc::route(service, budget.clone(), request, serves_rpcs).await;
+            Ok::<_, Infallible>(response.map(|body| budget.track(body)))
+        }
+    });
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), respond));
+    tokio::select! {
+        biased;
+        result = connection.as_mut() => return result,
+        _ = service.shutdown.acquire() => connection.as_mut().graceful_shutdown(),
+        bytes = budget.stalled() => {
+            warn!(peer, bytes, "closing a connection that does not read its responses");
+            metrics::counter!("lessor_server_connections_stalled_total").increment(1);
+            return Ok(());
+        }
+    }
+    connection.await
+}

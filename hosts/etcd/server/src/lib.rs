@@ -1,0 +1,56 @@
+//! The code of `lessor-server`, so that `lessor-etcd-sim` can run it too. It has no stable API.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use lessor::driver::{Runtime as _, TokioRuntime};
+
+#[doc(hidden)]
+pub use self::program::main;
+
+mod admission;
+mod budget;
+mod compactor;
+mod config;
+mod connection;
+mod data_dir;
+#[doc(hidden)]
+pub mod embedded;
+mod engine;
+mod flags;
+mod identity;
+mod listener;
+mod logging;
+mod monitor;
+mod native;
+mod program;
+mod prometheus;
+mod rpc;
+mod service;
+mod tls;
+
+/// Why the server exits.
+struct Failure {
+    code: u8,
+    message: String,
+}
+
+impl Failure {
+    /// A restart with the same flags would not help.
+    fn flags(message: String) -> Self {
+        Self { code: 2, message }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self { code: 1, message }
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    TokioRuntime::new().run_blocking(work).await
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
