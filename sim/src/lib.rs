@@ -68,6 +68,9 @@ mod world;
 #[cfg(all(madsim, feature = "cli"))]
 pub use self::cli::main;
 #[cfg(madsim)]
+#[doc(hidden)]
+pub use self::host::app::server;
+#[cfg(madsim)]
 pub use self::host::app::{Client, ClientError, Listener, RunStatus, Storage};
 #[cfg(madsim)]
 pub use self::simulation::{Failure, Simulation};

@@ -30,6 +30,17 @@ impl Injector for AwaitLeader {
     }
 }
 
+/// An operator compacts the history of an etcd application's servers, up to the present revision.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Compact {}
+
+impl Injector for Compact {
+    fn on_wake(&mut self, context: &mut Context) {
+        context.operation = Some(Operation::Compact);
+    }
+}
+
 impl Injector for Recipe {
     fn validate(&self, _: &Scenario) -> Result<(), String> {
         let known = || format!("`client` must be one of {}", CLIENTS.join(", "));

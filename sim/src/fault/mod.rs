@@ -18,6 +18,7 @@ pub(crate) fn registry() -> Registry {
     Registry::default()
         .with::<crate::scenario::client_fault::ClientFault>("client")
         .with::<client::AwaitLeader>(crate::scenario::client_fault::AWAIT_LEADER)
+        .with::<client::Compact>(crate::scenario::client_fault::COMPACT)
         .with::<crate::scenario::recipe::Recipe>("recipe")
         .with::<client::Recipes>("recipes")
         .with::<edit_store::EditStore>("edit-store")

@@ -17,6 +17,7 @@ pub(crate) enum Operation {
     Recipe(Recipe),
     Client(ClientFault),
     AwaitLeader,
+    Compact,
     Tune(Tuning),
     Impose(Condition),
     ResetConnections,
@@ -37,6 +38,7 @@ impl Operation {
             Self::MakeMistakes
                 | Self::Recipe(_)
                 | Self::AwaitLeader
+                | Self::Compact
                 | Self::Rebuild(Rebuild { dry_run: true, .. })
                 | Self::Impose(Condition::Descriptors(_))
         )

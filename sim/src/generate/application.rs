@@ -7,13 +7,19 @@ use lessor::MemberId;
 use super::clients::{client_faults, client_step, longest_fault_ms};
 use super::draw::Draw;
 use super::faults::Limits;
+use super::servers::add_server_faults;
 use super::{inject, step};
 use crate::scenario::client_fault::{AWAIT_LEADER, ClientAction, ClientFault, ClientWindow};
 use crate::scenario::{Ending, FaultKind, PartName, Script, ScriptStep, Span};
 
 /// Adds faults to the first two thirds of an empty scenario. All are within what the engine tolerates: no lost disk,
 /// no restore, no clock step. Most seeds use the modelled log, which is several times cheaper.
-pub(crate) fn for_application(empty: &Script, seed: u64, clients: &[String]) -> Script {
+pub(crate) fn for_application(
+    empty: &Script,
+    seed: u64,
+    clients: &[String],
+    has_servers: bool,
+) -> Script {
     use FaultKind::{Block, Crash, Delay, Isolate, Kill, Noise, Partition, Pause, SlowDisk, Stop};
     let draw = &mut Draw::stream(seed, "application");
     let until = Duration::from_secs(empty.duration.as_secs() * 2 / 3);
@@ -40,9 +46,17 @@ pub(crate) fn for_application(empty: &Script, seed: u64, clients: &[String]) -> 
     }
     let draw = Draw::stream(seed, "application/environment");
     Environment { draw, clients, until, steps: &mut scenario.steps }.add_faults();
+    if has_servers {
+        add_server_faults(
+            &mut Draw::stream(seed, "application/servers"),
+            clients,
+            &limits,
+            &mut scenario.steps,
+        );
+    }
     scenario.steps.sort_by_key(|step| step.at);
     match empty.members {
-        1 => scenario.on_log(PartName::LOCAL),
+        1 if !has_servers => scenario.on_log(PartName::LOCAL),
         // The modelled log cannot make a snapshot of an application's tables.
         _ if seed % 10 == 9 || empty.store == PartName::APPLICATION => {
             scenario.on_log(PartName::RAFT)

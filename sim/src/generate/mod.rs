@@ -24,6 +24,7 @@ mod faults;
 mod interrupted_writes;
 mod operations;
 mod recipes;
+mod servers;
 mod standalone;
 mod succession;
 mod triggers;

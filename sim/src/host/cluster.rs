@@ -109,7 +109,9 @@ impl Cluster {
     pub(super) fn act(&mut self, action: HostAction) {
         let supervisor = madsim::runtime::Handle::current();
         match action {
-            HostAction::Client(task) => self.clients.act(task, &self.shared, &self.services),
+            HostAction::Client(task) => {
+                self.clients.act(task, &self.shared, &self.services, &self.nodes);
+            }
             HostAction::Boot(member) => self.boot(member),
             HostAction::Kill(member) => {
                 self.remove_service(member);
@@ -238,6 +240,7 @@ impl Cluster {
                 let operator = self.operator();
                 madsim::task::spawn(async move { operator.send_oversized(member).await });
             }
+            HostAction::Stop(member) if self.clients.stop_server(&self.shared, member) => {}
             HostAction::Stop(member) => {
                 if let Some(service) = self.service(member) {
                     madsim::task::spawn(async move { service.stop().await });

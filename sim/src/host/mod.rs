@@ -305,6 +305,8 @@ struct SharedState {
     changed: Arc<Notify>,
     /// Wakes sleepers, whose remaining time depends on the rate of a clock.
     clock_rate_changed: Notify,
+    /// A process's tokio runtime is about to drop its tasks; see [`Shared::follow_teardowns`].
+    teardown: Notify,
     time: Time,
     /// The open databases that hold both a member's leases and its log.
     files: Mutex<BTreeMap<MemberId, Weak<Database>>>,
@@ -325,6 +327,7 @@ impl Shared {
             world,
             changed: Arc::new(Notify::new()),
             clock_rate_changed: Notify::default(),
+            teardown: Notify::new(),
             time: Time::current(),
             files: Mutex::default(),
             stores: Mutex::default(),
@@ -369,6 +372,22 @@ impl Shared {
 
     fn emit(&self, member: MemberId, kind: Kind<'_>) {
         self.update(|world| world.emit(Some(member), kind));
+    }
+
+    /// tokio drops a runtime's tasks in an order that depends on their IDs, which all threads draw from one counter. So any
+    /// task that their destructors can wake polls this too, and is woken before them, in a fixed order.
+    async fn follow_teardowns(&self) -> std::convert::Infallible {
+        loop {
+            self.teardown.notified().await;
+        }
+    }
+
+    async fn with_teardowns<T>(self, task: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            never = self.follow_teardowns() => match never {},
+            output = task => output,
+        }
     }
 
     /// Sleeps until one of the world's clocks reaches `deadline`.

@@ -32,8 +32,17 @@ impl SimPlatform {
     /// Call it from the member's process.
     pub(super) fn of_member(shared: &Shared, member: MemberId) -> Arc<Self> {
         let node = madsim::runtime::Handle::current().get_node(madsim::plugin::node());
-        let process = Some((node.expect("it is running"), shared.world().process_number(member)));
-        Arc::new(Self { shared: shared.clone(), member, process })
+        let process = shared.world().process_number(member);
+        Self::of_process(shared, member, node.expect("it is running"), process)
+    }
+
+    pub(super) fn of_process(
+        shared: &Shared,
+        member: MemberId,
+        node: NodeHandle,
+        process: u64,
+    ) -> Arc<Self> {
+        Arc::new(Self { shared: shared.clone(), member, process: Some((node, process)) })
     }
 
     pub(super) fn of_operator(shared: &Shared, member: MemberId) -> Arc<Self> {

@@ -1,11 +1,14 @@
 //! The parameters of the `client` fault.
 
+use lessor::Request;
 use serde::{Deserialize, Serialize};
 
 use super::Span;
 
 /// The name of the step that delays the start of an application's clients.
 pub(crate) const AWAIT_LEADER: &str = "await-leader";
+/// The name of the step that compacts the history of the members' servers.
+pub(crate) const COMPACT: &str = "compact";
 
 /// A fault of an application's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,6 +44,8 @@ pub(crate) enum ClientAction {
     Stop,
     /// Cuts it off from the members and the other clients, and breaks its watches and streams.
     Disconnect,
+    /// Its open connections to members carry nothing more, and neither end is told. New ones work.
+    HalfOpen,
     /// Holds the bytes between it and the other clients.
     Partition,
     /// Its fallible calls fail before they reach the resource.
@@ -79,4 +84,10 @@ pub(crate) enum ClientWindow {
     Write,
     /// It sends bytes to another client.
     Send,
+}
+
+impl ClientWindow {
+    pub(crate) fn of(request: &Request) -> Self {
+        if let Request::Renew { .. } = request { Self::Renew } else { Self::Request }
+    }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::record::report::{Panic, Report};
 use crate::record::trace::{Line, shortened};
+use crate::scenario::client_fault::COMPACT;
 
 /// Why a [`Simulation`](crate::Simulation) failed. Its text has the last events and the command that replays it.
 pub struct Failure {
@@ -101,11 +102,19 @@ fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
 pub(super) fn last_events(report: &Report) -> String {
     let lines =
         report.trace.lines().iter().filter(|line| line.kind == "client" || line.kind == "fault");
-    let lines: Vec<_> = lines.filter(|line| !line.words.starts_with("inject")).collect();
+    let lines: Vec<_> = lines
+        .filter(|line| !line.words.starts_with("inject") || line.words.contains(COMPACT))
+        .collect();
+    // A client that has long been stuck must not be crowded out.
+    let is_among_its_last = |position: usize| {
+        let client =
+            |position: usize| lines[position].words.split_once(": ").map(|(client, _)| client);
+        (position..lines.len()).filter(|later| client(*later) == client(position)).nth(2).is_none()
+    };
     let mut text = String::new();
     for (position, line) in lines.iter().enumerate() {
         let near_fault = lines[position..].iter().take(3).any(|line| line.kind == "fault");
-        if near_fault || position + 20 >= lines.len() {
+        if near_fault || is_among_its_last(position) || position + 20 >= lines.len() {
             let _ = writeln!(text, "{}", shortened(&line.to_string(), 200));
         } else if !text.ends_with("…\n") {
             text.push_str("         …\n");

@@ -13,6 +13,7 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::runner::Runner;
 use crate::host::Testbed;
+use crate::host::app::server::Program;
 use crate::host::app::{
     AnyApplication, Application, Client, ClientError, Condition, RunStatus, Store, When,
 };
@@ -111,6 +112,18 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         };
         self.application.store = Some(Store { prepare, wrap: Box::new(wrap) });
         self
+    }
+
+    /// Runs a server on each member. `open` wraps the member's store, and returns the program that reads it.
+    #[doc(hidden)]
+    pub fn servers(
+        self,
+        prepare: fn(RedbBackend) -> RedbBackend,
+        open: impl Fn(Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync + 'static,
+    ) -> Self {
+        let mut this = self.store(prepare, |_, _, store| store);
+        this.application.server = Some(Box::new(open));
+        this
     }
 
     /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
@@ -215,10 +228,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             When::Sometimes(is_reached) => Some((it.name.clone(), is_reached.clone())),
             When::Always | When::AtTheEnd => None,
         });
+        let has_servers = application.server.is_some();
         let (clients, situations) = (application.names(), situations.collect());
         Runner {
             testbed: Testbed::new().with_application(application),
             clients,
+            has_servers,
             empty,
             invocation,
             is_exercised,

@@ -23,6 +23,8 @@ use crate::stopwatch;
 pub(super) struct Runner {
     pub(super) testbed: Testbed,
     pub(super) clients: Vec<String>,
+    /// Whether the members run a server program.
+    pub(super) has_servers: bool,
     /// The cluster's shape, without faults.
     pub(super) empty: Script,
     pub(super) invocation: Invocation,
@@ -103,7 +105,7 @@ impl Runner {
     }
 
     fn scenario(&self, seed: u64) -> Script {
-        for_application(&self.empty, seed, &self.clients)
+        for_application(&self.empty, seed, &self.clients, self.has_servers)
     }
 
     fn load(&self, file: &Path) -> Result<Script, String> {

@@ -61,9 +61,7 @@ impl World {
 
     /// Returns the number under which the response comes.
     pub(crate) fn client_sends(&mut self, client: usize, request: Request) -> u64 {
-        let is_renew = matches!(request, Request::Renew { .. });
-        let window = if is_renew { ClientWindow::Renew } else { ClientWindow::Request };
-        self.client_reaches(client, window);
+        self.client_reaches(client, ClientWindow::of(&request));
         let (id, latency) = self.clients.send(self.now(), client, &request);
         self.plan_client(latency, ClientDue::Arrive { client, id, request });
         self.plan_client(self.client_timeout(), ClientDue::Respond(id, Err(RequestError::Unknown)));
@@ -149,16 +147,8 @@ impl World {
 
     fn respond(&mut self, id: u64, answer: Result<Response, RequestError>) {
         let Some(Pending { client, member, write }) = self.clients.take_request(id) else { return };
-        match (write, &answer) {
-            (Some(Request::Claim { items, .. }), Ok(Response::Applied { index })) => {
-                self.client_acquires(client, &items[0], *index, None);
-            }
-            // The built-in clients report their own operations.
-            (Some(write), _) if self.clients.are_of_user() => {
-                let text = format!("{write}: {}", text::answer(&answer));
-                self.client_note(client, "operation", &text);
-            }
-            _ => {}
+        if let Some(write) = write {
+            self.note_write(client, &write, &answer);
         }
         match answer {
             // A late failure says nothing about the member that it has moved to.
@@ -168,6 +158,20 @@ impl World {
             Err(_) => self.reconnect(client, None),
         }
         self.push_task(ClientTask::Respond(id, answer));
+    }
+
+    pub(super) fn note_write(
+        &mut self,
+        client: usize,
+        write: &Request,
+        answer: &Result<Response, RequestError>,
+    ) {
+        if let (Request::Claim { items, .. }, Ok(Response::Applied { index })) = (write, answer) {
+            self.client_acquires(client, &items[0], *index, None);
+        } else if self.clients.are_of_user() {
+            // The built-in clients report their own operations.
+            self.client_note(client, "operation", &format!("{write}: {}", text::answer(answer)));
+        }
     }
 
     pub(super) fn end_client(

@@ -61,6 +61,7 @@ impl World {
                 self.plan_client(lasts, ClientDue::Resume(client));
             }
             ClientAction::Disconnect => self.push_task(ClientTask::Disconnect(client)),
+            ClientAction::HalfOpen => self.push_task(ClientTask::HalfOpen(client)),
             _ => {}
         }
         self.note_until(client, "fault", &describe(fault.action, lasts), Some(until));
@@ -77,6 +78,7 @@ fn describe(action: ClientAction, lasts: Duration) -> String {
         ClientAction::Stall => "one task stalled for",
         ClientAction::Stop => "asked to stop within",
         ClientAction::Disconnect => "disconnected for",
+        ClientAction::HalfOpen => return "its connections to the members go silent".to_owned(),
         ClientAction::Partition => "partitioned from the other clients for",
         ClientAction::FailCalls => "calls fail before they apply, for",
         ClientAction::LoseResponses => "calls fail after they apply, for",

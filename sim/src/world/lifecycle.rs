@@ -42,6 +42,7 @@ impl World {
     /// A member serves requests.
     pub(crate) fn booted(&mut self, member: MemberId) {
         self.machines.process_mut(member).serve();
+        self.start_server(member);
         if self.machines.ids().all(|member| self.machines.is_up(member)) {
             self.log.bootstrap(self.now());
         }

@@ -47,6 +47,7 @@ mod recorded;
 mod replication;
 mod report;
 mod requests;
+mod servers;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -89,6 +89,7 @@ impl World {
             Operation::Recipe(recipe) => return self.start_recipe(recipe),
             Operation::Client(fault) => return self.inject_at_clients(fault),
             Operation::AwaitLeader => return self.clients.await_leader(),
+            Operation::Compact => self.push_task(super::ClientTask::Compact),
             // All members must agree, so only before the first one starts.
             Operation::Tune(tuning) if self.agenda.armed().is_zero() => {
                 self.deployment.tune(tuning);

@@ -137,6 +137,7 @@ impl World {
             }
             Caller::Expect(_)
             | Caller::Client(..)
+            | Caller::Server(..)
             | Caller::Probe(_)
             | Caller::ReadBack
             | Caller::Operator => (false, None),
@@ -154,6 +155,7 @@ impl World {
                 }
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
+            Caller::Server(client, id) => self.server_answered(client, id, request, answer.clone()),
             Caller::Probe(number) => self.probe_answered(number, answer),
             Caller::ReadBack => self.read_answered(answer),
             Caller::Operator => {}
@@ -174,6 +176,7 @@ impl World {
             }
             Caller::Step(_)
             | Caller::Client(..)
+            | Caller::Server(..)
             | Caller::Probe(_)
             | Caller::ReadBack
             | Caller::Operator => None,
@@ -189,6 +192,9 @@ impl World {
             }
             // It has its own timer.
             Caller::Client(..) | Caller::Operator | Caller::Expect(_) => {}
+            Caller::Server(client, id) => {
+                self.server_answered(client, id, &request, Err(RequestError::Unknown));
+            }
             Caller::Probe(number) => self.probe_answered(number, &Err(RequestError::Unknown)),
             Caller::ReadBack => self.read_answered(&Err(RequestError::Unknown)),
             Caller::Step(step) => {
@@ -253,6 +259,7 @@ impl World {
         match caller {
             Caller::Step(_)
             | Caller::Client(..)
+            | Caller::Server(..)
             | Caller::Probe(_)
             | Caller::ReadBack
             | Caller::Operator => !is_local(request),
@@ -267,6 +274,14 @@ impl World {
             Caller::Step(step) => self.steps.timeout(step),
             Caller::Herd(number) => Some(self.herds.client(number).patience()),
             Caller::Client(..) | Caller::Probe(_) | Caller::ReadBack => Some(self.client_timeout()),
+            // Only for what a fault has dropped, so it outlasts the member's own.
+            Caller::Server(..) => Some(
+                self.scenario
+                    .config
+                    .slowest()
+                    .request_timeout
+                    .saturating_add(self.client_timeout()),
+            ),
             Caller::Expect(_) | Caller::Operator => None,
         }
     }
@@ -275,7 +290,10 @@ impl World {
         match caller {
             Caller::Step(step) => self.steps.origin(step),
             Caller::Herd(_) => Origin::Herd,
-            Caller::Client(client, _) => Origin::named(self.clients.name(client)),
+            Caller::Client(client, _) | Caller::Server(Some(client), _) => {
+                Origin::named(self.clients.name(client))
+            }
+            Caller::Server(None, _) => Origin::named("server"),
             Caller::Probe(_) | Caller::ReadBack | Caller::Operator => Origin::named("audit"),
             Caller::Expect(_) => Origin::Expectation,
         }

@@ -321,7 +321,7 @@ fn self_replicating_host() {
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     let cut = "[[step]]\nat = \"0s\"\nisolate = { member = 1 }\n";
     let report = replay(&testbed, &story(cut));
-    let violated = Vec::from_iter(report.violations.iter().map(|violation| violation.id()));
+    let violated = Vec::from_iter(report.violations.iter().map(lessor_sim::judge::Violation::id));
     assert_eq!(violated, ["S38"], "the message is lost, and with it the lease");
 }
 

@@ -104,7 +104,7 @@ fn replay(host: InMemory, members: u8, steps: &[&str]) -> Report {
 }
 
 fn violated(report: &Report) -> Vec<&str> {
-    report.violations.iter().map(|violation| violation.id()).collect()
+    report.violations.iter().map(lessor_sim::judge::Violation::id).collect()
 }
 
 const GRANT: &str = "grant = { lease = 7, ttl = '50s', answer = 'ok' }";

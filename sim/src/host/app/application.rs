@@ -1,8 +1,9 @@
 //! What a user's test defines: state, clients and invariants.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::LocalBoxFuture;
 use lessor::MemberId;
@@ -12,6 +13,7 @@ use lessor::driver::Handle;
 use super::client::{Client, ClientError};
 use super::net::ClientNetwork;
 use super::process::Process;
+use super::server::Program;
 use super::state::{Condition, RunState};
 use crate::host::{Shared, lock};
 
@@ -22,6 +24,8 @@ pub(crate) struct Application<S> {
     /// Whether a client has used the state in any run.
     pub(crate) is_exercised: Arc<AtomicBool>,
     pub(crate) store: Option<Store<S>>,
+    /// Wraps a member's store once more, and returns the server program that reads it.
+    pub(crate) server: Option<Box<OpenServer>>,
 }
 
 /// The members' store, if the application has its own.
@@ -30,6 +34,7 @@ pub(crate) struct Store<S> {
     pub(crate) wrap: Box<Wrap<S>>,
 }
 
+type OpenServer = dyn Fn(Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync;
 type Wrap<S> = dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
 /// [`Store::wrap`] with the state of a run.
 pub(crate) type WrapStore = dyn Fn(MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
@@ -45,6 +50,7 @@ impl<S: Debug + Send + 'static> Application<S> {
             conditions: Vec::new(),
             is_exercised: Arc::default(),
             store: None,
+            server: None,
         }
     }
 
@@ -73,6 +79,8 @@ pub(crate) trait AnyApplication: Send + Sync {
 pub(crate) struct Run {
     pub(super) start: Arc<dyn Fn(Process, Handle) -> Running + Send + Sync>,
     pub(super) network: Arc<ClientNetwork>,
+    /// For the members that have just opened their store, if they run server programs.
+    pub(super) programs: Option<Arc<Mutex<BTreeMap<MemberId, Program>>>>,
     pub(super) finish: Box<dyn Fn(&Shared)>,
     pub(in crate::host) wrap_store: Arc<WrapStore>,
 }
@@ -91,17 +99,27 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
         let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
         let network = Arc::<ClientNetwork>::default();
         let (at_end, at_open, application) = (state.clone(), state.clone(), self.clone());
-        let wrap_store = move |member, inner| match &application.store {
-            Some(store) => (store.wrap)(&mut lock(&at_open.value), member, inner),
-            None => inner,
+        let (programs, has_servers) =
+            (Arc::<Mutex<BTreeMap<_, _>>>::default(), self.server.is_some());
+        let opened = programs.clone();
+        let wrap_store = move |member, inner| {
+            let store = match &application.store {
+                Some(store) => (store.wrap)(&mut lock(&at_open.value), member, inner),
+                None => inner,
+            };
+            let Some(open_server) = &application.server else { return store };
+            let (store, program) = open_server(store);
+            lock(&opened).insert(member, program);
+            store
         };
         Run {
+            programs: has_servers.then_some(programs),
             wrap_store: Arc::new(wrap_store),
             network: network.clone(),
             start: Arc::new(move |process, handle| {
                 let (name, main) = &self.clients[process.client];
                 let (state, network) = (state.clone(), network.clone());
-                main(Client { name: name.clone(), process, handle, state, network })
+                main(Client { name: name.clone(), process, handle, state, network, has_servers })
             }),
             finish: Box::new(move |shared| at_end.finish(shared)),
         }

@@ -24,6 +24,7 @@ pub struct Client<S> {
     pub(super) handle: Handle,
     pub(super) state: Arc<RunState<S>>,
     pub(super) network: Arc<ClientNetwork>,
+    pub(super) has_servers: bool,
 }
 
 impl<S: Debug + Send + 'static> Client<S> {
@@ -168,7 +169,7 @@ impl<S: Debug + Send + 'static> Client<S> {
             None => return Ok(self.call(label, operation).await),
             Some(CallFault::Hangs) => {
                 note("hangs");
-                std::future::pending().await
+                return std::future::pending().await;
             }
             Some(CallFault::FailsBefore) => {
                 let [there, _, back] = shared.update(|world| world.client_calls(client));
@@ -187,13 +188,14 @@ impl<S: Debug + Send + 'static> Client<S> {
 
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Self {
-        let Self { name, process, handle, state, network } = self;
+        let Self { name, process, handle, state, network, has_servers } = self;
         Self {
             name: name.clone(),
             process: process.clone(),
             handle: handle.clone(),
             state: state.clone(),
             network: network.clone(),
+            has_servers: *has_servers,
         }
     }
 }

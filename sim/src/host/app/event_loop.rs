@@ -38,8 +38,8 @@ struct Running {
 
 impl EventLoop {
     /// `driver` is woken whenever a task is ready or a timer is due.
-    pub(super) fn new(shared: Shared, client: usize, seed: u64, driver: Arc<WakerSlot>) -> Self {
-        let (clock, waker) = (shared.world().client_clock(client), driver.clone());
+    pub(super) fn new(shared: Shared, clock: Clock, seed: u64, driver: Arc<WakerSlot>) -> Self {
+        let waker = driver.clone();
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -91,7 +91,16 @@ impl EventLoop {
     /// Drops all tasks.
     pub(super) fn shut_down(&self) {
         let running = lock(&self.running).take();
-        drop(running);
+        if let Some(running) = running {
+            self.shared.teardown.notify_waiters();
+            drop(running);
+        }
+    }
+}
+
+impl Drop for EventLoop {
+    fn drop(&mut self) {
+        self.shut_down();
     }
 }
 

@@ -5,10 +5,14 @@ mod client;
 #[cfg(tokio_unstable)]
 mod event_loop;
 mod logging;
+mod member_link;
 mod net;
 mod process;
 mod recipes;
+mod remote;
 mod sandbox;
+pub mod server;
+mod stand_in;
 mod state;
 mod storage;
 mod supervisor;

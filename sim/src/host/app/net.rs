@@ -5,13 +5,15 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_core::Stream;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{Notify, mpsc};
 
+use super::member_link::MemberPorts;
 use super::process::Process;
 use crate::host::{Shared, lock};
 
@@ -19,7 +21,7 @@ use crate::host::{Shared, lock};
 ///
 /// It is also a `Stream` of them, which tonic's `serve_with_incoming` takes.
 #[derive(Debug)]
-pub struct Listener(mpsc::UnboundedReceiver<DuplexStream>);
+pub struct Listener(pub(super) mpsc::UnboundedReceiver<DuplexStream>);
 
 impl Listener {
     /// Waits for the next connection. Cancelling it loses none.
@@ -43,6 +45,7 @@ impl Stream for Listener {
 /// What is in flight outside the clients' processes.
 #[derive(Default)]
 pub(super) struct ClientNetwork {
+    pub(super) members: MemberPorts,
     /// Its tasks neither pause nor end with a client.
     node: OnceLock<NodeHandle>,
     /// By client and port.
@@ -120,9 +123,15 @@ impl ClientNetwork {
         }
     }
 
+    /// Completes when the client is next disconnected.
+    pub(super) fn reset_of(&self, client: usize) -> impl Future<Output = ()> + use<> {
+        lock(&self.resets).entry(client).or_default().clone().notified_owned()
+    }
+
     /// Frees what is still in flight at the end of a run.
     pub(super) fn shut_down(&self) {
         lock(&self.ports).clear();
+        self.members.close();
         if let Some(node) = self.node.get() {
             Handle::current().kill(node.id());
         }
@@ -135,40 +144,45 @@ impl ClientNetwork {
         (a, a_end): (usize, DuplexStream),
         (b, b_end): (usize, DuplexStream),
     ) {
-        let reset = |client| lock(&self.resets).entry(client).or_default().clone().notified_owned();
-        let (a_reset, b_reset) = (reset(a), reset(b));
+        let (a_reset, b_reset) = (self.reset_of(a), self.reset_of(b));
         let ((from_a, to_a), (from_b, to_b)) = (tokio::io::split(a_end), tokio::io::split(b_end));
-        self.spawn(async move {
-            let (there, back) =
-                (carry(&shared, (a, from_a), (b, to_b)), carry(&shared, (b, from_b), (a, to_a)));
+        self.spawn(shared.clone().with_teardowns(async move {
+            let one_way = async |from, source, to, mut sink: tokio::io::WriteHalf<DuplexStream>| {
+                carry(&shared, source, &mut sink, || {
+                    shared.update(|world| world.client_transmits(from, to))
+                })
+                .await?;
+                sink.shutdown().await
+            };
+            let (there, back) = (one_way(a, from_a, b, to_b), one_way(b, from_b, a, to_a));
             tokio::select! {
                 biased;
                 () = a_reset => {}
                 () = b_reset => {}
                 _ = futures_util::future::join(there, back) => {}
             }
-        });
+        }));
     }
 }
 
 /// Ends once the sender has closed, or a write finds that the receiver has.
-async fn carry(
+pub(super) async fn carry(
     shared: &Shared,
-    (from, mut source): (usize, ReadHalf<DuplexStream>),
-    (to, mut sink): (usize, WriteHalf<DuplexStream>),
+    mut source: impl AsyncRead + Unpin,
+    mut sink: impl AsyncWrite + Unpin,
+    latency: impl Fn() -> Duration,
 ) -> io::Result<()> {
     let mut packet = Vec::with_capacity(BUFFER);
     loop {
         packet.clear();
         source.read_buf(&mut packet).await?;
-        let latency = shared.update(|world| world.client_transmits(from, to));
-        shared.time.sleep(latency).await;
+        shared.time.sleep(latency()).await;
         if packet.is_empty() {
-            return sink.shutdown().await;
+            return Ok(());
         }
         sink.write_all(&packet).await?;
     }
 }
 
 /// In bytes, for each end and direction. A writer waits once it is full.
-const BUFFER: usize = 64 << 10;
+pub(super) const BUFFER: usize = 64 << 10;

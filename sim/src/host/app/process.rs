@@ -150,6 +150,7 @@ impl Process {
         tokio::select! {
             biased;
             _ = self.alive.acquire() => None,
+            never = self.shared.follow_teardowns(), if self.sandbox.is_some() => match never {},
             output = scheduled => Some(output),
         }
     }
@@ -237,7 +238,11 @@ impl Platform for Process {
             Milestone::Left(name, token) if self.is_alive() => {
                 self.shared.world().client_leaves(self.client, name, token);
             }
-            Milestone::Waiting(_) | Milestone::Left(..) => {}
+            Milestone::Lagged(subject) if self.sandbox.is_some() => {
+                let text = format!("its watch of {subject} misses events, and must resynchronise");
+                self.shared.world().client_note(self.client, "operation", &text);
+            }
+            Milestone::Waiting(_) | Milestone::Left(..) | Milestone::Lagged(_) => {}
             Milestone::Queued => {
                 if let Some(scope) = scope {
                     self.announce(&RecipeEvent::Queued(scope.id));

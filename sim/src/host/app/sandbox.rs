@@ -26,10 +26,11 @@ impl Sandbox {
     #[cfg_attr(not(tokio_unstable), expect(unused_variables, reason = "there is no runtime"))]
     pub(super) fn new(shared: &Shared, client: usize) -> Self {
         let (seed, driver) = (shared.world().client_random(client), Arc::<WakerSlot>::default());
+        let clock = shared.world().client_clock(client);
         Self {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]
-            tokio: EventLoop::new(shared.clone(), client, seed, driver.clone()),
+            tokio: EventLoop::new(shared.clone(), clock, seed, driver.clone()),
             driver,
         }
     }

@@ -46,6 +46,8 @@ pub(crate) enum Caller {
     Expect(usize),
     /// An application's client, and the number of its request.
     Client(usize, u64),
+    /// A server on the member itself: the client that it acts for, if known, and the number of its request.
+    Server(Option<usize>, u64),
     /// A probe of the audit.
     Probe(usize),
     /// The audit, to read back what clients have seen.

@@ -251,7 +251,7 @@ impl Client {
             ClientAction::HangCalls => self.call_fault = Some((CallFault::Hangs, until)),
             ClientAction::ClockForward => self.wall_clock_steps.push((step, until)),
             ClientAction::ClockBack => self.wall_clock_steps.push((-step, until)),
-            ClientAction::Kill => {}
+            ClientAction::Kill | ClientAction::HalfOpen => {}
         }
     }
 }

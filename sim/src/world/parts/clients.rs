@@ -39,7 +39,7 @@ pub(crate) struct Pending {
     pub(crate) client: usize,
     /// The client's member when it sent the request.
     pub(crate) member: MemberId,
-    /// The request, if it changes items other than those of locks and elections.
+    /// The request, if it [is shown](is_shown).
     pub(crate) write: Option<Request>,
 }
 
@@ -131,18 +131,15 @@ impl Clients {
         client: usize,
         request: &Request,
     ) -> (u64, Duration) {
-        let is_shown = if let Request::Attach { items, .. }
-        | Request::Detach { items, .. }
-        | Request::Claim { items, .. } = request
-        {
-            items.first().is_some_and(|item| !item.key().starts_with(QUEUES))
-        } else {
-            matches!(request, Request::Revoke { .. })
-        };
-        let (state, write) = (&mut self.all[client], is_shown.then(|| request.clone()));
+        let id = self.next_request();
+        let (state, write) = (&mut self.all[client], is_shown(request).then(|| request.clone()));
+        self.pending.insert(id, Pending { client, member: state.member(), write });
+        (id, state.latency(now) + state.take_delay())
+    }
+
+    pub(crate) fn next_request(&mut self) -> u64 {
         self.last_request += 1;
-        self.pending.insert(self.last_request, Pending { client, member: state.member(), write });
-        (self.last_request, state.latency(now) + state.take_delay())
+        self.last_request
     }
 
     pub(crate) fn take_request(&mut self, id: u64) -> Option<Pending> {
@@ -189,5 +186,17 @@ impl Clients {
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
         self.all[client].is_stalled(now)
             || self.armed.iter().any(|fault| fault.on == Some(ClientWindow::Await))
+    }
+}
+
+/// Whether a request changes items other than those of locks and elections.
+pub(crate) fn is_shown(request: &Request) -> bool {
+    if let Request::Attach { items, .. }
+    | Request::Detach { items, .. }
+    | Request::Claim { items, .. } = request
+    {
+        items.first().is_some_and(|item| !item.key().starts_with(QUEUES))
+    } else {
+        matches!(request, Request::Revoke { .. })
     }
 }

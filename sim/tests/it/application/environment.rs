@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use http_body_util::BodyExt as _;
@@ -30,7 +31,7 @@ fn graceful_stop() {
     {
         let simulation = Simulation::new(Vec::new).client("a", async |client| {
             let log = |what| {
-                client.state(|log| log.push(format!("{what} {}", client.elapsed().as_secs())))
+                client.state(|log| log.push(format!("{what} {}", client.elapsed().as_secs())));
             };
             log("start");
             client.stop_requested().await;
@@ -198,4 +199,36 @@ fn hyper_over_streams() {
         .seeds(0..10)
         .regressions(directory.path())
         .run();
+}
+
+/// A saved scenario runs twice. Its tasks then have other IDs, by which tokio orders its shutdown.
+#[test]
+fn kill_closes_streams_deterministically() {
+    let simulation = Simulation::new(Vec::new)
+        .client("server", async |client| {
+            let mut listener = client.listen(7)?;
+            loop {
+                let (mut stream, client) = (listener.accept().await?, client.clone());
+                tokio::spawn(async move {
+                    let number = stream.read_u8().await.ok();
+                    let _ = stream.read_u8().await;
+                    client.state(|closed| closed.push(number));
+                });
+            }
+        })
+        .client("client", async |client| {
+            // Takes IDs as a runtime on another thread would.
+            static RUNS: AtomicUsize = AtomicUsize::new(0);
+            (0..RUNS.fetch_add(1, Ordering::Relaxed))
+                .for_each(|_| drop(tokio::task::LocalSet::new().spawn_local(async {})));
+            for number in 0..7 {
+                let mut stream = client.connect("server", 7).await?;
+                stream.write_u8(number).await?;
+                tokio::spawn(async move { stream.read_u8().await });
+            }
+            std::future::pending().await
+        });
+    let kill = "client = 'client', action = 'kill', lasts = '1s'";
+    let simulation = simulation.finally("all are closed", |closed| closed.len() == 3 * 7);
+    replay(simulation, &["3s", "6s", "9s"].map(|at| (at, kill))).unwrap();
 }

@@ -25,14 +25,14 @@ pub(super) fn assert_found<S: Debug + Send + 'static>(
     cause: &str,
     program: impl Fn(bool) -> Simulation<S>,
 ) {
-    let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
     let failure = program(true).regressions(directory.path()).try_run().unwrap_err();
     let text = failure.to_string();
     println!("{text}");
     assert!((1..=5).any(|count| text.contains(&format!("faults:   {count}\n"))), "{text}");
     assert!(failure.invariant().is_some() && text.contains(cause), "{text}");
-    program(false).seeds(0..0).regressions(directory.path()).run();
-    program(false).seeds(0..8).regressions(other.path()).run();
+    // It replays the saved failure first.
+    program(false).seeds(0..8).regressions(directory.path()).run();
 }
 
 #[test]
@@ -97,9 +97,9 @@ fn leader_keeps_lease_while_database_hangs() {
                     let write =
                         guard.run(client.try_call("write", move |last| *last = now.max(*last)));
                     if mistake {
-                        write.await??
+                        write.await??;
                     } else {
-                        timeout(TTL, write).await???
+                        timeout(TTL, write).await???;
                     }
                     sleep(SECOND).await;
                 }
@@ -159,10 +159,10 @@ fn resynchronisation_keeps_dead_routes() {
                     let event = watch.recv().await?;
                     client.state(|Registry { routes, .. }| match event {
                         WatchEvent::Holders(all) if mistake => {
-                            routes.extend(all.into_iter().map(|it| it.0))
+                            routes.extend(all.into_iter().map(|it| it.0));
                         }
                         WatchEvent::Holders(all) => {
-                            *routes = all.into_iter().map(|it| it.0).collect()
+                            *routes = all.into_iter().map(|it| it.0).collect();
                         }
                         WatchEvent::Attached(route, _) => _ = routes.insert(route),
                         WatchEvent::Detached(route) | WatchEvent::Revoked(route, _) => {

@@ -95,7 +95,7 @@ fn watchdog_outlives_a_cancelled_acquire() {
 /// <https://github.com/kragniz/python-etcd3/issues/1107>
 #[test]
 fn release_between_claim_and_watch() {
-    assert_found("held by lease", |mistake| {
+    assert_found("claim job", |mistake| {
         Simulation::new(BTreeSet::new)
             .clients(["a", "b"], async move |client| {
                 let leases = client.handle();

@@ -106,9 +106,9 @@ fn faults_reach_all_tasks() {
         let simulation = Simulation::new(|| [0; 2]).client("a", async |client| {
             let tick = async |client: Client<[u32; 2]>, task: usize| loop {
                 if task == 0 {
-                    sleep(SECOND).await
+                    sleep(SECOND).await;
                 } else {
-                    madsim::time::sleep(SECOND).await
+                    madsim::time::sleep(SECOND).await;
                 }
                 client.state(|ticks| ticks[task] += 1);
             };
@@ -157,6 +157,7 @@ fn panic_in_a_task_fails() {
 }
 
 #[test]
+#[expect(clippy::unit_arg, reason = "each client is one expression")]
 fn what_cannot_be_simulated_names_the_seam() {
     let thread = failure_of(async |_| Ok(std::thread::spawn(|| {}).join().unwrap()));
     let blocking = failure_of(async |_| Ok(tokio::task::spawn_blocking(|| {}).await?));

@@ -1,0 +1,65 @@
+//! What the clients of an etcd server meet, beyond the faults of any application.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::clients::{client_step, longest_fault_ms};
+use super::draw::Draw;
+use super::faults::Limits;
+use super::{inject, step};
+use crate::scenario::client_fault::{COMPACT, ClientAction, ClientFault};
+use crate::scenario::{Fault, FaultKind, Instruction, ScriptStep, Span};
+
+pub(super) fn add_server_faults(
+    draw: &mut Draw,
+    clients: &[String],
+    limits: &Limits,
+    steps: &mut Vec<ScriptStep>,
+) {
+    if draw.chance(25) {
+        rolling_restart(draw, limits, steps);
+    }
+    // A write that times out, and has applied or not.
+    for _ in 0..draw.pick(&[0, 0, 1, 2]) {
+        let kind = draw.weighted(&[(3, FaultKind::LoseAnswers), (1, FaultKind::LoseRequests)]);
+        kind.inject(draw, limits, steps);
+    }
+    for _ in 0..draw.pick(&[0, 1, 1, 2]) {
+        broken_streams(draw, clients, limits.until, steps);
+    }
+}
+
+/// It includes the leader, and so a failover.
+fn rolling_restart(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+    let (mut at, is_graceful) = (draw.moment(limits.until / 2), draw.chance(70));
+    for member in (1..=u64::from(limits.members)).map(MemberId) {
+        let restart = at + draw.span_ms(1_000, 3_000);
+        if restart < limits.until {
+            let end = if is_graceful { Fault::Stop { member } } else { Fault::Kill { member } };
+            steps.push(step(at, Instruction::Fault(end)));
+            steps.push(step(restart, Instruction::Fault(Fault::Restart { member })));
+        }
+        at = restart + draw.span_ms(500, 3_000);
+    }
+}
+
+/// While the client is away, the history is often compacted.
+fn broken_streams(
+    draw: &mut Draw,
+    clients: &[String],
+    until: Duration,
+    steps: &mut Vec<ScriptStep>,
+) {
+    let (at, lasts) = (draw.moment(until), draw.span_ms(100, longest_fault_ms(until)));
+    let action = draw.weighted(&[(2, ClientAction::Disconnect), (1, ClientAction::HalfOpen)]);
+    let client = Some(draw.pick(clients));
+    steps.push(client_step(
+        at,
+        &ClientFault { action, lasts: Span(lasts), client, on: None, holder: None, skip: None },
+    ));
+    if draw.chance(60) {
+        let at = (at + lasts).min(until).saturating_sub(Duration::from_millis(100));
+        steps.push(step(at, inject(COMPACT, MemberId(1), None, toml::Table::new())));
+    }
+}

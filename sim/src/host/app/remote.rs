@@ -1,0 +1,109 @@
+//! Both ends of `lessor_raft::connect`, on simulated machines.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use lessor::driver::Handle;
+use lessor::driver::simulation::Platform as _;
+use lessor::{MemberId, Request, RequestError};
+use lessor_raft::serving::{ClientServer, Engine, Outcome};
+use lessor_raft::simulation::{Callback, Listener, Platform, Stream, start_client};
+use lessor_raft::{ClientConfig, Security};
+use tokio::sync::{Semaphore, oneshot};
+
+use super::member_link::MemberPorts;
+use super::net::ClientNetwork;
+use super::process::Process;
+use super::server::MemberProcess;
+use crate::host::operator::GROUP;
+use crate::scenario::client_fault::ClientWindow;
+
+/// A member's address is its ID.
+pub(super) fn connect(process: &Process, network: Arc<ClientNetwork>) -> Handle {
+    let members = process.shared.world().servers();
+    let config = ClientConfig::new(members.iter().map(MemberId::to_string));
+    let platform: Arc<dyn Platform> =
+        Arc::new(ClientPlatform { process: process.clone(), network });
+    start_client(config, &platform, Some(Arc::new(process.clone()))).0
+}
+
+pub(super) fn serve(process: MemberProcess, ports: &MemberPorts) {
+    let (connections, platform) = (Arc::new(Semaphore::new(512)), process.platform.clone());
+    let server =
+        ClientServer::new(process.member, GROUP, Security::None, connections, platform.clone());
+    let (following, group) = (server.clone(), process.group.clone());
+    platform.spawn_detached(Box::pin(async move { following.follow(&group).await }));
+    ports.listen(process.member, process.number, move |client, stream| {
+        server.accept(Box::new(stream), Arc::new(Observed { process: process.clone(), client }));
+    });
+}
+
+/// A member, as one client's connection uses it.
+struct Observed {
+    process: MemberProcess,
+    client: usize,
+}
+
+impl Engine for Observed {
+    fn handle(&self) -> Option<Handle> {
+        self.process.engine.upgrade()
+    }
+
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+        let (responder, response) = oneshot::channel();
+        self.process.send(Some(self.client), request, responder);
+        Box::pin(async { Ok(response.await.unwrap_or(Err(RequestError::Unknown))) })
+    }
+}
+
+struct ClientPlatform {
+    process: Process,
+    network: Arc<ClientNetwork>,
+}
+
+impl Platform for ClientPlatform {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        let member = MemberId(address.parse().expect("it is an ID"));
+        Box::pin(async move {
+            Ok(Box::new(self.network.connect_to_member(&self.process, member).await?) as Stream)
+        })
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        let (shared, client) = (&self.process.shared, self.process.client);
+        let clock = shared.world().client_clock(client);
+        let now = shared.now();
+        Box::pin(shared.time.sleep(clock.until(now, clock.read(now).saturating_add(duration))))
+    }
+
+    fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
+        self.process.spawn(task);
+    }
+
+    fn observe_request(&self, request: &Request) -> Option<Callback> {
+        let window = ClientWindow::of(request);
+        self.process.shared.update(|world| world.client_reaches(self.process.client, window));
+        None
+    }
+
+    fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        unreachable!("a client does not listen")
+    }
+
+    fn run_blocking(&self, _: Callback) -> BoxFuture<'static, ()> {
+        unreachable!("a client does not block")
+    }
+
+    fn open_file(&self, _: &Path) -> io::Result<Box<dyn io::Read>> {
+        unreachable!("a client has no files")
+    }
+}
+
+impl fmt::Debug for ClientPlatform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the machine of client {}", self.process.client)
+    }
+}

@@ -1,0 +1,227 @@
+//! Runs a server program on each member, in place of the port for lessor's own clients. Only for `lessor-etcd-sim`; not a
+//! stable API.
+
+use std::fmt::Debug;
+use std::io;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use lessor::driver::proxy::{Proxy, ProxyCall, Responder};
+use lessor::driver::simulation::{Platform, Task};
+use lessor::driver::{Handle, WeakHandle};
+use lessor::{Instant, Item, LogIndex, MemberId, Request};
+use lessor_raft::Group;
+use lessor_raft::simulation::Platform as _;
+use madsim::runtime::NodeHandle;
+use tokio::io::DuplexStream;
+use tokio::sync::{Notify, mpsc};
+
+use super::member_link::MemberPorts;
+use super::supervisor::Responders;
+use super::{Client, Listener};
+use crate::host::platform::SimPlatform;
+use crate::host::seat::{Service, Services};
+use crate::host::{Shared, SimRuntime, lock};
+use crate::scenario::client_fault::ClientWindow;
+
+/// One life of a member's server. It runs on a tokio runtime that pauses and ends with the member.
+pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;
+
+/// What a server program gets.
+pub struct ServerSeat {
+    /// Its member.
+    pub member: MemberId,
+    /// The member's engine, without watches. The program stops it when it is asked to stop.
+    pub handle: Handle,
+    /// The member's view of the group.
+    pub group: Group,
+    /// The connections of clients.
+    pub listener: Listener,
+    /// Notified as by SIGTERM.
+    pub stop: Arc<Notify>,
+    /// Notified at the step `compact`.
+    pub compact: Arc<Notify>,
+}
+
+/// A step of a client that only its server's protocol can tell.
+pub enum Observation<'a> {
+    /// It is about to send a renew.
+    Renew,
+    /// It is about to send another request.
+    Request,
+    /// It has got this lock or leadership, with this token.
+    Acquired(Item, LogIndex),
+    /// A line for its lane.
+    Call(&'a str),
+}
+
+impl<S: Debug + Send + 'static> Client<S> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn members(&self) -> Vec<MemberId> {
+        self.process.shared.world().servers()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_servers(&self) -> bool {
+        self.has_servers
+    }
+
+    #[doc(hidden)]
+    pub async fn connect_to_member(&self, member: MemberId) -> io::Result<DuplexStream> {
+        self.network.connect_to_member(&self.process, member).await
+    }
+
+    #[doc(hidden)]
+    pub fn observe(&self, observation: &Observation<'_>) {
+        let client = self.process.client;
+        self.process.shared.update(|world| match observation {
+            // A process that is killed within a poll runs on until it yields.
+            _ if !world.client_is_up(client) => {}
+            Observation::Renew => world.client_reaches(client, ClientWindow::Renew),
+            Observation::Request => world.client_reaches(client, ClientWindow::Request),
+            Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
+            Observation::Call(text) => world.client_note(client, "call", text),
+        });
+    }
+}
+
+/// The signals to a running program.
+pub(super) struct Control {
+    process: u64,
+    stop: Arc<Notify>,
+    compact: Arc<Notify>,
+}
+
+impl Control {
+    /// Returns false if it belongs to an earlier process.
+    pub(super) fn stop(&self, process: u64) -> bool {
+        self.stop.notify_one();
+        self.process == process
+    }
+
+    pub(super) fn compact(&self) {
+        self.compact.notify_one();
+    }
+}
+
+/// A member's process, as a server within it sees it.
+#[derive(Clone)]
+pub(super) struct MemberProcess {
+    pub(super) member: MemberId,
+    pub(super) number: u64,
+    pub(super) engine: WeakHandle,
+    pub(super) group: Group,
+    pub(super) platform: Arc<SimPlatform>,
+    runtime: SimRuntime,
+    responders: Responders,
+}
+
+impl MemberProcess {
+    /// `None` if it has ended.
+    pub(super) fn find(
+        shared: &Shared,
+        services: &Services,
+        node: &NodeHandle,
+        member: MemberId,
+        number: u64,
+        responders: Responders,
+    ) -> Option<Self> {
+        let Service::Handle(handle) = lock(services).get(&member).cloned()? else { return None };
+        let group = lock(&shared.raft).get(&member)?.group.clone()?;
+        let platform = SimPlatform::of_process(shared, member, node.clone(), number);
+        let (engine, runtime) = (handle.downgrade(), SimRuntime { shared: shared.clone(), member });
+        let is_running = shared.world().is_running(member, number);
+        is_running.then_some(Self { member, number, engine, group, platform, runtime, responders })
+    }
+
+    /// Sends a request to the member's engine, unless the process has ended.
+    pub(super) fn send(&self, client: Option<usize>, request: Request, responder: Responder) {
+        let id = self.runtime.shared.update(|world| {
+            let is_running = world.is_running(self.member, self.number);
+            is_running.then(|| world.server_sends(self.member, client, request))
+        });
+        lock(&self.responders).extend(id.map(|id| (id, responder)));
+    }
+
+    pub(super) fn start(self, program: Program, ports: &MemberPorts) -> Control {
+        let (backlog, accepted) = mpsc::unbounded_channel();
+        ports.listen(self.member, self.number, move |_, stream| drop(backlog.send(stream)));
+        let (proxy, handle) = Proxy::new(Some(Arc::new(self.clone())));
+        let (stop, compact) = <(Arc<Notify>, Arc<Notify>)>::default();
+        let control =
+            Control { process: self.number, stop: stop.clone(), compact: compact.clone() };
+        let (member, group, listener) = (self.member, self.group.clone(), Listener(accepted));
+        let seat = ServerSeat { member, handle, group, listener, stop, compact };
+        self.spawn(Box::pin(self.clone().relay(proxy)));
+        self.spawn(Box::pin(on_tokio(self.runtime.clone(), program(seat))));
+        control
+    }
+
+    async fn relay(self, mut proxy: Proxy) {
+        while let Some(call) = proxy.recv().await {
+            match call {
+                ProxyCall::Request(_, request, responder) => self.send(None, request, responder),
+                ProxyCall::Watch(_, watcher) => watcher.refuse(),
+                ProxyCall::Cancel(_) => {}
+            }
+        }
+        if let Some(engine) = self.engine.upgrade() {
+            // The host reports the result when it exits.
+            let _ = engine.stop().await;
+        }
+    }
+}
+
+impl Platform for MemberProcess {
+    fn now(&self) -> Instant {
+        self.runtime.now()
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Task<'_> {
+        self.runtime.sleep_until(deadline)
+    }
+
+    fn spawn(&self, task: Task<'static>) {
+        self.platform.spawn_detached(Box::pin(self.runtime.shared.clone().with_teardowns(task)));
+    }
+
+    fn random(&self) -> u64 {
+        self.runtime.random()
+    }
+}
+
+#[cfg(tokio_unstable)]
+async fn on_tokio(SimRuntime { shared, member }: SimRuntime, program: BoxFuture<'static, ()>) {
+    let (driver, clock) =
+        (Arc::<crate::host::time::WakerSlot>::default(), shared.world().clock(member));
+    let tokio = super::event_loop::EventLoop::new(
+        shared.clone(),
+        clock,
+        madsim::rand::random(),
+        driver.clone(),
+    );
+    let mut task = {
+        let _runtime = tokio.enter();
+        tokio::spawn(program)
+    };
+    let turns = std::future::poll_fn(|cx| {
+        driver.register(cx.waker());
+        if shared.check_cancelled() {
+            return std::task::Poll::Pending;
+        }
+        tokio.turn(TASKS_PER_TURN, || std::pin::Pin::new(&mut task).poll(cx))
+    });
+    turns.await.expect("the server program has panicked");
+}
+
+#[cfg(not(tokio_unstable))]
+async fn on_tokio(_: SimRuntime, _: BoxFuture<'static, ()>) {
+    panic!(
+        "a simulated server needs `--cfg tokio_unstable`; add it to the rustflags beside `--cfg madsim`"
+    );
+}
+
+#[cfg(tokio_unstable)]
+const TASKS_PER_TURN: usize = 16;

@@ -1,0 +1,103 @@
+//! A model of a remote client, for the logs and hosts that have no port for the real one.
+
+use std::sync::Arc;
+
+use lessor::driver::proxy::{Proxy, ProxyCall, QUEUES, Subscription, Watcher};
+use lessor::driver::{Handle, WeakHandle};
+use lessor::{LogIndex, MemberId};
+use tokio::sync::Semaphore;
+
+use super::process::{Process, ProcessState};
+use super::supervisor::Responders;
+use crate::host::seat::{Service, Services};
+use crate::host::{RETRY_DELAY, lock};
+use crate::judge::RecipeEvent;
+
+/// The world carries the handle's requests to one member, and moves it to another when they fail.
+pub(super) fn connect(process: &Process, services: Services, responders: Responders) -> Handle {
+    let (mut proxy, handle) = Proxy::new(Some(Arc::new(process.clone())));
+    let own = process.clone();
+    process.start(async move || {
+        // Closed when the handle is stopped, which ends its watches as an engine would.
+        let running = Arc::new(Semaphore::new(0));
+        while let Some(call) = proxy.recv().await {
+            match call {
+                ProxyCall::Request(_, request, responder) => {
+                    let id = own.shared.update(|world| world.client_sends(own.client, request));
+                    lock(&responders).insert(id, responder);
+                }
+                ProxyCall::Watch(_, watcher) => {
+                    own.spawn_local(relay(own.clone(), services.clone(), watcher, running.clone()));
+                }
+                ProxyCall::Cancel(_) => {}
+            }
+        }
+        running.close();
+    });
+    handle
+}
+
+/// Serves a watch from the client's member. Once it has begun, a lost connection ends it as a lag does.
+async fn relay(process: Process, services: Services, watcher: Watcher, running: Arc<Semaphore>) {
+    let ProcessState { shared, client, reconnected, .. } = &*process;
+    let mut has_begun = false;
+    loop {
+        let from_member = async {
+            let disconnected = shared.world().client_disconnect_left(*client);
+            if !disconnected.is_zero() {
+                shared.time.sleep(disconnected).await;
+            }
+            let member = shared.update(|world| world.client_member(*client))?;
+            let Service::Handle(handle) = lock(&services).get(&member).cloned()? else {
+                return None;
+            };
+            let mut events =
+                Subscription::open(&handle, watcher.scope.clone(), watcher.min_index, CAPACITY)
+                    .await
+                    .ok()?;
+            let (engine, mut first, mut count) = (handle.downgrade(), None, 0);
+            drop(handle);
+            while let Some(event) = events.recv().await {
+                first.get_or_insert(event.0);
+                count += 1;
+                let cut_off = shared.world().client_cut_off(*client);
+                if !cut_off.is_zero() {
+                    shared.time.sleep(cut_off).await;
+                }
+                has_begun = true;
+                watcher.sender.try_send(event).ok()?;
+            }
+            if count < CAPACITY && shared.world().checks_lags() {
+                return Some((engine, member, first?));
+            }
+            None
+        };
+        tokio::select! {
+            biased;
+            () = watcher.sender.closed() => return,
+            _ = running.acquire() => return,
+            () = reconnected.notified() => {}
+            early_end = from_member => {
+                if let Some((engine, member, since)) = early_end {
+                    process.spawn_local(report_lag(process.clone(), engine, member, since));
+                }
+            }
+        }
+        if has_begun {
+            return;
+        }
+        shared.time.sleep(RETRY_DELAY).await;
+    }
+}
+
+/// A member has ended a watch that was not full. That is a lag, unless its engine has ended.
+async fn report_lag(process: Process, engine: WeakHandle, member: MemberId, since: LogIndex) {
+    if let Some(handle) = engine.upgrade()
+        && handle.watch(QUEUES).await.is_ok()
+    {
+        process.announce(&RecipeEvent::LaggedEarly { member, since });
+    }
+}
+
+/// So small that a paused client lags.
+const CAPACITY: usize = 16;

@@ -1,0 +1,56 @@
+//! The servers through which remote clients reach a member of `lessor-raft`.
+
+use std::time::Duration;
+
+use lessor::{MemberId, Request, RequestError, Response};
+
+use super::parts::calls::Caller;
+use super::parts::clients::is_shown;
+use super::{ClientTask, World};
+
+impl World {
+    pub(super) fn start_server(&mut self, member: MemberId) {
+        if self.has_streams() && (self.clients.are_of_user() || self.scenario.has_recipes()) {
+            self.push_task(ClientTask::Serve(member, self.process_number(member)));
+        }
+    }
+
+    /// The members that a client is configured with, including those that have yet to join.
+    pub(crate) fn servers(&self) -> Vec<MemberId> {
+        self.machines.ids().collect()
+    }
+
+    /// A server calls its member. That goes through the world, so that the checkers see it. Returns the number under
+    /// which the response comes.
+    pub(crate) fn server_sends(
+        &mut self,
+        member: MemberId,
+        client: Option<usize>,
+        request: Request,
+    ) -> u64 {
+        let id = self.clients.next_request();
+        self.send_request(Caller::Server(client, id), Some(member), request, false);
+        id
+    }
+
+    pub(super) fn server_answered(
+        &mut self,
+        client: Option<usize>,
+        id: u64,
+        request: &Request,
+        answer: Result<Response, RequestError>,
+    ) {
+        if let Some(client) =
+            client.filter(|client| self.client_is_up(*client) && is_shown(request))
+        {
+            self.note_write(client, request, &answer);
+        }
+        self.push_task(ClientTask::Respond(id, answer));
+    }
+
+    /// The latency of a packet from a client to a member, or else of one back.
+    pub(crate) fn server_latency(&mut self, client: usize, is_from_client: bool) -> Duration {
+        let (now, state) = (self.run.now(), self.clients.get_mut(client));
+        state.latency(now) + if is_from_client { state.take_delay() } else { Duration::ZERO }
+    }
+}
