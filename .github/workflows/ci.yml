@@ -23,7 +23,8 @@ jobs:
       - uses: ./.github/actions/rust
       - run: >-
           apt-get update &&
-          apt-get install --yes --no-install-recommends chromium curl procps python3-venv shellcheck valgrind
+          apt-get install --yes --no-install-recommends chromium curl procps protobuf-compiler python3-venv shellcheck
+          valgrind
       - run: .ci/run
 
   semver:

@@ -1,0 +1,16 @@
+//! Programs on the stock etcd-client. `LESSOR_SIM_SEEDS=2000` runs the correct ones for longer.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "applications use what the simulator's own code must not"
+)]
+
+// The example is a workspace of its own. Including its files lets it share this build.
+extern crate self as discovery;
+
+#[path = "../../examples/discovery/simulation/tests/discovery.rs"]
+mod example;
+#[path = "../../examples/discovery/src/lib.rs"]
+mod library;
+mod mistakes;
+
+pub use self::library::*;
