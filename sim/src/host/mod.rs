@@ -1,6 +1,6 @@
 //! Runs scenarios under madsim. Each member is a node with the scenario's host, store and log, on a disk that can fail.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
@@ -265,6 +265,8 @@ pub fn replay_recording(
 thread_local! {
     /// `Some` on a replay's thread, with its first panic.
     static PANIC: RefCell<Option<Option<Panic>>> = const { RefCell::new(None) };
+    /// Set by every panic on this thread, even one that is caught.
+    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Installs a hook that keeps the panics of replays for their reports, and prints all others.
@@ -273,6 +275,7 @@ fn catch_panics() {
     ONCE.call_once(|| {
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
+            HAS_PANICKED.set(true);
             PANIC.with_borrow_mut(|kept| match kept {
                 None => print(info),
                 Some(Some(_)) => {}

@@ -3,16 +3,17 @@
 //! tokio's event loop reports its next deadline and every wake-up from outside, so timers are exact and an idle process
 //! costs nothing. It needs `--cfg tokio_unstable`, as the seed for `select!` and `watch` does.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Wake as _};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use lessor::Instant;
-use tokio::runtime::{Builder, EnterGuard, Handle, RngSeed, UnhandledPanic, event_loop};
+use tokio::runtime::{Builder, EnterGuard, Handle, RngSeed, event_loop};
 
 use crate::host::time::WakerSlot;
-use crate::host::{Shared, lock};
+use crate::host::{HAS_PANICKED, Shared, lock};
 use crate::model::clock::Clock;
 
 pub(super) struct EventLoop {
@@ -20,6 +21,8 @@ pub(super) struct EventLoop {
     clock: Clock,
     driver: Arc<WakerSlot>,
     handle: Handle,
+    /// A task has ended in a panic.
+    has_failed: Arc<AtomicBool>,
     /// `None` once it is shut down.
     running: Mutex<Option<Running>>,
 }
@@ -40,11 +43,15 @@ impl EventLoop {
     /// `driver` is woken whenever a task is ready or a timer is due.
     pub(super) fn new(shared: Shared, clock: Clock, seed: u64, driver: Arc<WakerSlot>) -> Self {
         let waker = driver.clone();
+        let has_failed = Arc::<AtomicBool>::default();
+        let failed = has_failed.clone();
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
-            .unhandled_panic(UnhandledPanic::ShutdownRuntime)
+            // `UnhandledPanic::ShutdownRuntime` would abort the test if the other tasks' destructors wake each other.
+            .on_before_task_poll(|_| HAS_PANICKED.set(false))
+            .on_task_terminate(move |_| _ = failed.fetch_or(HAS_PANICKED.get(), Ordering::Relaxed))
             .on_work_available(move || waker.wake_by_ref())
             .build_event_loop()
             .expect("a runtime without I/O needs nothing from the system");
@@ -56,7 +63,7 @@ impl EventLoop {
             last_turn: Duration::ZERO,
             busy_turns: 0,
         };
-        Self { shared, clock, driver, handle, running: Mutex::new(Some(running)) }
+        Self { shared, clock, driver, handle, has_failed, running: Mutex::new(Some(running)) }
     }
 
     /// Calls `poll` within the runtime, fires the due timers, and polls up to `tasks` tasks.
@@ -65,6 +72,7 @@ impl EventLoop {
         let Some(running) = &mut *running else { return Poll::Pending };
         let now = self.shared.now();
         let (output, sleep) = running.tick(self.clock.read(now), tasks, poll);
+        assert!(!self.has_failed.load(Ordering::Relaxed), "a task has panicked");
         let has_waited = now - std::mem::replace(&mut running.last_turn, now) > BUSY_GAP;
         running.busy_turns = if has_waited { 0 } else { running.busy_turns + 1 };
         // Virtual time hardly passes meanwhile, so such a loop would hang the test.

@@ -149,11 +149,28 @@ fn destructors_of_a_killed_process_have_no_effect() {
 #[test]
 fn panic_in_a_task_fails() {
     let text = failure_of(async |_| {
+        // Whichever of them is dropped first wakes two others.
+        let [a, b, c] = [(); 3].map(|()| mpsc::channel::<()>(1));
+        let [d, e, f] = [(); 3].map(|()| mpsc::channel::<()>(1));
+        for (senders, mut one, mut other) in
+            [((b.0, f.0), a.1, d.1), ((c.0, d.0), b.1, e.1), ((a.0, e.0), c.1, f.1)]
+        {
+            tokio::spawn(async move { (tokio::join!(one.recv(), other.recv()), senders) });
+        }
         tokio::spawn(async { panic!("out of range") });
         interval(SECOND).tick().await;
         std::future::pending().await
     });
     assert!(text.contains("runtime.rs") && text.contains("out of range"), "{text}");
+}
+
+#[test]
+fn caught_panic_is_no_failure() {
+    let simulation = Simulation::new(|| ()).client("a", async |_| {
+        std::panic::catch_unwind(|| panic!("caught")).unwrap_err();
+        Ok(tokio::spawn(async {}).await?)
+    });
+    replay(simulation, &[]).unwrap();
 }
 
 #[test]
