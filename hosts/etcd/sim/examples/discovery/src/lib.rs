@@ -1,12 +1,12 @@
 //! Service discovery and a leader election on etcd. Each function runs until it fails; the caller then starts it again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_client::{
-    Client, Compare, CompareOp, ConnectOptions, EventType, GetOptions, PutOptions, Txn, TxnOp,
-    WatchOptions,
+    Client, Compare, CompareOp, ConnectOptions, EventType, GetOptions, KeyValue, PutOptions, Txn,
+    TxnOp, WatchOptions,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -63,8 +63,9 @@ pub async fn serve(
 ) -> Result<Infallible, Error> {
     let (lease, lost) = keep_alive(&etcd).await?;
     let work = async {
+        // Each lease has its own key. Otherwise a delayed put of an earlier process could move the key to a dying lease.
         let register =
-            etcd.put(format!("{PREFIX}{name}"), "", Some(PutOptions::new().with_lease(lease)));
+            etcd.put(format!("{PREFIX}{lease}"), name, Some(PutOptions::new().with_lease(lease)));
         timeout(INTERVAL, register).await??;
         let leader =
             etcd.campaign("leader", name, lease).await?.take_leader().ok_or("no leader key")?;
@@ -93,23 +94,25 @@ pub async fn discover(
     mut etcd: Client,
     on_change: impl Fn(&BTreeSet<String>),
 ) -> Result<Infallible, Error> {
-    let name = |key: &[u8]| String::from_utf8_lossy(&key[PREFIX.len()..]).into_owned();
+    let name = |service: &KeyValue| String::from_utf8_lossy(service.value()).into_owned();
     let listed =
         timeout(INTERVAL, etcd.get(PREFIX, Some(GetOptions::new().with_prefix()))).await??;
-    let mut services = listed.kvs().iter().map(|service| name(service.key())).collect();
+    let mut services = BTreeMap::from_iter(
+        listed.kvs().iter().map(|service| (service.key().to_vec(), name(service))),
+    );
     let next = listed.header().ok_or("no header")?.revision() + 1;
     let mut watch = etcd
         .watch(PREFIX, Some(WatchOptions::new().with_prefix().with_start_revision(next)))
         .await?;
     loop {
-        on_change(&services);
+        on_change(&services.values().cloned().collect());
         let response =
             watch.message().await?.filter(|it| !it.canceled()).ok_or("the watch has ended")?;
         for event in response.events() {
-            let service = name(event.kv().ok_or("no key")?.key());
+            let service = event.kv().ok_or("no key")?;
             match event.event_type() {
-                EventType::Put => services.insert(service),
-                EventType::Delete => services.remove(&service),
+                EventType::Put => services.insert(service.key().to_vec(), name(service)),
+                EventType::Delete => services.remove(service.key()),
             };
         }
     }
