@@ -47,6 +47,8 @@ struct Pending {
     caller: Caller,
     /// Its link and wire ID.
     sent: Option<(usize, u64)>,
+    /// An earlier copy of this renew may have extended the lease.
+    is_in_doubt: bool,
 }
 
 enum Caller {
@@ -106,7 +108,7 @@ impl Router {
             ProxyCall::Cancel(id) => return drop(self.remove(id)),
         };
         self.waiting[caller.queue()].insert(id);
-        self.calls.insert(id, Pending { caller, sent: None });
+        self.calls.insert(id, Pending { caller, sent: None, is_in_doubt: false });
     }
 
     pub(super) fn handle_connected(&mut self, link: usize, member: MemberId, view: View) {
@@ -145,8 +147,9 @@ impl Router {
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         while let Some((_, id)) = self.deadlines.pop_front_if(|(deadline, _)| *deadline <= now) {
-            if let Some(Pending { caller: Caller::Request(_, responder), sent }) = self.remove(id) {
-                let _ = responder.send(Err(sent.map_or(NOT_SENT, |_| RequestError::Unknown)));
+            if let Some(pending) = self.remove(id) {
+                let error = pending.sent.map_or(NOT_SENT, |_| RequestError::Unknown);
+                pending.respond(Err(error));
             }
         }
     }
@@ -222,17 +225,15 @@ impl Router {
             caller @ (Caller::Request(..) | Caller::Watch { .. }) => {
                 self.watches += usize::from(matches!(caller, Caller::Watch { .. }));
                 self.waiting[caller.queue()].insert(id);
-                self.calls.insert(id, Pending { caller, sent: None });
+                let is_in_doubt = matches!(caller, Caller::Request(Request::Renew { .. }, _));
+                self.calls.insert(id, Pending { caller, sent: None, is_in_doubt });
             }
         }
     }
 
     fn respond(&mut self, link: usize, wire_id: u64, response: Result<Response, RequestError>) {
-        let pending = self.release(link, wire_id).and_then(|id| self.remove(id));
-        if let Some(Pending { caller: Caller::Request(request, responder), .. }) = pending {
-            // A handle panics at a response of another kind.
-            let is_sound = response.as_ref().ok().is_none_or(|response| fits(&request, response));
-            let _ = responder.send(if is_sound { response } else { Err(RequestError::Unknown) });
+        if let Some(pending) = self.release(link, wire_id).and_then(|id| self.remove(id)) {
+            pending.respond(response);
         }
     }
 
@@ -275,6 +276,18 @@ impl Router {
             }
         }
         Some(pending)
+    }
+}
+
+impl Pending {
+    fn respond(self, response: Result<Response, RequestError>) {
+        let Caller::Request(request, responder) = self.caller else { return };
+        let _ = responder.send(match response {
+            // A handle panics at a response of another kind.
+            Ok(response) if !fits(&request, &response) => Err(RequestError::Unknown),
+            Err(RequestError::NotPrimary { .. }) if self.is_in_doubt => Err(RequestError::Unknown),
+            response => response,
+        });
     }
 }
 

@@ -78,8 +78,16 @@ fn unreachable_leader_is_served_by_its_follower() {
     let mut router = router();
     router.handle_reply(3, Reply::View(View { term: Term(1), leader: None }));
     router.handle_disconnected(1);
-    let _renewed = request(&mut router, 1, RENEW);
+    let mut renewed = request(&mut router, 1, RENEW);
     assert_eq!(sent(&mut router), [(2, 1)]);
+    router.handle_disconnected(2);
+    assert_eq!(sent(&mut router), [(3, 2)]);
+    router.handle_reply(3, Reply::Response(2, Err(RequestError::NotPrimary { leader: None })));
+    assert_eq!(
+        renewed.try_recv(),
+        Ok(Err(RequestError::Unknown)),
+        "the first copy may have applied"
+    );
 }
 
 #[test]
