@@ -13,6 +13,10 @@ mod bug;
 mod host;
 mod journal;
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the variable selects the host before a simulation starts"
+)]
 fn main() -> ExitCode {
     let Ok(name) = std::env::var("BUG") else { return lessor_sim::main(testbed(None)) };
     let Some((_, bug)) = Bug::ALL.into_iter().find(|(known, _)| *known == name) else {
