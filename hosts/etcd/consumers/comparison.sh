@@ -11,33 +11,54 @@ step_responses() {
     compare responses "$(url 1)" "$(url 4)" "${REQUESTS:-100000}" "${SEED:-0}"
 }
 
-# Each sample has a new cluster, and the two servers alternate. Clients talk to the leader, where etcd is fastest.
+# Each sample has a new cluster, and the two servers alternate. ROWS and SERVERS choose others, such as `ROWS=put:1`.
 step_bench() {
-    local kind clients server
-    for _ in $(seq "${ROUNDS:-3}"); do
-        for kind in grant put keep-alive; do
-            for clients in 1 256; do
-                for server in lessor etcd; do
-                    start_cluster $server 1 2 3
-                    compare load "$(url "$(leader)")" $kind $clients 3 >>"$work/$server-$kind-$clients"
-                    stop_all
-                done
+    local row server rows servers
+    read -ra rows <<<"${ROWS:-$(echo {grant,put,read,keep-alive}:{1,256} watch:{1,1000} lock:6 failover:1)}"
+    read -ra servers <<<"${SERVERS:-lessor etcd}"
+    for _ in $(seq "${ROUNDS:-5}"); do
+        for row in "${rows[@]}"; do
+            for server in "${servers[@]}"; do
+                start_cluster "$server" 1 2 3
+                sample "${row%:*}" "${row#*:}" >>"$work/$server-$row"
+                stop_all
             done
         done
     done
-    echo 'request clients lessor/s etcd/s ratio lessor-p99-ms etcd-p99-ms'
-    for kind in grant put keep-alive; do
-        for clients in 1 256; do
-            echo "$kind $clients $(median 1 lessor) $(median 1 etcd) $(median 2 lessor) $(median 2 etcd)" |
-                awk '{ printf "%s %d %d %d %.2f %s %s\n", $1, $2, $3, $4, $3 / $4, $5, $6 }'
-        done
+    echo "row; medians of ${servers[*]}; median, least and greatest ratio of a pair; median p99 in ms of each"
+    for row in "${rows[@]}"; do
+        paste -d ' ' "$work/"{"${servers[0]}","${servers[1]}"}"-$row" | awk '{ print $1, $3, $1 / $3, $2, $4 }' >"$work/pairs"
+        printf '%s; %s %s; %.2f %.2f %.2f; %s %s\n' "$row" "$(quantile 1 0.5)" "$(quantile 2 0.5)" \
+            "$(quantile 3 0.5)" "$(quantile 3 0)" "$(quantile 3 1)" "$(quantile 4 0.5)" "$(quantile 5 0.5)"
     done
-    memory etcd 0 100000
-    memory lessor 0 100000 500000 1000000
 }
 
-median() {
-    cut -d ' ' -f "$1" "$work/$2-$kind-$clients" | sort -n | awk '{ all[NR] = $1 } END { print all[int((NR + 1) / 2)] }'
+# sample KIND CLIENTS. Requests go to the leader, where etcd is fastest.
+sample() {
+    local leader follower
+    leader=$(leader)
+    follower=$((leader % 3 + 1))
+    case $1 in
+        watch) compare watch "$(url "$leader")" "$(url $follower)" "$2" 3 ;;
+        lock) compare lock "$2" 3 "$(url 1)" "$(url 2)" "$(url 3)" ;;
+        failover)
+            compare failover "$(url $follower)" 2 &
+            sleep 1
+            stop "$leader"
+            wait $!
+            ;;
+        *) compare load "$(url "$leader")" "$1" "$2" 3 ;;
+    esac
+}
+
+# quantile COLUMN FRACTION
+quantile() {
+    cut -d ' ' -f "$1" "$work/pairs" | sort -g | awk -v at="$2" '{ all[NR] = $1 } END { print all[1 + int((NR - 1) * at)] }'
+}
+
+step_memory() {
+    memory etcd 0 100000
+    memory lessor 0 100000 500000 1000000
 }
 
 # memory SERVER KEYS…

@@ -7,18 +7,21 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use lessor_etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    RangeRequest, RangeResponse,
 };
 use tonic::Status;
 
 use crate::client::Client;
 
-const CONNECTIONS: usize = 8;
+pub(crate) const CONNECTIONS: usize = 8;
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(crate) enum Kind {
     Grant,
     /// A new key each time, under the client's lease.
     Put,
+    /// Linearizable, of one key.
+    Read,
     /// On a stream for each client.
     KeepAlive,
 }
@@ -36,13 +39,13 @@ pub(crate) async fn measure(
         tokio::spawn(run(client, kind, timed)).await.expect("a client does not panic")
     });
     let mut latencies = try_join_all(tasks).await?.concat();
-    latencies.sort_unstable();
-    println!(
-        "{} {:.2}",
-        latencies.len() as u64 / seconds,
-        latencies[latencies.len() * 99 / 100].as_secs_f64() * 1e3
-    );
+    println!("{} {:.2}", latencies.len() as u64 / seconds, percentile(&mut latencies, 99));
     Ok(())
+}
+
+/// In milliseconds.
+pub(crate) fn percentile(latencies: &mut [Duration], percent: usize) -> f64 {
+    latencies.select_nth_unstable(latencies.len() * percent / 100).1.as_secs_f64() * 1e3
 }
 
 /// Returns the latencies of the requests that end within `timed`.
@@ -53,11 +56,18 @@ async fn run(client: Client, kind: Kind, timed: Range<Instant>) -> Result<Vec<Du
         .stream::<_, LeaseKeepAliveResponse>("etcdserverpb.Lease/LeaseKeepAlive", renew)
         .await?;
     renewed.message().await?;
+    let read = RangeRequest { key: format!("{id:x}").into(), ..RangeRequest::default() };
+    client.put(read.key.clone(), [0; 16], id).await?;
     for number in 0_u32.. {
         let start = Instant::now();
         match kind {
             Kind::Grant => drop(grant(&client).await?),
             Kind::Put => drop(client.put(format!("{id:x}/{number}"), [0; 16], id).await?),
+            Kind::Read => {
+                let found: RangeResponse =
+                    client.call("etcdserverpb.KV/Range", read.clone()).await?;
+                assert_eq!(found.count, 1);
+            }
             Kind::KeepAlive => assert!(
                 renews.send(renew).is_ok() && renewed.message().await?.is_some_and(|it| it.ttl > 0)
             ),
@@ -85,7 +95,7 @@ pub(crate) async fn fill(url: &str, keys: Range<usize>) -> Result<(), Status> {
     try_join_all(tasks).await.map(drop)
 }
 
-async fn grant(client: &Client) -> Result<i64, Status> {
+pub(crate) async fn grant(client: &Client) -> Result<i64, Status> {
     let request = LeaseGrantRequest { ttl: 3_600, id: 0 };
     Ok(client.call::<_, LeaseGrantResponse>("etcdserverpb.Lease/LeaseGrant", request).await?.id)
 }
