@@ -251,6 +251,13 @@ impl RedbBackend {
         self.database.clone()
     }
 
+    /// False for a store in [custom storage](Self::with_storage).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// Writes [`host_state`](Backend::host_state) to a stream, through [`HostTables::save_to`].
     ///
     /// # Errors

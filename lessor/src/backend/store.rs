@@ -5,7 +5,7 @@ use crate::{Digest, LeaseId, LogIndex, Snapshot, StateAt, Transaction};
 
 /// A durable store of one member's leases.
 ///
-/// Its calls may block. The [driver](crate::driver) makes them through
+/// Its calls may block, except [`defer`](Self::defer). The [driver](crate::driver) makes them through
 /// [`Runtime::run_blocking`](crate::driver::Runtime::run_blocking), one at a time.
 ///
 /// A store that keeps all transactions, and reads the state back from them:
@@ -87,6 +87,26 @@ pub trait Backend: Send + 'static {
     /// error the outcome is unknown, and the caller must not commit again.
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError>;
 
+    /// Applies the transaction in memory, in place of a [`commit`](Self::commit), and returns whether it did. The
+    /// default never does.
+    ///
+    /// The driver calls this on its own task and then responds to clients, so it must neither block nor take long. Use
+    /// it only with a log that is durable, and that delivers its entries again after a crash. Every later call must see
+    /// the transaction, and the next `commit` or [`flush`](Self::flush) must store it.
+    fn defer(&mut self, transaction: &Transaction) -> bool {
+        let _ = transaction;
+        false
+    }
+
+    /// Commits what was [deferred](Self::defer). The driver calls it 100 ms after that, and before it stops.
+    ///
+    /// # Errors
+    ///
+    /// Those of a [commit](Self::commit), with the same consequences.
+    fn flush(&mut self) -> Result<(), BackendError> {
+        Ok(())
+    }
+
     /// Takes the replies to the [host commands](crate::HostCommand) of the last commit, by log
     /// index. The default returns none.
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
@@ -139,6 +159,14 @@ impl<B: Backend + ?Sized> Backend for Box<B> {
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         (**self).commit(transaction)
+    }
+
+    fn defer(&mut self, transaction: &Transaction) -> bool {
+        (**self).defer(transaction)
+    }
+
+    fn flush(&mut self) -> Result<(), BackendError> {
+        (**self).flush()
     }
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {

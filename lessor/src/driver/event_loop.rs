@@ -15,6 +15,7 @@ use tracing::{debug, error, info};
 use super::call::{Call, Caller};
 use super::error::DriverError;
 use super::exit::ExitSender;
+use super::flush::FlushTimer;
 use super::handle::{self, Handle};
 use super::log::{Log, LogError, LogEvent};
 #[cfg(feature = "metrics")]
@@ -67,6 +68,7 @@ pub struct Driver<R, B, L> {
     job: Option<BackendJob<B>>,
     /// Whether to commit the batched changes in this iteration.
     commits: bool,
+    flush: FlushTimer,
     retry: DeletionRetry,
     /// Whether a retry of failed deletions is due.
     delete_again: bool,
@@ -142,6 +144,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             subscribers: Subscribers::default(),
             job: None,
             commits: false,
+            flush: FlushTimer::default(),
             retry: DeletionRetry::default(),
             delete_again: false,
             snapshot: SnapshotRequest::default(),
@@ -262,35 +265,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             let wake = self.wait().await;
             self.now = None;
             match wake {
-                Wake::Backend(mut backend, done) => {
-                    self.replies = backend.take_replies().into_iter().collect();
-                    self.backend = Some(backend);
-                    self.job = None;
-                    let done = done?;
-                    self.log_undeleted();
-                    let now = self.now();
-                    let undeleted = self.undeleted.len();
-                    match done {
-                        Done::Committed(applied) => {
-                            #[cfg(feature = "metrics")]
-                            self.metrics.commit_ends(now);
-                            self.retry.handle_committed(now, undeleted);
-                            self.log.applied(applied);
-                            self.watchers.handle_persisted();
-                            self.input(MemberInput::Persisted(applied))?;
-                            self.gathers = true;
-                        }
-                        Done::Deleted => self.retry.handle_tried(now, undeleted),
-                        Done::Read(Ok(state)) => {
-                            self.snapshot.handle_success();
-                            self.log.state(state);
-                        }
-                        Done::Read(Err(error)) => {
-                            let retry_in = self.snapshot.handle_failure(now);
-                            error!(target: TARGET, %error, ?retry_in, "cannot take a snapshot for a lagging member");
-                        }
-                    }
-                }
+                Wake::Backend(backend, done) => self.handle_job(backend, done)?,
                 Wake::Log(event) => match event.map_err(DriverError::Log)?.into_input() {
                     Some(input) => self.input(input)?,
                     None => self.snapshot.request(),
@@ -310,6 +285,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     let now = self.runtime.now();
                     self.delete_again |= self.retry.handle_timeout(now);
                     self.snapshot.handle_timeout(now);
+                    self.flush.handle_timeout(now);
                 }
                 Wake::Subscribers => self.deliver()?,
                 Wake::Calls(calls) => {
@@ -330,8 +306,70 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         }
     }
 
+    fn handle_job(
+        &mut self,
+        mut backend: B,
+        done: Result<Done, BackendError>,
+    ) -> Result<(), DriverError> {
+        self.replies = backend.take_replies().into_iter().collect();
+        self.backend = Some(backend);
+        self.job = None;
+        let done = done?;
+        self.log_undeleted();
+        let now = self.now();
+        let undeleted = self.undeleted.len();
+        match done {
+            Done::Committed(applied) => {
+                self.handle_stored(now, applied);
+                self.handle_applied(now, applied)?;
+                self.gathers = true;
+            }
+            Done::Deferred(applied) => {
+                self.flush.handle_deferred(now, applied);
+                self.log.deferred(applied);
+                self.handle_applied(now, applied)?;
+            }
+            Done::Flushed(applied) => {
+                #[cfg(feature = "metrics")]
+                self.metrics.flush_ends(now);
+                self.handle_stored(now, applied);
+            }
+            Done::Deleted => self.retry.handle_tried(now, undeleted),
+            Done::Read(Ok(state)) => {
+                self.snapshot.handle_success();
+                self.log.state(state);
+            }
+            Done::Read(Err(error)) => {
+                let retry_in = self.snapshot.handle_failure(now);
+                error!(target: TARGET, %error, ?retry_in, "cannot take a snapshot for a lagging member");
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_stored(&mut self, now: Instant, applied: LogIndex) {
+        self.retry.handle_committed(now, self.undeleted.len());
+        self.flush.handle_stored();
+        self.log.applied(applied);
+    }
+
+    /// Releases the events and responses that waited for a commit.
+    fn handle_applied(&mut self, now: Instant, applied: LogIndex) -> Result<(), DriverError> {
+        #[cfg(feature = "metrics")]
+        self.metrics.commit_ends(now);
+        self.watchers.handle_persisted();
+        self.input_at(now, MemberInput::Persisted(applied))
+    }
+
     /// Executes the member's outputs until none is ready.
     fn do_outputs(&mut self) {
+        if self.backend.is_some()
+            && let Some(applied) = self.flush.due(self.member.is_stopped())
+        {
+            #[cfg(feature = "metrics")]
+            self.metrics.commit_begins(&*self.runtime);
+            self.with_backend(move |backend| backend.flush().map(|()| Done::Flushed(applied)));
+        }
         if self.delete_again && self.backend.is_some() {
             self.delete_again = false;
             self.with_backend(|backend| backend.delete_again().map(|()| Done::Deleted));
@@ -386,6 +424,10 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         debug!(target: TARGET, applied = applied.0, changes = transaction.changes.len(), "committing");
         #[cfg(feature = "metrics")]
         self.metrics.commit_begins(&*self.runtime);
+        if let Some(backend) = self.backend.take_if(|backend| backend.defer(&transaction)) {
+            self.job = Some(Box::pin(std::future::ready((Ok(Done::Deferred(applied)), backend))));
+            return;
+        }
         self.with_backend(move |backend| {
             backend.commit(transaction).map(|()| Done::Committed(applied))
         });
@@ -423,7 +465,12 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             }
         };
         let retry = async {
-            match self.retry.poll_timeout().into_iter().chain(self.snapshot.poll_timeout()).min() {
+            let deadlines = [
+                self.retry.poll_timeout(),
+                self.snapshot.poll_timeout(),
+                self.flush.poll_timeout(),
+            ];
+            match deadlines.into_iter().flatten().min() {
                 Some(deadline) => self.runtime.sleep_until(deadline).await,
                 None => std::future::pending().await,
             }
@@ -596,6 +643,10 @@ enum Wake<B> {
 enum Done {
     /// The store's new applied index.
     Committed(LogIndex),
+    /// The new applied index, which is not stored yet.
+    Deferred(LogIndex),
+    /// The deferred commits up to this index are stored.
+    Flushed(LogIndex),
     /// Failed deletions were retried.
     Deleted,
     /// A snapshot for a lagging member.

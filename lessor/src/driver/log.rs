@@ -95,6 +95,12 @@ pub trait Log: Send + 'static {
     /// be the one that drops it.
     fn applied(&mut self, applied: LogIndex);
 
+    /// Notes that everything up to `applied` is applied, but [only in memory](crate::backend::Backend::defer). The log
+    /// must keep it until [`applied`](Self::applied) follows. By default this does nothing.
+    fn deferred(&mut self, applied: LogIndex) {
+        let _ = applied;
+    }
+
     /// Tries to make this member the leader.
     fn campaign(&mut self);
 

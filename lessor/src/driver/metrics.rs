@@ -18,12 +18,14 @@ pub(super) struct Metrics {
     missed: Counter,
     ttl: Histogram,
     commit: Histogram,
+    flush: Histogram,
     leases: Level,
     undeleted: Level,
     waiting: Level,
     pending: Level,
     held: Level,
     primary: Level,
+    /// The start of the commit or flush in flight.
     commit_began: Option<Instant>,
 }
 
@@ -49,6 +51,7 @@ impl Metrics {
             missed: counter!(MISSED),
             ttl: histogram!(TTL),
             commit: histogram!(COMMIT),
+            flush: histogram!(FLUSH),
             leases: Level::of(gauge!(LEASES)),
             undeleted: Level::of(gauge!(UNDELETED)),
             waiting: Level::of(gauge!(WAITING)),
@@ -98,6 +101,12 @@ impl Metrics {
     pub(super) fn commit_ends(&mut self, now: Instant) {
         if let Some(began) = self.commit_began.take() {
             self.commit.record(now.saturating_since(began));
+        }
+    }
+
+    pub(super) fn flush_ends(&mut self, now: Instant) {
+        if let Some(began) = self.commit_began.take() {
+            self.flush.record(now.saturating_since(began));
         }
     }
 
@@ -154,6 +163,7 @@ fn describe() {
     );
     describe_histogram!(TTL, Unit::Seconds, "TTLs of granted leases.");
     describe_histogram!(COMMIT, Unit::Seconds, "Commit duration, including fsync.");
+    describe_histogram!(FLUSH, Unit::Seconds, "Time to store deferred commits.");
     describe_gauge!(LEASES, Unit::Count, "Current leases.");
     describe_gauge!(
         UNDELETED,
@@ -173,6 +183,7 @@ const EXPIRED: &str = "lessor_lease_expired_total";
 const MISSED: &str = "lessor_expired_batches_missed_total";
 const TTL: &str = "lessor_lease_ttl_seconds";
 const COMMIT: &str = "lessor_backend_commit_duration_seconds";
+const FLUSH: &str = "lessor_backend_flush_duration_seconds";
 const LEASES: &str = "lessor_leases";
 const UNDELETED: &str = "lessor_leases_undeleted";
 const WAITING: &str = "lessor_renews_waiting";

@@ -18,6 +18,7 @@ mod exit;
 mod expired;
 #[cfg(feature = "recording")]
 mod flight_recorder;
+mod flush;
 mod forward;
 mod handle;
 mod keep_alive;

@@ -9,6 +9,7 @@ mod crash_bugs;
 mod crash_driver;
 mod crash_machine;
 mod creation;
+mod deferral;
 mod disk;
 mod docs;
 mod driver;
