@@ -9,6 +9,7 @@ use lessor::MemberId;
 use lessor::backend::RedbBackend;
 use siphasher::sip::SipHasher13;
 
+use crate::storage::journal_file::WrapJournal;
 use crate::{ClientListener, OpenError, Security};
 
 /// The settings of a member.
@@ -17,7 +18,7 @@ use crate::{ClientListener, OpenError, Security};
 pub struct Config {
     /// Which member of the group this is.
     pub member: MemberId,
-    /// The file with its leases and its log.
+    /// The file with its leases and its log. While it runs, and after a crash, its last entries are in `<path>.journal`.
     pub path: PathBuf,
     /// The address of each member, this one included, such as `10.0.0.7:7400`. All members must have the same numbers in
     /// it when they bootstrap the group. Its own address is replicated, so a member that moves changes only its own list.
@@ -55,6 +56,9 @@ pub struct Config {
     pub cache_bytes: usize,
     /// Where it serves the processes that [`connect`](crate::connect) to it. Default: nowhere.
     pub clients: Option<ClientListener>,
+    /// For tests of slow disks.
+    #[doc(hidden)]
+    pub wrap_journal: Option<WrapJournal>,
     /// A number that was in the list twice.
     twice: Option<MemberId>,
 }
@@ -88,6 +92,7 @@ impl Config {
             max_log_bytes: Limits::DEFAULT.log,
             cache_bytes: 32 << 20,
             clients: None,
+            wrap_journal: None,
             twice,
         }
     }

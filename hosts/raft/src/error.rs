@@ -70,6 +70,21 @@ pub enum RaftError {
     /// The log is not what was written.
     #[error("corrupt Raft log ({0}); {REPLACE}")]
     Corrupt(String),
+    /// The member did not stop cleanly, and the journal with its last entries is missing, corrupt or not its own.
+    #[error(
+        "the store's last writes are in {file}, which {why}; put the right file there, or {REPLACE}"
+    )]
+    Journal {
+        /// The journal's path.
+        file: String,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// [`RaftLog::open`](crate::RaftLog::open) got the store of a member of [`open`](crate::open) that did not stop cleanly.
+    #[error(
+        "the store's last writes are in its journal; open it with `lessor_raft::open`, and stop it once"
+    )]
+    JournalNotRead,
     /// The log lacks entries that this member has applied or acknowledged, as in an old copy of the store.
     #[error(
         "this member has applied or acknowledged index {expected}, but its log ends at {last}; {REPLACE}"
@@ -174,13 +189,16 @@ impl RaftError {
         match self {
             Self::Storage(_) => Remedy::Restart,
             Self::Corrupt(_)
+            | Self::Journal { .. }
             | Self::Truncated { .. }
             | Self::StoreMismatch { .. }
             | Self::GroupMismatch(_)
             | Self::Barred(_) => Remedy::Replace,
-            Self::WrongMember { .. } | Self::ZeroId | Self::ElectionTicks(_) | Self::NotEmpty => {
-                Remedy::Reconfigure
-            }
+            Self::JournalNotRead
+            | Self::WrongMember { .. }
+            | Self::ZeroId
+            | Self::ElectionTicks(_)
+            | Self::NotEmpty => Remedy::Reconfigure,
             Self::Unsupported(_) => Remedy::Upgrade,
         }
     }

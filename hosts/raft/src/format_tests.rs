@@ -13,6 +13,7 @@ use lessor::{LogIndex, MemberId};
 
 use crate::codec::{self, to_postcard, to_protobuf};
 use crate::storage::disk as store;
+use crate::storage::journal_file::BesideStore;
 use crate::transport::handshake::Hello;
 use crate::transport::rpc::{Call, Reply};
 use crate::{Status, peer};
@@ -43,7 +44,7 @@ fn logs_of_format_1_load_whole() {
     let mut text = String::new();
     for member in 1..=3 {
         let (_file, mut backend) = open(&format!("a143d00/member-{member}.redb.gz"));
-        let saved = store::load(&backend.database()).unwrap().unwrap();
+        let saved = store::load(&backend.database(), None).unwrap().unwrap();
         let stores = postcard::to_stdvec(&saved.stores).unwrap();
         let voters = &saved.voters;
         let meta =
@@ -59,7 +60,7 @@ fn logs_of_format_1_load_whole() {
 #[test]
 fn a_snapshot_that_format_1_saved_but_did_not_apply_loads_whole() {
     let (_file, backend) = open("a143d00/joining.redb.gz");
-    let saved = store::load(&backend.database()).unwrap().unwrap();
+    let saved = store::load(&backend.database(), None).unwrap().unwrap();
     let events = peer::unapplied(saved, LogIndex(0)).unwrap();
     let [LogEvent::Installed(state)] = &events[..] else { panic!("{events:?}") };
     assert_eq!((state.applied, &state.host[..]), (LogIndex(4), &b"host"[..]));
@@ -79,7 +80,7 @@ fn a_log_of_a_newer_format_is_refused() {
         .insert("format", &99_u64.to_le_bytes()[..])
         .unwrap();
     write.commit().unwrap();
-    let error = store::load(&backend.database()).err().unwrap();
+    let error = store::load(&backend.database(), None).err().unwrap();
     assert!(error.to_string().contains("format 99"), "{error}");
 }
 
@@ -128,7 +129,7 @@ fn the_stores_of_e71565a_load_whole() {
     for name in ["member-1", "member-3", "member-4", "backup"] {
         let (_file, mut backend) = open(&format!("e71565a/{name}.redb.gz"));
         writeln!(text, "# {name}\n{:?}", backend.load().unwrap()).unwrap();
-        let Some(saved) = store::load(&backend.database()).unwrap() else { continue };
+        let Some(saved) = store::load(&backend.database(), None).unwrap() else { continue };
         for entry in &saved.entries {
             writeln!(text, "{:?}", codec::decode_entry(entry).unwrap()).unwrap();
         }
@@ -140,8 +141,22 @@ fn the_stores_of_e71565a_load_whole() {
 #[test]
 fn a_log_of_format_2_loads_whole() {
     let (_file, backend) = open("log-2.redb.gz");
-    let saved = store::load(&backend.database()).unwrap().unwrap();
+    let saved = store::load(&backend.database(), None).unwrap().unwrap();
     assert_eq!(describe(saved), fs::read_to_string(fixture("log-2.txt")).unwrap());
+}
+
+/// The files of a member that crashed. Its last two entries are only in the journal, and the second spans two blocks.
+#[test]
+fn a_log_of_format_3_loads_whole() {
+    let (file, backend) = open("log-3.redb.gz");
+    let path =
+        tempfile::TempPath::try_from_path(file.path().with_added_extension("journal")).unwrap();
+    let mut packed = GzDecoder::new(File::open(fixture("log-3.redb.journal.gz")).unwrap());
+    std::io::copy(&mut packed, &mut File::create(&path).unwrap()).unwrap();
+    let journal = BesideStore::new(file.path(), None);
+    let mut saved = store::load(&backend.database(), Some(&journal)).unwrap().unwrap();
+    assert_eq!(saved.entries.pop().unwrap().data, vec![7; 5_000]);
+    assert_eq!(describe(saved), fs::read_to_string(fixture("log-3.txt")).unwrap());
 }
 
 fn describe(saved: store::Saved) -> String {

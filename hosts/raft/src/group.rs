@@ -22,6 +22,7 @@ pub struct Group {
 #[derive(Debug)]
 pub(crate) enum Ask {
     Change(Change),
+    Flushed(oneshot::Sender<Result<(), GroupError>>),
     Inspect(oneshot::Sender<Result<(Stats, Status), GroupError>>),
     Members(oneshot::Sender<Result<Vec<GroupMember>, GroupError>>),
     Roster(oneshot::Sender<Result<Roster, GroupError>>),
@@ -56,7 +57,7 @@ pub struct Status {
     pub term: Term,
     /// The last entry of the log that it knows to be committed.
     pub committed: LogIndex,
-    /// The last entry that its store has.
+    /// The last entry that it has applied.
     pub applied: LogIndex,
     /// All members, if it leads; else empty.
     pub members: Vec<GroupMember>,
@@ -206,6 +207,11 @@ impl Group {
                 () = self.stopped() => {}
             }
         }
+    }
+
+    /// Returns when the store has every entry that was applied before the call.
+    pub(crate) async fn flushed(&self) -> Result<(), GroupError> {
+        self.ask(Ask::Flushed).await
     }
 
     pub(crate) async fn stopped(&self) {

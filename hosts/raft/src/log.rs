@@ -9,13 +9,16 @@ use futures_util::future::BoxFuture;
 use lessor::driver::{Log, LogError, LogEvent, Runtime};
 use lessor::{Confirmation, Instant, LogIndex, MemberId, Proposal, Role, StateAt};
 use redb::Database;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
+use tracing::warn;
 
 use crate::config::Limits;
-use crate::group::{Ask, Change, Goal, Group};
+use crate::group::{Ask, Change, Goal, Group, GroupError};
 use crate::peer::{Output, Peer, Tick};
-use crate::storage::disk::{Saved, Store};
+use crate::storage::disk::Saved;
+use crate::storage::journal_file::JournalFile;
 use crate::storage::snapshot::{Job, JobResult, Spools};
+use crate::storage::store::Store;
 use crate::{RaftError, Settings, Transport};
 
 /// A replicated [`Log`], on raft-rs. It has no task of its own: it works while its member awaits its next event.
@@ -24,7 +27,7 @@ use crate::{RaftError, Settings, Transport};
 pub struct RaftLog<R, T> {
     runtime: R,
     transport: T,
-    store: Store,
+    store: Arc<Store>,
     spools: Spools,
     settings: Settings,
     limits: Limits,
@@ -43,6 +46,9 @@ pub struct RaftLog<R, T> {
     asks: mpsc::UnboundedReceiver<Ask>,
     /// Membership changes in progress, with their arrival.
     changes: Vec<(Tick, Change)>,
+    /// Whether the engine has applied entries that its store lacks, and who waits for their flush.
+    is_deferring: bool,
+    flushes: Vec<oneshot::Sender<Result<(), GroupError>>>,
     group: Group,
     #[cfg(feature = "metrics")]
     metrics: crate::metrics::Metrics,
@@ -54,7 +60,8 @@ type Saving = BoxFuture<'static, Result<(), RaftError>>;
 const INPUTS_PER_TURN: u32 = 32;
 
 impl<R: Runtime, T: Transport> RaftLog<R, T> {
-    /// Reads the log of a member from the redb file with its leases. This blocks.
+    /// Reads the log of a member from the redb file with its leases. This blocks. Unlike a member of
+    /// [`open`](crate::open) it has no journal, so each batch is a transaction.
     ///
     /// # Errors
     ///
@@ -66,20 +73,30 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         settings: Settings,
         tick: Duration,
     ) -> Result<Self, LogError> {
+        Self::open_with_journal(runtime, transport, database, None, settings, tick)
+    }
+
+    pub(crate) fn open_with_journal(
+        runtime: R,
+        transport: T,
+        database: Arc<Database>,
+        journal: Option<Box<dyn JournalFile>>,
+        settings: Settings,
+        tick: Duration,
+    ) -> Result<Self, LogError> {
         if settings.member.0 == 0 || settings.founders.contains(&MemberId(0)) {
             return Err(RaftError::ZeroId.into());
         }
         if settings.election_ticks < 2 {
             return Err(RaftError::ElectionTicks(settings.election_ticks).into());
         }
-        let store = Store::new(database, settings.member);
-        let saved = store.load()?;
+        let (store, saved) = Store::open(database, settings.member, journal, settings.seed)?;
         let next_tick = runtime.now() + tick;
         let (sender, asks) = mpsc::unbounded_channel();
         Ok(Self {
             runtime,
             transport,
-            store,
+            store: Arc::new(store),
             spools: Spools::default(),
             settings,
             limits: Limits::DEFAULT,
@@ -94,6 +111,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             job: None,
             asks,
             changes: Vec::new(),
+            is_deferring: false,
+            flushes: Vec::new(),
             group: Group { asks: sender, role_changed: Arc::default() },
             #[cfg(feature = "metrics")]
             metrics: crate::metrics::Metrics::new(),
@@ -179,7 +198,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             Output::Job(job) => self.jobs.push_back(*job),
             Output::Save(batch) => {
                 let store = self.store.clone();
-                let save = move || store.save(&batch);
+                let save = move || store.save(*batch);
                 #[cfg(feature = "metrics")]
                 let save = self.metrics.timed_save(save);
                 self.saving = Some(Box::pin(self.runtime.run_blocking(save)));
@@ -212,6 +231,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                     let since = peer.now();
                     self.changes.extend(poll_change(peer, since, change));
                 }
+                Ask::Flushed(reply) if self.is_deferring => self.flushes.push(reply),
+                Ask::Flushed(reply) => drop(reply.send(Ok(()))),
                 Ask::Members(reply) => drop(reply.send(peer.members())),
                 Ask::Roster(reply) => drop(reply.send(Ok(peer.roster()))),
                 Ask::Inspect(reply) => {
@@ -285,6 +306,15 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
 
     fn applied(&mut self, applied: LogIndex) {
         self.with_peer(|peer| peer.handle_applied(applied));
+        self.is_deferring = false;
+        for reply in self.flushes.drain(..) {
+            let _ = reply.send(Ok(()));
+        }
+    }
+
+    fn deferred(&mut self, applied: LogIndex) {
+        self.with_peer(|peer| peer.handle_deferred(applied));
+        self.is_deferring = true;
     }
 
     fn campaign(&mut self) {
@@ -314,6 +344,10 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
         }
         if let Some(job) = self.job.take() {
             job.await;
+        }
+        let store = self.store.clone();
+        if let Err(error) = self.runtime.run_blocking(move || store.close()).await {
+            warn!(%error, "cannot close the journal; keep it with the store");
         }
     }
 }

@@ -10,6 +10,7 @@ use tracing::{Instrument as _, info_span};
 use crate::remote::listener::ClientPort;
 use crate::startup::Startup;
 use crate::storage::backend::StreamingBackend;
+use crate::storage::journal_file::BesideStore;
 use crate::storage::spool::directory_of;
 use crate::transport::platform::TokioPlatform;
 use crate::{Config, Group, OpenError};
@@ -107,10 +108,15 @@ pub async fn open_with<B: Backend>(
     let open_store = move || RedbBackend::open_with_cache(config.path, config.cache_bytes);
     let store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
     let database = store.database();
+    // Custom storage may be encrypted or in memory, so no entry must bypass it.
+    let wrap_journal = config.wrap_journal.or(store.has_file().then_some(|storage| storage));
     let (backend, spools) = StreamingBackend::new(store, Some(directory_of(&absolute)));
 
     let (transport, of_log) = (startup.bind().instrument(span.clone()).await?, runtime.clone());
-    let open_log = move || startup.open_log(of_log, transport, database, spools);
+    let open_log = move || {
+        let journal = Box::new(BesideStore::new(&absolute, wrap_journal));
+        startup.open_log(of_log, transport, database, journal, spools)
+    };
     let (log, server) = runtime.run_blocking(open_log).await?;
     let (group, leases) = (log.group(), config.leases.with_drawn_keys());
     let backend = wrap(Box::new(backend), StoreInfo { has_log: log.was_saved() });

@@ -13,6 +13,7 @@ use redb::Database;
 
 use crate::storage::backup::NewFile;
 use crate::storage::disk::{self, Saved};
+use crate::storage::journal_file::{BesideStore, JournalFile};
 use crate::{OpenError, peer};
 
 /// Leaves the indexes and terms of a restored group space to grow.
@@ -47,13 +48,15 @@ pub fn leave_group_with_backend<B: Backend>(
     let path = path.as_ref();
     let store = prepare(open_existing(path)?).synced_by_host();
     let database = store.database();
-    detach_backend(&database, &mut wrap(Box::new(store)), LogIndex(0))
-        .map(drop)
-        .map_err(failed(path))
+    let (mut leases, journal) = (wrap(Box::new(store)), BesideStore::new(path, None));
+    detach_backend(&database, &journal, &mut leases, LogIndex(0)).map_err(failed(path))?;
+    // It exists only after a crash, and means nothing now.
+    let _ = journal.remove();
+    Ok(())
 }
 
 /// Creates `store` from a [backup](crate::Admin::backup), or from the store of a stopped member, which is not changed.
-/// The result is as after [`leave_group`], with its index advanced to at least `min_index`. Returns that index.
+/// If that member crashed, its journal must be beside it. The result is as after [`leave_group`], with its index advanced to at least `min_index`. Returns that index.
 ///
 /// Log indexes are fencing tokens, so choose one that the lost group never reached. Microseconds since 1970 do, even if
 /// the same backup is restored twice, while the group makes under a million changes a second.
@@ -79,7 +82,8 @@ pub fn restore(
     io::copy(&mut source, &mut copy.file()).map_err(failed(backup))?;
     strip_trailer(copy.file()).map_err(failed(store))?;
     let leases = copy.open().map_err(failed(backup))?;
-    let index = detach(prepare(leases), min_index).map_err(failed(backup))?;
+    let index = detach(prepare(leases), &BesideStore::new(backup, None), min_index)
+        .map_err(failed(backup))?;
     copy.persist().map_err(failed(store))?;
     Ok(index)
 }
@@ -113,16 +117,21 @@ fn failed<E: Into<LogError>>(path: &Path) -> impl FnOnce(E) -> OpenError {
 }
 
 /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
-pub fn detach(leases: RedbBackend, min_index: LogIndex) -> Result<LogIndex, LogError> {
-    detach_backend(&leases.database(), &mut leases.synced_by_host(), min_index)
+pub fn detach(
+    leases: RedbBackend,
+    journal: &dyn JournalFile,
+    min_index: LogIndex,
+) -> Result<LogIndex, LogError> {
+    detach_backend(&leases.database(), journal, &mut leases.synced_by_host(), min_index)
 }
 
 fn detach_backend(
     database: &Database,
+    journal: &dyn JournalFile,
     leases: &mut dyn Backend,
     min_index: LogIndex,
 ) -> Result<LogIndex, LogError> {
-    if let Some(saved) = disk::load(database)? {
+    if let Some(saved) = disk::load(database, Some(journal))? {
         apply(leases, saved)?;
     }
     let Stored { applied: after, digest, .. } = leases.load()?;

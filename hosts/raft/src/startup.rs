@@ -7,6 +7,7 @@ use redb::Database;
 use tracing::warn;
 
 use crate::storage::backup::BackupSource;
+use crate::storage::journal_file::JournalFile;
 use crate::storage::snapshot::Spools;
 use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::Platform;
@@ -61,6 +62,7 @@ impl Startup {
         runtime: R,
         transport: Tcp,
         database: Arc<Database>,
+        journal: Box<dyn JournalFile>,
         spools: Spools,
     ) -> Result<(RaftLog<R, Tcp>, Server), OpenError> {
         let Self { settings, config, platform, .. } = self;
@@ -72,11 +74,18 @@ impl Startup {
             path: config.absolute_path(),
             spools: spools.clone(),
         };
-        let log = RaftLog::open(runtime, transport, database, settings, config.tick)
-            .map_err(|error| OpenError::Log { path: config.path.clone(), error })?
-            .with_max_log_bytes(config.max_log_bytes)
-            .with_request_timeout(request_timeout)
-            .with_spools(spools);
+        let log = RaftLog::open_with_journal(
+            runtime,
+            transport,
+            database,
+            Some(journal),
+            settings,
+            config.tick,
+        )
+        .map_err(|error| OpenError::Log { path: config.path.clone(), error })?
+        .with_max_log_bytes(config.max_log_bytes)
+        .with_request_timeout(request_timeout)
+        .with_spools(spools);
         let server = Server { group: log.group(), config, platform, forwarder, service, store };
         Ok((log, server))
     }

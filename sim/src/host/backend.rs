@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lessor::backend::{Backend, BackendError, Stored, Undeleted};
 use lessor::{LogIndex, MemberId, StateAt, Transaction};
 
+use super::deferring::Deferring;
 use super::keys::KeyHost;
 use super::testbed::Opener;
 use super::{Shared, lock};
@@ -29,6 +30,8 @@ impl SimBackend {
     ) -> Result<Self, BackendError> {
         let mount = shared.world().store_disk(member).mount();
         let store = open(mount, KeyHost::new(shared.clone(), member))?;
+        let defers = shared.world().scenario().defers_commits();
+        let store = if defers { Box::new(Deferring::new(store)) } else { store };
         let open = Arc::new(());
         lock(&shared.stores).insert(member, Arc::downgrade(&open));
         Ok(Self { shared, member, store, commits: 0, _open: open })
@@ -88,6 +91,17 @@ impl Backend for SimBackend {
         {
             self.shared.world().check_host_data(self.member, &data);
         }
+        result
+    }
+
+    fn defer(&mut self, transaction: &Transaction) -> bool {
+        self.store.defer(transaction)
+    }
+
+    fn flush(&mut self) -> Result<(), BackendError> {
+        self.shared.world().before_commit(self.member);
+        let result = self.store.flush();
+        self.shared.world().after_commit(self.member, result.is_ok());
         result
     }
 

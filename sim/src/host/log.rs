@@ -68,6 +68,12 @@ impl Log for SimLog {
         }
     }
 
+    fn deferred(&mut self, applied: LogIndex) {
+        if let Some(log) = self.own() {
+            log.deferred(applied);
+        }
+    }
+
     fn campaign(&mut self) {
         self.shared.update(|world| world.campaigned(self.member));
         if let Some(log) = self.own() {
@@ -117,6 +123,7 @@ pub(super) trait AnyLog: Send {
     fn propose(&mut self, proposal: Proposal);
     fn confirm(&mut self, confirmation: Confirmation);
     fn applied(&mut self, applied: LogIndex);
+    fn deferred(&mut self, applied: LogIndex);
     fn campaign(&mut self);
     fn resign(&mut self);
     fn state(&mut self, state: StateAt);
@@ -139,6 +146,10 @@ impl<L: Log> AnyLog for L {
 
     fn applied(&mut self, applied: LogIndex) {
         Log::applied(self, applied);
+    }
+
+    fn deferred(&mut self, applied: LogIndex) {
+        Log::deferred(self, applied);
     }
 
     fn campaign(&mut self) {

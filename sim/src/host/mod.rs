@@ -29,6 +29,7 @@ mod audit;
 mod backend;
 mod cluster;
 mod data;
+mod deferring;
 mod driver;
 mod forward;
 mod guarantees;

@@ -94,20 +94,40 @@ impl Operator {
             let store = RedbBackend::with_storage(disk.mount());
             store.map(|store| if has_commands { data::in_store(store) } else { store })
         };
+        let detach_with = |journal: &[u8], min_index| -> Result<_, HostError> {
+            disk.put_back_journal(journal);
+            detach(open()?, &disk.mount_journal(0), min_index)
+        };
+        let journal = self.shared.world().disk(member).copy_journal();
+        let report = |what| {
+            self.shared.update(|world| world.report_violation(Broken::new(Property::S4d, what)));
+        };
         if let Some(edit) = edit_log {
             disk.put_back(&copy);
-            if edit.apply(&disk) && open().is_ok_and(|store| detach(store, LogIndex(0)).is_ok()) {
-                let what = format!(
+            if edit.apply(&disk) && detach_with(&journal, LogIndex(0)).is_ok() {
+                report(format!(
                     "expected a log with the edit {edit:?} to be rejected, but it was read"
-                );
-                self.shared
-                    .update(|world| world.report_violation(Broken::new(Property::S4d, what)));
+                ));
+            }
+        }
+        if !from_backup {
+            let end_with = |journal: &[u8]| {
+                disk.put_back(&copy);
+                detach_with(journal, LogIndex(0)).ok()
+            };
+            let whole = end_with(&journal);
+            for (damage, journal) in self.damaged_journals(member, &journal) {
+                if let Some((end, whole)) = end_with(&journal).zip(whole).filter(|(a, b)| a != b) {
+                    report(format!(
+                        "expected a store whose journal is {damage} to be rejected, but it ends at {end} instead of {whole}"
+                    ));
+                }
             }
         }
         disk.put_back(&copy);
         let restore = || -> Result<_, HostError> {
             let backup_index = if from_backup { Some(strip_log(open()?)?) } else { None };
-            detach(open()?, if from_backup { min_index } else { LogIndex(0) })?;
+            detach_with(&journal, if from_backup { min_index } else { LogIndex(0) })?;
             let mut store = open()?;
             let (stored, data) = (store.load()?, HostData::decode(&store.host_state()?));
             drop(store);
@@ -115,6 +135,20 @@ impl Operator {
         };
         let restored = restore().map_err(|error| error.to_string());
         self.shared.update(|world| world.rebuild(member, restored, dry_run));
+    }
+
+    /// What may be found in place of a member's journal.
+    fn damaged_journals(&self, member: MemberId, journal: &[u8]) -> [(&'static str, Vec<u8>); 3] {
+        let other = self.shared.world().members().find(|other| *other != member);
+        let mut foreign =
+            other.map(|other| self.shared.world().disk(other).copy_journal()).unwrap_or_default();
+        foreign.truncate(journal.len());
+        let mut corrupt = journal.to_vec();
+        // In the header of the first record, which then looks unused.
+        if let Some(generation) = corrupt.get_mut(8) {
+            *generation = generation.wrapping_sub(1);
+        }
+        [("missing", Vec::new()), ("another member's", foreign), ("corrupt", corrupt)]
     }
 
     /// Sends a request just over the default limit. A checker fails if it is proposed.

@@ -45,8 +45,16 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     let has_streams = shared.world().has_streams();
     let (group, log): (_, Box<dyn AnyLog>) = if has_streams {
         let transport = finish(startup.bind())?;
-        let (log, server) =
-            startup.open_log(seat.runtime(), transport, database, process.spools.clone())?;
+        // Small, so that it fills up.
+        let blocks = 2 << (seat.random() % 5);
+        let journal = Box::new(shared.world().disk(member).mount_journal(blocks));
+        let (log, server) = startup.open_log(
+            seat.runtime(),
+            transport,
+            database,
+            journal,
+            process.spools.clone(),
+        )?;
         (process.forwarder, process.server) = (Some(server.forwarder()), Some(server));
         (log.group(), Box::new(log))
     } else {

@@ -131,6 +131,11 @@ impl Script {
         self.seed.is_multiple_of(4)
     }
 
+    /// Whether the built-in store defers commits, as that of `lessor-server` does. One Raft seed in three does so.
+    pub(crate) fn defers_commits(&self) -> bool {
+        self.runs_raft_host() && self.store == PartName::REDB && self.seed % 3 == 1
+    }
+
     /// Whether members consist of the parts that `lessor_raft::open` uses.
     pub(crate) fn runs_raft_host(&self) -> bool {
         self.log_is_in_store() && self.host == PartName::DRIVER

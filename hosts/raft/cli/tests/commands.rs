@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::driver::Handle;
 use lessor::{LeaseId, MemberId};
-use lessor_raft::{Config, member_id};
+use lessor_raft::{Config, Remedy, member_id};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -252,4 +252,40 @@ async fn compact_stopped_store() {
     let leases = site.open(1, 1).await;
     grant(&leases).await;
     leases.renew(kept).await.unwrap();
+}
+
+/// Copies of the files of an idle member are what its crash would leave.
+#[tokio::test(flavor = "multi_thread")]
+async fn crashed_store() {
+    let site = Site::new(1);
+    let path = |name: &str| site.directory.path().join(name);
+    let leases = site.open(1, 1).await;
+    let id = grant(&leases).await;
+    for (from, to) in [("1.redb", "crashed"), ("1.redb.journal", "journal")] {
+        fs::copy(path(from), path(to)).unwrap();
+    }
+    leases.stop().await.unwrap();
+    assert!(!path("1.redb.journal").exists());
+
+    for line in ["restore crashed new", "leave crashed"] {
+        assert!(site.run(line, 2).await.contains("crashed.journal, which is missing"), "{line}");
+    }
+    fs::copy(path("crashed"), path("1.redb")).unwrap();
+    let config = Config::new(MemberId(1), path("1.redb"), site.members.clone());
+    assert_eq!(lessor_raft::open(config).await.unwrap_err().remedy(), Remedy::Replace);
+
+    for line in ["compact 1.redb", "leave 1.redb", "restore crashed 1.redb"] {
+        fs::copy(path("crashed"), path("1.redb")).unwrap();
+        for journal in ["1.redb.journal", "crashed.journal"] {
+            fs::copy(path("journal"), path(journal)).unwrap();
+        }
+        if line.starts_with("restore") {
+            fs::remove_file(path("1.redb")).unwrap();
+        }
+        site.run(line, 0).await;
+        let leases = site.open(1, 1).await;
+        grant(&leases).await;
+        assert!(leases.lookup(id).await.unwrap().is_some(), "{line}");
+        leases.stop().await.unwrap();
+    }
 }

@@ -44,6 +44,7 @@ pub(super) fn bootstrap(
         directory: Directory::default(),
         installing: None,
         inline_snapshot: None,
+        journalled: None,
     })
 }
 

@@ -71,10 +71,6 @@ impl Leader {
         }
     }
 
-    pub(super) fn waiting_proposals(&self) -> u64 {
-        self.proposals.len() as u64
-    }
-
     /// Appends a no-op. A heartbeat response says nothing about a disk; acknowledging this does.
     pub(super) fn probe_disks(&mut self, now: Tick, node: &mut Node) {
         // Before the barrier, a sole voter may not have saved its term, and could reuse this index in it after a crash.

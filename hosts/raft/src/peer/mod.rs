@@ -2,7 +2,7 @@
 //! out. Drain [`Peer::poll_output`] before the next message or tick.
 
 use lessor::driver::LogEvent;
-use lessor::{Command, Confirmation, LogIndex, MemberId, Proposal, StateAt};
+use lessor::{Confirmation, LogIndex, MemberId, Proposal, StateAt};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{INVALID_ID, RawNode, Ready, StateRole};
 use rand_chacha::ChaCha8Rng;
@@ -53,8 +53,12 @@ pub(crate) struct Peer {
     settings: Settings,
     limits: Limits,
     now: Tick,
-    /// The last entry that the lease store has.
+    /// The last entry that the engine has applied.
     applied: LogIndex,
+    /// The last of those that the lease store has. Only they may be compacted.
+    stored: LogIndex,
+    /// When it last responded to a heartbeat.
+    responded: Option<Tick>,
     persistence: Persistence,
     outbox: Outbox,
     contacts: Contacts,
@@ -118,6 +122,8 @@ impl Peer {
             limits,
             now: 0,
             applied,
+            stored: applied,
+            responded: None,
             persistence,
             outbox: Outbox::new(stores),
             contacts: Contacts::default(),
@@ -273,12 +279,17 @@ impl Peer {
 
     /// The lease store has everything up to here, durably with the next batch.
     pub(crate) fn handle_applied(&mut self, applied: LogIndex) {
-        self.applied = applied;
+        (self.applied, self.stored) = (applied, applied);
         if self.inline_snapshot.take_if(|index| *index <= applied.0).is_some() {
             self.persistence.lazy().drops_inline_snapshot = true;
         }
         self.compact();
         self.receiver.handle_applied(&mut self.node, applied.0);
+    }
+
+    /// The engine has applied everything up to here, but only in memory.
+    pub(crate) fn handle_deferred(&mut self, applied: LogIndex) {
+        self.applied = applied;
     }
 
     /// Takes the snapshot that [`LogEvent::StateWanted`] asked for.
@@ -312,10 +323,6 @@ impl Peer {
     pub(crate) fn propose(&mut self, proposal: &Proposal) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
             leader.propose(codec::to_postcard(proposal));
-            if is_awaited_at_followers(&proposal.command) {
-                let index = self.node.raft.raft_log.last_index() + leader.waiting_proposals();
-                leader.replication.announce_promptly(index);
-            }
         }
     }
 
@@ -409,19 +416,7 @@ impl Peer {
                     last: LogIndex(last),
                 });
             }
-            (Type::MsgHeartbeat, _) => {
-                // A leader of protocol 4 resends entries for each response, so its responses stay behind the saves.
-                let skips_disk = self.contacts.is_upgraded(message.from);
-                let _ = self.node.step(message);
-                let is_response = |last: &mut Message| last.msg_type == Type::MsgHeartbeatResponse;
-                // The response says nothing about entries, so only term and vote must be durable.
-                if skips_disk
-                    && let Some(response) = self.node.raft.msgs.pop_if(is_response)
-                    && self.persistence.has_term(response.term)
-                {
-                    self.outbox.send(&response);
-                }
-            }
+            (Type::MsgHeartbeat, _) => self.step_heartbeat(message),
             (Type::MsgAppendResponse, Some(_)) if message.index > last && !message.reject => {
                 self.contacts.warn_once(message.from, "it has entries that the group has lost");
             }
@@ -466,6 +461,26 @@ impl Peer {
             _ => {}
         }
         Ok(())
+    }
+
+    fn step_heartbeat(&mut self, heartbeat: Message) {
+        // A leader of protocol 4 resends entries for each response, so its responses stay behind the saves.
+        let skips_disk = self.contacts.is_upgraded(heartbeat.from);
+        // One follows each commit. Its response would tell the leader nothing that an earlier one of this tick has not.
+        let is_announcement = heartbeat.context.is_empty()
+            && heartbeat.commit > self.node.raft.raft_log.committed
+            && self.responded == Some(self.now);
+        let _ = self.node.step(heartbeat);
+        let is_response = |last: &mut Message| last.msg_type == MessageType::MsgHeartbeatResponse;
+        // The response says nothing about entries, so only term and vote must be durable.
+        if skips_disk
+            && let Some(response) = self.node.raft.msgs.pop_if(is_response)
+            && self.persistence.has_term(response.term)
+            && !is_announcement
+        {
+            self.outbox.send(&response);
+            self.responded = Some(self.now);
+        }
     }
 
     /// Takes one step of the Ready loop. Returns whether there was one.
@@ -577,7 +592,7 @@ impl Peer {
             return;
         }
         let (log, keep) = (self.node.store(), self.settings.keep);
-        let (base, applied) = (log.base().0, self.applied.0);
+        let (base, applied) = (log.base().0, self.stored.0);
         let mut end = applied.saturating_sub(keep).max(log.index_keeping(self.limits.log));
         if let Some(leader) = &self.leader {
             let is_pending =
@@ -623,16 +638,5 @@ impl Peer {
 
     fn election_timeout(&self) -> Tick {
         self.settings.election_ticks.into()
-    }
-}
-
-fn is_awaited_at_followers(command: &Command) -> bool {
-    match command {
-        Command::Attach { .. }
-        | Command::Detach { .. }
-        | Command::Claim { .. }
-        | Command::Revoke { .. }
-        | Command::Host(_) => true,
-        Command::Grant { .. } | Command::Checkpoint { .. } => false,
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::ProgressState;
-use raft::eraftpb::{EntryType, Message, MessageType};
+use raft::eraftpb::{Message, MessageType};
 
 use super::{Node, Tick};
 use crate::storage::cache::entry_bytes;
@@ -15,17 +15,10 @@ use crate::storage::cache::entry_bytes;
 /// A larger probe is sent without its entries, since it is repeated and often rejected.
 const MAX_PROBE_BYTES: u64 = 4 << 10;
 
-/// After so many in a tick, commits are announced only for every `COMMIT_BATCH_BYTES`, and by the next heartbeat. Each
-/// announcement makes the follower apply, which adds pages to its next fsync, for which the next write waits.
-const PROMPT_COMMITS_PER_TICK: u32 = 4;
-const COMMIT_BATCH_BYTES: u64 = 8 << 10;
-
 /// Lives for one term of leadership.
 pub(super) struct Replication {
     followers: BTreeMap<u64, Follower>,
     election_timeout: Tick,
-    /// Commits up to this index are announced without delay.
-    watched_until: u64,
     /// Ticks since the election.
     age: Tick,
 }
@@ -39,8 +32,6 @@ struct Follower {
     in_flight_bytes: u64,
     /// The commit index that it was told.
     told_commit: u64,
-    /// How often that rose in this tick.
-    announcements: u32,
     /// Its match index at the last tick, if it was behind then.
     behind_at: Option<u64>,
     /// The commit index that it is to reach next, and when that was current.
@@ -58,15 +49,9 @@ pub(super) fn visible_commit(node: &Node) -> u64 {
 impl Replication {
     pub(super) fn new(node: &Node) -> Self {
         let election_timeout = node.raft.election_timeout() as Tick;
-        let mut replication =
-            Self { followers: BTreeMap::new(), election_timeout, watched_until: 0, age: 0 };
+        let mut replication = Self { followers: BTreeMap::new(), election_timeout, age: 0 };
         replication.handle_configuration(node);
         replication
-    }
-
-    /// A watch or a lock's waiter at a follower may be waiting for this entry.
-    pub(super) fn announce_promptly(&mut self, index: u64) {
-        self.watched_until = index;
     }
 
     pub(super) fn handle_configuration(&mut self, node: &Node) {
@@ -144,21 +129,17 @@ impl Replication {
         let Some(last) = message.entries.last() else { return false };
         follower.in_flight.push_back((last.index, bytes));
         follower.in_flight_bytes += bytes;
-        // A follower must know that one configuration change is committed when it appends the next.
-        if !follower.announce(node, message.commit.min(last.index), self.watched_until)
-            && message.entries.iter().all(|entry| entry.entry_type == EntryType::EntryNormal)
-        {
-            message.commit = follower.told_commit;
-        }
+        follower.told_commit = follower.told_commit.max(message.commit.min(last.index));
         true
     }
 
-    /// Heartbeats for the followers to which no append has carried the commit index.
+    /// Heartbeats for the followers to which no append has carried the commit index. A watch may be waiting there.
     pub(super) fn announce_commit(&mut self, node: &Node) -> Vec<Message> {
         let mut messages = Vec::new();
         for (&id, follower) in &mut self.followers {
             let commit = visible_commit(node).min(matched(node, id));
-            if follower.announce(node, commit, self.watched_until) {
+            if commit > follower.told_commit {
+                follower.told_commit = commit;
                 messages.push(Message { commit, ..message(node, MessageType::MsgHeartbeat, id) });
             }
         }
@@ -174,7 +155,6 @@ impl Replication {
         for (&id, follower) in &mut self.followers {
             let progress = progress(node, id);
             let (matched, index) = (progress.matched, progress.next_idx - 1);
-            follower.announcements = 0;
             follower.measure_lag(now, matched, committed);
             let behind_at = (matched < last).then_some(matched);
             let is_stuck = std::mem::replace(&mut follower.behind_at, behind_at) == Some(matched);
@@ -248,20 +228,6 @@ impl Replication {
 }
 
 impl Follower {
-    /// Whether to tell it of this commit index now.
-    fn announce(&mut self, node: &Node, commit: u64, watched_until: u64) -> bool {
-        let bytes =
-            || node.store().bytes_after(self.told_commit) - node.store().bytes_after(commit);
-        let is_due = commit > self.told_commit
-            && (self.told_commit < watched_until
-                || self.announcements < PROMPT_COMMITS_PER_TICK
-                || bytes() >= COMMIT_BATCH_BYTES);
-        if is_due {
-            (self.told_commit, self.announcements) = (commit, self.announcements + 1);
-        }
-        is_due
-    }
-
     fn measure_lag(&mut self, now: Tick, matched: u64, committed: u64) {
         if matched >= committed {
             (self.current_as_of, self.goal) = (Some(now), None);

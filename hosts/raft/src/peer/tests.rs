@@ -3,7 +3,6 @@
 //! every member catches up.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use lessor::driver::LogEvent;
 use lessor::testing::LogChecker;
@@ -16,7 +15,7 @@ use redb::backends::InMemoryBackend;
 use super::{Output, Peer};
 use crate::codec::{self, Control};
 use crate::config::Limits;
-use crate::storage::disk::{Batch, Saved, Store};
+use crate::storage::disk::{self, Batch, Saved};
 use crate::storage::snapshot::{Job, Spools};
 use crate::{GroupError, MemberState, Settings};
 
@@ -33,7 +32,7 @@ fn snapshot_at(applied: LogIndex) -> StateAt {
 
 struct Machine {
     settings: Settings,
-    store: Store,
+    database: Database,
     peer: Peer,
     saving: Option<Box<Batch>>,
     jobs: VecDeque<Job>,
@@ -97,11 +96,10 @@ impl World {
         let seed = self.random.next_u64();
         let member = MemberId(member);
         let settings = Settings { member, founders, group: 1, election_ticks: 10, keep: 8, seed };
-        let store = Store::new(Arc::new(database), member);
         let peer = open(&settings, None, 0);
         let machine = Machine {
             settings,
-            store,
+            database,
             peer,
             saving: None,
             jobs: VecDeque::new(),
@@ -117,7 +115,7 @@ impl World {
         let machine = self.machines.get_mut(&member).unwrap();
         machine.saving = None;
         self.checker.start(MemberId(member), LogIndex(machine.durable));
-        let saved = machine.store.load().unwrap();
+        let saved = disk::load(&machine.database, None).unwrap();
         machine.peer = open(&machine.settings, saved, machine.durable);
         machine.jobs.clear();
         self.work(member);
@@ -167,7 +165,7 @@ impl World {
     fn save(&mut self, member: u64) {
         self.with(member, |machine| {
             if let Some(batch) = machine.saving.take() {
-                machine.store.save(&batch).unwrap();
+                disk::save(&machine.database, machine.settings.member, &batch, None).unwrap();
                 machine.peer.handle_saved();
             }
             while let Some(job) = machine.jobs.pop_front() {
@@ -444,6 +442,30 @@ impl World {
         world.run(60);
         let leader = world.group().0;
         (world, leader, leader % 3 + 1)
+    }
+}
+
+#[test]
+fn followers_learn_each_commit_without_a_tick_or_a_response() {
+    let mut world = World::new(1);
+    let leader = world.run_until_elected();
+    world.run(5);
+    for sequence in 1..20 {
+        let term = world.checker.leads(MemberId(leader)).unwrap();
+        let command =
+            Command::Grant { id: LeaseId::new(1).unwrap(), ttl: lessor::Ttl::from_secs(5) };
+        let proposal = Proposal { term, sequence, command };
+        world.checker.propose(&proposal);
+        world.with(leader, |machine| machine.peer.propose(&proposal));
+        let mut messages = 0;
+        while !world.network.is_empty() {
+            world.deliver(0);
+            FOUNDERS.iter().for_each(|member| world.save(member.0));
+            messages += 1;
+        }
+        assert_eq!(messages, 3 * (FOUNDERS.len() - 1), "an append, its response, and the commit");
+        assert!(FOUNDERS.iter().all(|member| world.checker.applied(*member) == world.end));
+        world.persist(leader, 1);
     }
 }
 

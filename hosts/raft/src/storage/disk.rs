@@ -1,4 +1,4 @@
-//! The log on disk: two tables in the redb file of the leases.
+//! The log on disk: two tables in the redb file of the leases, and the [journal](super::journal) with its newest entries.
 //!
 //! | key in `lessor.log` | value | since format |
 //! |---|---|---|
@@ -8,11 +8,12 @@
 //! | `hard-state`, `voters` | protobuf of raft-rs | 1 |
 //! | `stores` | [`Stores`], postcard | 1 |
 //! | `refused` | why the store must not rejoin its group | 1 |
-//! | `state` | a snapshot that the leases may lack; format 2 reads it and writes none | 1 |
+//! | `state` | a snapshot that the leases may lack; later formats read it and write none | 1 |
 //! | `directory` | [`Directory`], postcard | 2 |
 //! | `installing` | metadata of the snapshot that is being installed | 2 |
+//! | `journal` | [`Label`], postcard; missing if the tables have all entries | 3 |
 
-use std::sync::Arc;
+use std::io;
 
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
@@ -23,24 +24,19 @@ use redb::{
     WriteTransaction,
 };
 
+use super::journal::{self, Label, ReadError};
+use super::journal_file::JournalFile;
 use crate::RaftError;
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
 use crate::identity::Stores;
 
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
 const META: TableDefinition<&str, &[u8]> = RedbBackend::LOG;
 /// Runs of length-delimited entries, by the index of the first. A row overrides earlier rows from its index on.
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries");
 /// Just under a power of two, to which redb rounds a row up. Compaction frees only whole rows.
 const MAX_ROW_BYTES: usize = (256 << 10) - 256;
-
-/// The log of one member.
-#[derive(Clone)]
-pub(crate) struct Store {
-    database: Arc<Database>,
-    member: MemberId,
-}
 
 /// The Raft configuration, and the index from which it holds.
 #[derive(Clone, Default, Debug)]
@@ -61,6 +57,8 @@ pub(crate) struct Saved {
     pub(crate) directory: Directory,
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) inline_snapshot: Option<Snapshot>,
+    /// If it has a journal, the last of `entries`, which only that has.
+    pub(crate) journalled: Option<Batch>,
 }
 
 /// One atomic write to the log.
@@ -107,6 +105,42 @@ impl Batch {
         self.entries.extend(entries);
     }
 
+    /// Puts the entries of an earlier batch, which has nothing else, before its own.
+    pub(crate) fn after(mut self, earlier: Self) -> Self {
+        if !self.clears {
+            let own = std::mem::replace(&mut self.entries, earlier.entries);
+            self.append(own);
+        }
+        self
+    }
+
+    /// Its record in the journal, if it has only entries. A no-op is no record: a leader appends one to test the disks,
+    /// which must include the store and its write lock.
+    pub(crate) fn record(&self) -> Option<Vec<u8>> {
+        let Self {
+            hard_state: None,
+            voters: None,
+            stores: None,
+            directory: None,
+            base: None,
+            installing: None,
+            drops_inline_snapshot: false,
+            clears: false,
+            entries,
+        } = self
+        else {
+            return None;
+        };
+        let mut record = Vec::new();
+        for entry in entries {
+            if entry.data.is_empty() {
+                return None;
+            }
+            encode(entry, &mut record);
+        }
+        Some(record)
+    }
+
     /// Restarts the log after a snapshot that the leases have.
     pub(crate) fn restore(&mut self, snapshot: &SnapshotMetadata) {
         self.base = Some((snapshot.index, snapshot.term));
@@ -117,76 +151,68 @@ impl Batch {
     }
 }
 
-impl Store {
-    pub(crate) fn new(database: Arc<Database>, member: MemberId) -> Self {
-        Self { database, member }
-    }
-
-    /// `None` if the file has never been part of a group.
-    pub(crate) fn load(&self) -> Result<Option<Saved>, RaftError> {
-        match load(&self.database)? {
-            Some(Saved { member, .. }) if member != self.member => {
-                Err(RaftError::WrongMember { stored: member, configured: self.member })
-            }
-            Some(Saved { refused: Some(why), .. }) => Err(RaftError::Barred(why)),
-            saved => Ok(saved),
-        }
-    }
-
-    /// Bars the store from its group: reopened often enough, an old copy could pass for a newer one.
-    pub(crate) fn bar(&self, why: &str) -> Result<(), RaftError> {
-        commit(&self.database, |write| {
-            write.open_table(META)?.insert("refused", why.as_bytes())?;
-            Ok(())
-        })
-    }
-
-    /// Returns when the batch is durable.
-    pub(crate) fn save(&self, batch: &Batch) -> Result<(), RaftError> {
-        commit(&self.database, |write| {
-            self.write_meta(write, batch)?;
-            write_entries(write, batch)
-        })
-    }
-
-    fn write_meta(&self, write: &WriteTransaction, batch: &Batch) -> Result<(), redb::Error> {
-        let number = |number: u64| Some(number.to_le_bytes().to_vec());
-        let mut rows = Vec::new();
-        // The first batch of every start has these, which also migrates format 1.
-        if let Some(stores) = &batch.stores {
-            rows.push(("format", number(FORMAT)));
-            rows.push(("member", number(self.member.0)));
-            rows.push(("stores", Some(to_postcard(stores))));
-        }
-        if let Some((index, term)) = batch.base {
-            rows.push(("base", Some([index.to_le_bytes(), term.to_le_bytes()].concat())));
-        }
-        if let Some(hard_state) = &batch.hard_state {
-            rows.push(("hard-state", Some(to_protobuf(hard_state))));
-        }
-        if let Some(voters) = &batch.voters {
-            rows.push(("voters", Some(to_protobuf(&voters.members))));
-            rows.push(("voters-at", number(voters.at)));
-        }
-        if let Some(directory) = &batch.directory {
-            rows.push(("directory", Some(to_postcard(directory))));
-        }
-        if let Some(installing) = &batch.installing {
-            rows.push(("installing", installing.as_ref().map(to_protobuf)));
-        }
-        if batch.drops_inline_snapshot {
-            rows.push(("state", None));
-        }
-        // Most batches have only entries, and leave this table closed.
-        for (key, value) in rows {
-            let mut meta = write.open_table(META)?;
-            match value {
-                Some(value) => meta.insert(key, &*value)?,
-                None => meta.remove(key)?,
-            };
-        }
+/// Marks the store as barred from its group.
+pub(crate) fn bar(database: &Database, why: &str) -> Result<(), RaftError> {
+    commit(database, |write| {
+        write.open_table(META)?.insert("refused", why.as_bytes())?;
         Ok(())
+    })
+}
+
+/// Returns when the batch is durable, with the label of the journal that takes the entries after it.
+pub(crate) fn save(
+    database: &Database,
+    member: MemberId,
+    batch: &Batch,
+    journal: Option<Label>,
+) -> Result<(), RaftError> {
+    commit(database, |write| {
+        write_meta(write, member, batch, journal)?;
+        write_entries(write, batch)
+    })
+}
+
+fn write_meta(
+    write: &WriteTransaction,
+    member: MemberId,
+    batch: &Batch,
+    journal: Option<Label>,
+) -> Result<(), redb::Error> {
+    let number = |number: u64| Some(number.to_le_bytes().to_vec());
+    let mut rows = vec![("journal", journal.as_ref().map(to_postcard))];
+    // The first batch of every start has these, which also migrates older formats.
+    if let Some(stores) = &batch.stores {
+        rows.push(("format", number(FORMAT)));
+        rows.push(("member", number(member.0)));
+        rows.push(("stores", Some(to_postcard(stores))));
     }
+    if let Some((index, term)) = batch.base {
+        rows.push(("base", Some([index.to_le_bytes(), term.to_le_bytes()].concat())));
+    }
+    if let Some(hard_state) = &batch.hard_state {
+        rows.push(("hard-state", Some(to_protobuf(hard_state))));
+    }
+    if let Some(voters) = &batch.voters {
+        rows.push(("voters", Some(to_protobuf(&voters.members))));
+        rows.push(("voters-at", number(voters.at)));
+    }
+    if let Some(directory) = &batch.directory {
+        rows.push(("directory", Some(to_postcard(directory))));
+    }
+    if let Some(installing) = &batch.installing {
+        rows.push(("installing", installing.as_ref().map(to_protobuf)));
+    }
+    if batch.drops_inline_snapshot {
+        rows.push(("state", None));
+    }
+    let mut meta = write.open_table(META)?;
+    for (key, value) in rows {
+        match value {
+            Some(value) => meta.insert(key, &*value)?,
+            None => meta.remove(key)?,
+        };
+    }
+    Ok(())
 }
 
 fn write_entries(write: &WriteTransaction, batch: &Batch) -> Result<(), redb::Error> {
@@ -210,14 +236,18 @@ fn write_entries(write: &WriteTransaction, batch: &Batch) -> Result<(), redb::Er
             row.clear();
             first = entry.index;
         }
-        entry.write_length_delimited_to_vec(&mut row).expect("writing to a Vec cannot fail");
+        encode(entry, &mut row);
     }
     entries.insert(first, &*row)?;
     Ok(())
 }
 
+fn encode(entry: &Entry, run: &mut Vec<u8>) {
+    entry.write_length_delimited_to_vec(run).expect("writing to a Vec cannot fail");
+}
+
 /// Commits durably and in two phases, as the lease store does: a commit that does not verify is then corrupt, never
-/// merely torn. Every write of this crate goes through here.
+/// merely torn. Every transaction of this crate goes through here.
 pub(crate) fn commit(
     database: &Database,
     work: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
@@ -234,7 +264,10 @@ pub(crate) fn commit(
 }
 
 /// Reads the log of any member.
-pub(crate) fn load(database: &Database) -> Result<Option<Saved>, RaftError> {
+pub(crate) fn load(
+    database: &Database,
+    journal: Option<&dyn JournalFile>,
+) -> Result<Option<Saved>, RaftError> {
     let read = database.begin_read().map_err(failed)?;
     let meta = match read.open_table(META) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
@@ -250,11 +283,17 @@ pub(crate) fn load(database: &Database) -> Result<Option<Saved>, RaftError> {
         let (index, term) = bytes.split_at_checked(8)?;
         number(index).zip(number(term))
     })?;
+    let mut entries = read_rows(&read.open_table(ENTRIES).map_err(failed)?, base.0)?;
+    let label = optional(&meta, "journal", record)?;
+    let journalled = label.map(|label| read_journal(journal, label)).transpose()?;
+    if let Some(journalled) = &journalled {
+        extend(&mut entries, base.0, journalled.entries.clone())?;
+    }
     Ok(Some(Saved {
         member: MemberId(required(&meta, "member", number)?),
         refused: optional(&meta, "refused", |why| Some(String::from_utf8_lossy(why).into()))?,
         base,
-        entries: read_entries(&read.open_table(ENTRIES).map_err(failed)?, base.0)?,
+        entries,
         hard_state: required(&meta, "hard-state", message)?,
         voters: Voters {
             at: required(&meta, "voters-at", number)?,
@@ -264,32 +303,64 @@ pub(crate) fn load(database: &Database) -> Result<Option<Saved>, RaftError> {
         directory: optional(&meta, "directory", record)?.unwrap_or_default(),
         installing: optional(&meta, "installing", message)?,
         inline_snapshot: optional(&meta, "state", message)?,
+        journalled,
     }))
 }
 
-fn read_entries(
-    table: &redb::ReadOnlyTable<u64, &[u8]>,
-    base: u64,
-) -> Result<Vec<Entry>, RaftError> {
-    let mut entries: Vec<Entry> = Vec::new();
+fn read_rows(table: &redb::ReadOnlyTable<u64, &[u8]>, base: u64) -> Result<Vec<Entry>, RaftError> {
+    let mut entries = Vec::new();
     for row in table.iter().map_err(failed)? {
         let (first, row) = row.map_err(failed)?;
-        let (first, mut row) = (first.value(), CodedInputStream::from_bytes(row.value()));
-        let corrupt = |error| RaftError::Corrupt(format!("entries from #{first}: {error}"));
-        entries.truncate(entries.partition_point(|entry| entry.index < first));
-        while !row.eof().map_err(corrupt)? {
-            let entry: Entry = row.read_message().map_err(corrupt)?;
-            let next = base + entries.len() as u64 + 1;
-            if entry.index > next {
-                return Err(RaftError::Corrupt(format!("entry #{next} is missing")));
-            }
-            // The first row may begin with compacted entries.
-            if entry.index == next {
-                entries.push(entry);
-            }
-        }
+        let corrupt =
+            |error| RaftError::Corrupt(format!("entries from #{}: {error}", first.value()));
+        extend(&mut entries, base, decode(row.value()).map_err(corrupt)?)?;
     }
     Ok(entries)
+}
+
+fn read_journal(file: Option<&dyn JournalFile>, label: Label) -> Result<Batch, RaftError> {
+    let file = file.ok_or(RaftError::JournalNotRead)?;
+    let unusable = |why: String| RaftError::Journal { file: file.to_string(), why };
+    let records = match file.open().map_err(ReadError::Io).and_then(|it| journal::read(&*it, label))
+    {
+        Ok(records) => records,
+        Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(unusable("is missing".into()));
+        }
+        Err(ReadError::Io(error)) => return Err(journal_failed(file, &error)),
+        Err(error) => return Err(unusable(error.to_string())),
+    };
+    let mut batch = Batch::default();
+    for record in records {
+        batch.append(decode(&record).map_err(|error| unusable(format!("is malformed: {error}")))?);
+    }
+    Ok(batch)
+}
+
+fn decode(run: &[u8]) -> protobuf::ProtobufResult<Vec<Entry>> {
+    let (mut run, mut entries) = (CodedInputStream::from_bytes(run), Vec::new());
+    while !run.eof()? {
+        entries.push(run.read_message()?);
+    }
+    Ok(entries)
+}
+
+/// Appends a run to the entries after `base`, replacing those from its first index on.
+fn extend(entries: &mut Vec<Entry>, base: u64, run: Vec<Entry>) -> Result<(), RaftError> {
+    if let Some(first) = run.first() {
+        entries.truncate(entries.partition_point(|entry| entry.index < first.index));
+    }
+    for entry in run {
+        let next = base + entries.len() as u64 + 1;
+        if entry.index > next {
+            return Err(RaftError::Corrupt(format!("entry #{next} is missing")));
+        }
+        // A run may begin with compacted entries.
+        if entry.index == next {
+            entries.push(entry);
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the log of any member.
@@ -334,45 +405,6 @@ pub(crate) fn failed(error: impl Into<redb::Error>) -> RaftError {
     RaftError::storage(error.into())
 }
 
-#[cfg(test)]
-mod tests {
-    use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{Rng, SeedableRng};
-    use redb::backends::InMemoryBackend;
-
-    use super::*;
-
-    #[test]
-    fn what_is_loaded_was_saved_last_and_is_not_gone() {
-        let database = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
-        let store = Store::new(Arc::new(database), MemberId(1));
-        let (hard_state, voters) = (Some(HardState::default()), Some(Voters::default()));
-        let stores = Some(Stores::default());
-        let first = Batch { hard_state, voters, stores, base: Some((0, 0)), ..Batch::default() };
-        store.save(&first).unwrap();
-        let mut random = ChaCha8Rng::seed_from_u64(1);
-        let mut below = |end: u64| random.next_u64() % end;
-        let (mut base, mut log) = (0, Vec::new());
-        for term in 1..1000 {
-            let mut batch = Batch::default();
-            let end = base + log.len() as u64;
-            if below(3) == 0 {
-                let gone = below(end - base + 1);
-                base += gone;
-                log.drain(..usize::try_from(gone).unwrap());
-                batch.base = Some((base, 0));
-            }
-            if below(4) > 0 {
-                let first = end + 1 - below(end - base + 1);
-                log.retain(|entry: &Entry| entry.index < first);
-                for index in first..=first + below(4) {
-                    let entry = Entry { index, term, ..Entry::default() };
-                    log.push(entry.clone());
-                    batch.append(vec![entry]);
-                }
-            }
-            store.save(&batch).unwrap();
-            assert_eq!(store.load().unwrap().unwrap().entries, log, "after {term} batches");
-        }
-    }
+pub(crate) fn journal_failed(file: &dyn JournalFile, error: &io::Error) -> RaftError {
+    failed(io::Error::new(error.kind(), format!("{file}: {error}")))
 }

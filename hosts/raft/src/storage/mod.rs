@@ -4,5 +4,10 @@ pub(crate) mod backend;
 pub(crate) mod backup;
 pub(crate) mod cache;
 pub(crate) mod disk;
+mod journal;
+pub(crate) mod journal_file;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
+pub(crate) mod store;
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! The directory entries of the disk's only file, for opening a store by path.
+//! The directory entries of the disk's store, for opening a store by path.
 //!
 //! An entry is durable once the directory is fsynced. Losing the last entry loses the file.
 

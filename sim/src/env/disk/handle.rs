@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::content::Content;
 use super::directory::Directory;
 use super::event::Noted;
 use super::media::DiskFailures;
@@ -78,10 +79,9 @@ impl FaultyDisk {
     /// A no-op if the power is on.
     pub fn power_on(&self) {
         let mut state = self.state();
-        let DiskState { off, cache, durable, .. } = &mut *state;
-        if *off {
-            *off = false;
-            cache.clone_from(durable);
+        if std::mem::take(&mut state.off) {
+            state.store.reload();
+            state.journal.reload();
             state.invalidate_mounts();
         }
     }
@@ -125,7 +125,7 @@ impl FaultyDisk {
     /// A copy of the durable data.
     #[must_use]
     pub fn platter(&self) -> Vec<u8> {
-        self.state().durable.clone()
+        self.state().store.durable.clone()
     }
 
     /// Runs `rival` just before the `after`-th acquisition of the free lock, to race for it. Both 0
@@ -167,9 +167,11 @@ impl FaultyDisk {
     /// Like [`rot`](Self::rot), within the first `end` bytes.
     pub(crate) fn rot_before(&self, end: usize, pages: u32, seed: u64) -> u32 {
         let state = &mut *self.state();
-        let end = end.min(state.durable.len());
-        let flipped = state.media.corrupt(&mut state.durable[..end], pages, seed);
-        state.reload();
+        let Content { durable, pages: of_store, .. } = &mut state.store;
+        let end = end.min(durable.len());
+        let flipped = of_store.corrupt(&mut durable[..end], pages, seed);
+        state.store.reload();
+        state.invalidate_mounts();
         flipped
     }
 
@@ -184,17 +186,26 @@ impl FaultyDisk {
     #[must_use]
     pub fn copy(&self) -> Vec<u8> {
         let state = self.state();
-        if state.directory.is_creating() { Vec::new() } else { state.cache.clone() }
+        if state.directory.is_creating() { Vec::new() } else { state.store.cache.clone() }
     }
 
     /// Restores a [backup](Self::copy). The disk must not be mounted.
     pub fn put_back(&self, copy: &[u8]) {
         let mut state = self.state();
-        state.durable = copy.to_vec();
-        state.media.reset_allocation(copy.len());
+        state.store = Content::of(copy);
         state.directory =
             if copy.is_empty() { Directory::default() } else { Directory::with_store() };
-        state.reload();
+        state.invalidate_mounts();
+    }
+
+    /// Like [`copy`](Self::copy), of the Raft log's journal. Empty if there is none.
+    pub(crate) fn copy_journal(&self) -> Vec<u8> {
+        self.state().journal.cache.clone()
+    }
+
+    /// Restores a [copy of a journal](Self::copy_journal).
+    pub(crate) fn put_back_journal(&self, copy: &[u8]) {
+        self.state().journal = Content::of(copy);
     }
 
     /// Cancels all pending faults.
@@ -237,8 +248,8 @@ impl fmt::Debug for FaultyDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.state();
         f.debug_struct("FaultyDisk")
-            .field("len", &state.cache.len())
-            .field("unsynced", &state.unsynced.len())
+            .field("len", &state.store.cache.len())
+            .field("unsynced", &state.store.unsynced.len())
             .field("off", &state.off)
             .field("fuse", &state.fuse)
             .finish_non_exhaustive()

@@ -24,6 +24,11 @@ pub(super) struct Media {
     /// How many fsyncs will fail, what happens to their writes, and the seed for that.
     pub(super) failing: Option<(u32, Unsynced, u64)>,
     pub(super) failures: DiskFailures,
+}
+
+/// The pages of one file.
+#[derive(Default)]
+pub(super) struct Pages {
     /// Which pages were ever written. The file is sparse, so a first write needs space.
     allocated: Vec<bool>,
     /// The pages of the last fsync that wrote any.
@@ -32,30 +37,18 @@ pub(super) struct Media {
 
 impl Media {
     /// Allocates space for an operation on a file of `len` bytes. Returns false if there is none.
-    pub(super) fn allocate(&mut self, operation: &Operation, len: usize) -> bool {
+    pub(super) fn allocate(&mut self, file: &mut Pages, operation: &Operation, len: usize) -> bool {
         let pages = pages_of(operation);
-        if self.allocated.len() < pages.end {
-            self.allocated.resize(pages.end, false);
+        if file.allocated.len() < pages.end {
+            file.allocated.resize(pages.end, false);
         }
         let grows = matches!(operation, Operation::SetLen(to) if *to > len);
-        if self.full && (grows || self.allocated[pages.clone()].contains(&false)) {
+        if self.full && (grows || file.allocated[pages.clone()].contains(&false)) {
             self.failures.refused += 1;
             return false;
         }
-        self.allocated[pages].fill(true);
+        file.allocated[pages].fill(true);
         true
-    }
-
-    /// Marks exactly the first `len` bytes as allocated.
-    pub(super) fn reset_allocation(&mut self, len: usize) {
-        self.allocated = vec![true; len.div_ceil(PAGE)];
-    }
-
-    pub(super) fn handle_fsynced(&mut self, operations: &[Operation]) {
-        let pages: BTreeSet<usize> = operations.iter().flat_map(pages_of).collect();
-        if !pages.is_empty() {
-            self.recent = pages;
-        }
     }
 
     /// If the current fsync must fail, returns the mode and the seed for its writes.
@@ -66,6 +59,20 @@ impl Media {
         }
         self.failures.failed_syncs += 1;
         Some((unsynced, seed))
+    }
+}
+
+impl Pages {
+    /// Exactly the first `len` bytes are allocated.
+    pub(super) fn allocated(len: usize) -> Self {
+        Self { allocated: vec![true; len.div_ceil(PAGE)], recent: BTreeSet::new() }
+    }
+
+    pub(super) fn handle_fsynced(&mut self, operations: &[Operation]) {
+        let pages: BTreeSet<usize> = operations.iter().flat_map(pages_of).collect();
+        if !pages.is_empty() {
+            self.recent = pages;
+        }
     }
 
     /// Flips one bit in each of up to `pages` cold pages, and returns their number.

@@ -4,6 +4,7 @@
 //! Fsynced data survives every power cut. What survives of the rest depends only on the cut's mode
 //! and seed. The disk has no clock and no threads; the simulator adds latency.
 
+mod content;
 mod directory;
 mod event;
 mod handle;

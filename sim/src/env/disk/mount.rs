@@ -1,4 +1,4 @@
-//! A process's view of the disk: redb's storage interface, and a file system of one file.
+//! A process's view of the disk: redb's storage interface, a file system of one store, and the Raft log's journal.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -8,12 +8,14 @@ use std::path::Path;
 use std::sync::MutexGuard;
 
 use lessor::backend::{Files, OpenFile};
+use lessor_raft::simulation::JournalFile;
 use redb::{BackendError, StorageBackend};
 
+use super::content::{FileId, out_of_range};
 use super::directory;
 use super::handle::FaultyDisk;
 use super::operation::Operation;
-use super::state::{DiskState, out_of_range, power_lost};
+use super::state::{DiskState, power_lost};
 
 /// A process's access to a [`FaultyDisk`], for `redb::Builder::create_with_backend`.
 ///
@@ -23,6 +25,13 @@ pub struct Mount {
     disk: FaultyDisk,
     epoch: u64,
     id: u64,
+    file: FileId,
+}
+
+/// A process's access to the journal on a disk.
+pub(crate) struct JournalMount {
+    mount: Mount,
+    bytes: u64,
 }
 
 impl FaultyDisk {
@@ -35,7 +44,12 @@ impl FaultyDisk {
         // An aborted engine leaves its process alive, so no kill has dropped the cache.
         state.drop_stale_cache();
         state.mounts += 1;
-        Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts }
+        Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts, file: FileId::Store }
+    }
+
+    /// Like [`mount`](Self::mount), for a journal that is created with so many blocks.
+    pub(crate) fn mount_journal(&self, blocks: u64) -> JournalMount {
+        JournalMount { mount: Mount { file: FileId::Journal, ..self.mount() }, bytes: blocks << 12 }
     }
 }
 
@@ -48,12 +62,16 @@ impl Mount {
         state.mounts += 1;
         let disk = self.disk.clone();
         OpenFile {
-            content: Box::new(Self { disk: disk.clone(), epoch: self.epoch, id: state.mounts }),
+            content: Box::new(Self { id: state.mounts, ..self.duplicate() }),
             is_at: Box::new(move |path| {
                 let is_there = disk.state().directory.cached.contains(path);
                 if is_there { Ok(true) } else { Err(io::ErrorKind::NotFound.into()) }
             }),
         }
+    }
+
+    fn duplicate(&self) -> Self {
+        Self { disk: self.disk.clone(), ..*self }
     }
 
     /// Locks the disk's state, if this mount is still valid.
@@ -71,30 +89,31 @@ impl Mount {
 
 impl StorageBackend for Mount {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.state()?.cache.len() as u64)
+        Ok(self.state()?.file(self.file).cache.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let mut state = self.state()?;
-        let range = state.range(offset, out.len()).map_err(|_| io::ErrorKind::UnexpectedEof)?;
-        out.copy_from_slice(&state.cache[range]);
+        let file = state.file(self.file);
+        let range = file.range(offset, out.len()).map_err(|_| io::ErrorKind::UnexpectedEof)?;
+        out.copy_from_slice(&file.cache[range]);
         state.counters.reads += 1;
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let len = usize::try_from(len).map_err(|_| out_of_range())?;
-        self.state()?.submit(Operation::SetLen(len))
+        self.state()?.submit(self.file, Operation::SetLen(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.state()?.fsync()
+        self.state()?.fsync(self.file)
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut state = self.state()?;
-        let start = state.range(offset, data.len())?.start;
-        state.submit(Operation::Write(start, data.to_vec()))
+        let start = state.file(self.file).range(offset, data.len())?.start;
+        state.submit(self.file, Operation::Write(start, data.to_vec()))
     }
 
     fn close(&self) -> io::Result<()> {
@@ -126,7 +145,7 @@ impl Files for Mount {
         Ok(self.open_file(state))
     }
 
-    /// The disk holds one file, so this discards an unfinished one.
+    /// The disk holds one store, so this discards an unfinished one.
     async fn create(&self, path: &Path) -> io::Result<OpenFile> {
         let mut state = self.state()?;
         state.erase();
@@ -172,9 +191,33 @@ impl Files for Mount {
 
     async fn sync(&self, _directory: &Path) -> io::Result<()> {
         let mut state = self.state()?;
-        state.fsync()?;
+        state.fsync(self.file)?;
         state.directory.fsync();
         Ok(())
+    }
+}
+
+impl JournalFile for JournalMount {
+    fn open(&self) -> io::Result<Box<dyn StorageBackend>> {
+        if self.mount.len()? == 0 {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(Box::new(self.mount.duplicate()))
+    }
+
+    fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>> {
+        self.mount.set_len(self.bytes)?;
+        Ok(Some(Box::new(self.mount.duplicate())))
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        self.mount.set_len(0)
+    }
+}
+
+impl fmt::Display for JournalMount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.journal", Mount::STORE)
     }
 }
 

@@ -1,8 +1,8 @@
-//! The page cache and the durable data, and how fsyncs and power cuts move bytes between them.
+//! The state of a disk, and what writes, fsyncs and power cuts do to its files.
 
 use std::io;
-use std::ops::Range;
 
+use super::content::{Content, FileId};
 use super::directory::Directory;
 use super::event::{Noted, OnPlatter};
 use super::media::Media;
@@ -31,11 +31,8 @@ type Rival = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 pub(super) struct DiskState {
-    /// What a process sees: the durable data with all unsynced operations applied.
-    pub(super) cache: Vec<u8>,
-    pub(super) durable: Vec<u8>,
-    /// Operations since the last fsync, in order.
-    pub(super) unsynced: Vec<Operation>,
+    pub(super) store: Content,
+    pub(super) journal: Content,
     /// `None` unless recording is on.
     pub(super) events: Option<Vec<Noted>>,
     pub(super) off: bool,
@@ -52,13 +49,18 @@ pub(super) struct DiskState {
     pub(super) last_cut: Option<PowerCut>,
     pub(super) media: Media,
     pub(super) directory: Directory,
-    /// Whether the cache holds writes that a failed fsync has lost.
-    stale_cache: bool,
     #[cfg(test)]
     pub(super) ignores_fsync: bool,
 }
 
 impl DiskState {
+    pub(super) fn file(&mut self, file: FileId) -> &mut Content {
+        match file {
+            FileId::Store => &mut self.store,
+            FileId::Journal => &mut self.journal,
+        }
+    }
+
     /// Counts an attempt on the free lock, and returns the rival if it is due.
     pub(super) fn poll_rival(&mut self) -> Option<Rival> {
         let (left, _) = self.rival.as_mut().filter(|_| self.lock.is_none())?;
@@ -67,12 +69,16 @@ impl DiskState {
     }
 
     /// Applies a write or a length change to the cache.
-    pub(super) fn submit(&mut self, operation: Operation) -> io::Result<()> {
+    pub(super) fn submit(&mut self, file: FileId, operation: Operation) -> io::Result<()> {
         if let Some(fuse) = self.tick_fuse(false) {
             self.cut_power(fuse.unsynced, fuse.seed);
             return Err(power_lost());
         }
-        if !self.media.allocate(&operation, self.cache.len()) {
+        let Content { pages, cache, .. } = match file {
+            FileId::Store => &mut self.store,
+            FileId::Journal => &mut self.journal,
+        };
+        if !self.media.allocate(pages, &operation, cache.len()) {
             self.record(Noted::NoRoom);
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is full"));
         }
@@ -83,42 +89,44 @@ impl DiskState {
             }
             Operation::SetLen(_) => self.counters.set_lens += 1,
         }
-        operation.apply(&mut self.cache, &Fate::Kept);
-        self.record_operation(&operation);
-        self.unsynced.push(operation);
+        let number = self.counters.writes + self.counters.set_lens;
+        self.record(match &operation {
+            Operation::Write(offset, data) => {
+                Noted::Write { number, offset: *offset, len: data.len() }
+            }
+            Operation::SetLen(len) => Noted::Length { number, len: *len },
+        });
+        self.file(file).submit(number, operation);
         Ok(())
     }
 
-    pub(super) fn fsync(&mut self) -> io::Result<()> {
+    pub(super) fn fsync(&mut self, file: FileId) -> io::Result<()> {
+        let count = self.file(file).unsynced.len();
         let blown = self.tick_fuse(true);
         if blown.is_none()
             && let Some((unsynced, seed)) = self.media.poll_fsync_failure()
         {
-            self.record(Noted::FailedSync(self.unsynced.len()));
-            self.resolve_unsynced(unsynced, seed);
-            self.stale_cache = true;
+            self.record(Noted::FailedSync(count));
+            self.resolve_unsynced(file, unsynced, seed, &mut PowerCut::default());
+            self.file(file).stale_cache = true;
             return Err(io::Error::other("the disk failed to sync"));
         }
         if blown.is_none_or(|fuse| matches!(fuse.at, FuseAt::AfterSync(_))) {
             self.counters.syncs += 1;
-            let count = self.unsynced.len();
             self.record(Noted::Sync(count));
-            self.make_durable();
+            self.make_durable(file);
         }
         let Some(fuse) = blown else { return Ok(()) };
         self.cut_power(fuse.unsynced, fuse.seed);
         Err(power_lost())
     }
 
-    fn make_durable(&mut self) {
+    fn make_durable(&mut self, file: FileId) {
         #[cfg(test)]
         if self.ignores_fsync {
             return;
         }
-        self.media.handle_fsynced(&self.unsynced);
-        for operation in self.unsynced.drain(..) {
-            operation.apply(&mut self.durable, &Fate::Kept);
-        }
+        self.file(file).make_durable();
     }
 
     /// Counts an operation, and returns the fuse if it blows.
@@ -134,14 +142,12 @@ impl DiskState {
 
     pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) {
         assert!(!self.off, "power is cut once");
-        let (mut cut, operations) = self.resolve_unsynced(unsynced, seed);
-        cut.lossy = self.durable.len() != self.cache.len()
-            || operations.iter().any(|operation| {
-                let range = operation.affected_range(self.cache.len());
-                self.durable[range.clone()] != self.cache[range]
-            });
+        let mut cut = PowerCut::default();
+        for file in [FileId::Store, FileId::Journal] {
+            self.resolve_unsynced(file, unsynced, seed, &mut cut);
+        }
         if self.directory.cut_power(unsynced, seed) {
-            self.durable.clear();
+            self.store.durable.clear();
         }
         self.off = true;
         self.fuse = None;
@@ -149,25 +155,32 @@ impl DiskState {
         self.counters.power_cuts += 1;
     }
 
-    /// Keeps, drops or tears each unsynced operation.
-    fn resolve_unsynced(&mut self, unsynced: Unsynced, seed: u64) -> (PowerCut, Vec<Operation>) {
-        let operations = std::mem::take(&mut self.unsynced);
+    /// Keeps, drops or tears each unsynced operation, and adds them to `cut`.
+    fn resolve_unsynced(
+        &mut self,
+        file: FileId,
+        unsynced: Unsynced,
+        seed: u64,
+        cut: &mut PowerCut,
+    ) {
+        let operations = std::mem::take(&mut self.file(file).unsynced);
+        let numbers = std::mem::take(&mut self.file(file).numbers);
         let fates = match unsynced {
             Unsynced::Keep => vec![Fate::Kept; operations.len()],
             Unsynced::Drop => vec![Fate::Dropped; operations.len()],
             Unsynced::Tear => sample_fates(&operations, seed),
         };
-        self.record_fates(&operations, &fates);
-        let mut cut = PowerCut { unsynced: operations.len() as u64, ..PowerCut::default() };
+        self.record_fates(&numbers, &operations, &fates);
+        cut.unsynced += operations.len() as u64;
         for (operation, fate) in operations.iter().zip(&fates) {
-            operation.apply(&mut self.durable, fate);
+            operation.apply(&mut self.file(file).durable, fate);
             *match fate {
                 Fate::Kept => &mut cut.kept,
                 Fate::Dropped => &mut cut.dropped,
                 Fate::Torn(_) => &mut cut.torn,
             } += 1;
         }
-        (cut, operations)
+        cut.lossy |= self.file(file).has_lost(&operations);
     }
 
     pub(super) fn invalidate_mounts(&mut self) {
@@ -176,33 +189,13 @@ impl DiskState {
         self.lock = None;
     }
 
-    /// After a failed fsync, the next open sees only durable data.
     pub(super) fn drop_stale_cache(&mut self) {
-        if std::mem::take(&mut self.stale_cache) {
-            self.cache.clone_from(&self.durable);
-        }
-    }
-
-    /// Bounds-checks a read or a write.
-    pub(super) fn range(&self, offset: u64, len: usize) -> io::Result<Range<usize>> {
-        let start = usize::try_from(offset).map_err(|_| out_of_range())?;
-        let end = start.checked_add(len).ok_or_else(out_of_range)?;
-        if end > self.cache.len() { Err(out_of_range()) } else { Ok(start..end) }
+        self.store.drop_stale_cache();
+        self.journal.drop_stale_cache();
     }
 
     pub(super) fn erase(&mut self) {
-        self.durable.clear();
-        self.cache.clear();
-        self.unsynced.clear();
-        self.media.reset_allocation(0);
-        self.directory = Directory::default();
-    }
-
-    /// Discards the cache and invalidates all mounts.
-    pub(super) fn reload(&mut self) {
-        self.unsynced.clear();
-        self.cache.clone_from(&self.durable);
-        self.invalidate_mounts();
+        (self.store, self.journal, self.directory) = Default::default();
     }
 
     fn record(&mut self, event: Noted) {
@@ -211,21 +204,8 @@ impl DiskState {
         }
     }
 
-    /// Records the operation that was just counted.
-    fn record_operation(&mut self, operation: &Operation) {
-        let number = self.operations();
-        self.record(match operation {
-            Operation::Write(offset, data) => {
-                Noted::Write { number, offset: *offset, len: data.len() }
-            }
-            Operation::SetLen(len) => Noted::Length { number, len: *len },
-        });
-    }
-
-    /// Records the fates of the latest operations.
-    fn record_fates(&mut self, operations: &[Operation], fates: &[Fate]) {
-        let before = self.operations() - fates.len() as u64;
-        for ((number, operation), fate) in (before + 1..).zip(operations).zip(fates) {
+    fn record_fates(&mut self, numbers: &[u64], operations: &[Operation], fates: &[Fate]) {
+        for ((&number, operation), fate) in numbers.iter().zip(operations).zip(fates) {
             let offset = match operation {
                 Operation::Write(offset, _) => Some(*offset),
                 Operation::SetLen(_) => None,
@@ -241,16 +221,8 @@ impl DiskState {
             self.record(Noted::Fate { number, offset, on_platter });
         }
     }
-
-    fn operations(&self) -> u64 {
-        self.counters.writes + self.counters.set_lens
-    }
 }
 
 pub(super) fn power_lost() -> io::Error {
     io::Error::other("the machine lost power")
-}
-
-pub(super) fn out_of_range() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "the range lies past the end of the disk")
 }

@@ -22,6 +22,8 @@ pub(crate) struct Storage {
     /// How the disk was exchanged, if its store was not opened since.
     exchanged: Option<Exchange>,
     backup: Option<(Vec<u8>, Medium)>,
+    /// The journal at that backup, if it is one of this disk.
+    backup_journal: Vec<u8>,
     /// The number of the process at the last backup.
     backed_up_by: u64,
     /// Whether the log was lost with the disk, so that the member must not continue.
@@ -122,6 +124,7 @@ impl Storage {
 
     pub(crate) fn back_up(&mut self, process: u64) {
         (self.backup, self.backed_up_by) = (Some((self.disk.copy(), self.medium)), process);
+        self.backup_journal = self.disk.copy_journal();
     }
 
     pub(crate) fn backup(&self) -> Option<&(Vec<u8>, Medium)> {
@@ -135,6 +138,7 @@ impl Storage {
     /// Replaces the backup with a sound one from elsewhere.
     pub(crate) fn import_backup(&mut self, file: Vec<u8>) {
         self.backup = Some((file, Medium::Sound));
+        self.backup_journal.clear();
     }
 
     pub(crate) fn exchange(&mut self, exchange: Exchange) {
@@ -148,6 +152,7 @@ impl Storage {
             Exchange::Older => {
                 let (backup, medium) = self.backup.as_ref().expect("the disk was backed up");
                 self.disk.put_back(backup);
+                self.disk.put_back_journal(&self.backup_journal);
                 self.medium = *medium;
             }
         }

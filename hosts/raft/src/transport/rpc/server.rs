@@ -124,7 +124,10 @@ impl Service {
 
     async fn backup(&self, backup: &OnceCell<Spool>, offset: u64) -> Result<Checksummed, LogError> {
         let (platform, store) = (self.platform.clone(), self.store.clone());
-        let capture = || run_blocking(&*self.platform, move || store.capture(&*platform));
+        let capture = async || {
+            self.group.flushed().await?;
+            run_blocking(&*self.platform, move || store.capture(&*platform)).await
+        };
         let spool = backup.get_or_try_init(capture).await?.clone();
         let read = move || spool.read_at(offset, BACKUP_CHUNK_BYTES);
         Ok(Checksummed::new(run_blocking(&*self.platform, read).await?))

@@ -75,6 +75,10 @@ pub(crate) async fn run() {
     let Some(spec) = SPEC.clone() else { return };
     let mut config = Config::new(MemberId(spec.id), spec.store, spec.members);
     (config.listen, config.joins, config.store) = (Some(spec.listen), spec.joins, prepare);
+    #[cfg(not(released))]
+    if spec.faulty_disk {
+        config.wrap_journal = Some(|storage| Box::new(SlowDisk(storage)));
+    }
     let (leases, group) = lessor_raft::open_with_group(config).await.unwrap();
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -89,7 +93,8 @@ fn prepare(mut store: RedbBackend) -> RedbBackend {
     if let Some(spec) = SPEC.as_ref().filter(|spec| spec.faulty_disk) {
         drop(store);
         let file = std::fs::File::options().read(true).write(true).open(&spec.store).unwrap();
-        store = RedbBackend::with_storage(SlowDisk(FileBackend::new(file).unwrap())).unwrap();
+        store =
+            RedbBackend::with_storage(SlowDisk(Box::new(FileBackend::new(file).unwrap()))).unwrap();
     }
     store.host_tables(StreamingValues)
 }
@@ -184,7 +189,7 @@ async fn repeat(
 }
 
 #[derive(Debug)]
-struct SlowDisk(FileBackend);
+struct SlowDisk(Box<dyn StorageBackend>);
 
 impl StorageBackend for SlowDisk {
     fn sync_data(&self) -> io::Result<()> {

@@ -1,0 +1,187 @@
+//! The journal: the log's newest entries, in a file of fixed size beside the store. An append is one write and one
+//! fsync, where a transaction of redb takes a dozen writes and two.
+//!
+//! A record is a run of entries. It starts on a block boundary, so that no write touches an acknowledged block. Each of
+//! its sectors is, in little-endian:
+//!
+//! | bytes | field |
+//! |---|---|
+//! | 8 | the ID of the journal, drawn at each start of the member |
+//! | 8 | the generation, which each checkpoint raises; 0 in a sector that no record has used |
+//! | 4 | the number of the record's first sector |
+//! | 4 | the length of the record |
+//! | 484 | its next bytes |
+//! | 4 | CRC-32 of the above, seeded with the number of this sector |
+//!
+//! A disk writes a sector whole or not at all. So a torn record has valid sectors of an older generation, and a bad
+//! CRC always means corruption.
+
+use std::io;
+
+use redb::StorageBackend;
+use serde::{Deserialize, Serialize};
+
+const SECTOR_BYTES: usize = 512;
+const HEADER_BYTES: usize = 24;
+const DATA_BYTES: usize = SECTOR_BYTES - HEADER_BYTES - 4;
+const BLOCK_SECTORS: u32 = 8;
+
+/// What the store knows of its journal. Stored in this layout.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Label {
+    id: u64,
+    generation: u64,
+    sectors: u32,
+}
+
+/// A journal that is being written.
+pub(crate) struct Journal {
+    storage: Box<dyn StorageBackend>,
+    label: Label,
+    /// The first free sector.
+    end: u32,
+}
+
+/// Why the records cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("has {found} bytes instead of {expected}")]
+    Length { found: u64, expected: u64 },
+    #[error("has a bad checksum in sector {0}")]
+    Checksum(u32),
+    #[error("is of another store, or of another start of this member")]
+    Foreign,
+    #[error("is newer than the store, which must be an old copy")]
+    Newer,
+    #[error("lacks the record at sector {0}")]
+    Gap(u32),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Header {
+    id: u64,
+    generation: u64,
+    first: u32,
+    len: u32,
+}
+
+impl Journal {
+    /// Fills the whole storage, so that an append needs neither space nor a change of metadata. It takes records after
+    /// the first [`restart`](Self::restart).
+    pub(crate) fn create(storage: Box<dyn StorageBackend>, id: u64) -> io::Result<Self> {
+        let sectors =
+            u32::try_from(storage.len()? / SECTOR_BYTES as u64).map_err(io::Error::other)?;
+        let journal = Self { storage, label: Label { id, generation: 0, sectors }, end: sectors };
+        for first in (0..sectors).step_by(BLOCK_SECTORS as usize) {
+            journal.write(first, 0, &[])?;
+        }
+        journal.storage.sync_data()?;
+        Ok(journal)
+    }
+
+    /// Returns `true` when the record is durable, and `false` if it does not fit.
+    pub(crate) fn append(&mut self, record: &[u8]) -> io::Result<bool> {
+        let fits = |len: &u32| sectors_for(*len) <= self.label.sectors - self.end;
+        let Some(len) = u32::try_from(record.len()).ok().filter(fits) else { return Ok(false) };
+        self.write(self.end, len, record)?;
+        self.storage.sync_data()?;
+        self.end += sectors_for(len);
+        Ok(true)
+    }
+
+    /// Starts the next generation, which has no records. The store must have its label, and all earlier records, before
+    /// the next append.
+    pub(crate) fn restart(&mut self) -> Label {
+        self.label.generation += 1;
+        self.end = 0;
+        self.label
+    }
+
+    fn write(&self, first: u32, len: u32, record: &[u8]) -> io::Result<()> {
+        let Label { id, generation, .. } = self.label;
+        let mut bytes = vec![0; sectors_for(len) as usize * SECTOR_BYTES];
+        let mut chunks = record.chunks(DATA_BYTES);
+        for (sector, number) in bytes.as_chunks_mut().0.iter_mut().zip(first..) {
+            let data = chunks.next().unwrap_or_default();
+            Header { id, generation, first, len }.encode(number, data, sector);
+        }
+        self.storage.write(u64::from(first) * SECTOR_BYTES as u64, &bytes)
+    }
+}
+
+/// The records since the checkpoint that stored `label`, without a torn last one.
+pub(crate) fn read(storage: &dyn StorageBackend, label: Label) -> Result<Vec<Vec<u8>>, ReadError> {
+    let (found, len) = (storage.len()?, label.sectors as usize * SECTOR_BYTES);
+    if found != len as u64 {
+        return Err(ReadError::Length { found, expected: len as u64 });
+    }
+    let mut bytes = vec![0; len];
+    storage.read(0, &mut bytes)?;
+    let mut sectors = Vec::new();
+    for (sector, number) in bytes.as_chunks().0.iter().zip(0..) {
+        let (header, data) = Header::decode(number, sector).ok_or(ReadError::Checksum(number))?;
+        if header.id != label.id {
+            return Err(ReadError::Foreign);
+        } else if header.generation > label.generation {
+            return Err(ReadError::Newer);
+        }
+        sectors.push((header, data));
+    }
+    let is_current = |header: &Header| header.generation == label.generation;
+    let (mut records, mut rest, mut end) = (Vec::new(), &sectors[..], 0);
+    while let Some((head, _)) = rest.first().filter(|(head, _)| is_current(head))
+        && let Some((record, later)) = rest.split_at_checked(sectors_for(head.len) as usize)
+        && record.iter().all(|(header, _)| header == head)
+    {
+        let data = record.iter().flat_map(|(_, data)| *data);
+        records.push(data.take(head.len as usize).copied().collect());
+        (rest, end) = (later, end + sectors_for(head.len));
+    }
+    // One record is in flight at a time, so one that has a successor was acknowledged.
+    if rest.iter().any(|(header, _)| is_current(header) && header.first != end) {
+        return Err(ReadError::Gap(end));
+    }
+    Ok(records)
+}
+
+/// Whole blocks, and at least one.
+fn sectors_for(len: u32) -> u32 {
+    let sectors = (len as usize).div_ceil(DATA_BYTES).max(1);
+    u32::try_from(sectors).expect("it is less than `len`").next_multiple_of(BLOCK_SECTORS)
+}
+
+impl Header {
+    fn encode(self, number: u32, data: &[u8], sector: &mut [u8; SECTOR_BYTES]) {
+        sector[..8].copy_from_slice(&self.id.to_le_bytes());
+        sector[8..16].copy_from_slice(&self.generation.to_le_bytes());
+        sector[16..20].copy_from_slice(&self.first.to_le_bytes());
+        sector[20..24].copy_from_slice(&self.len.to_le_bytes());
+        sector[HEADER_BYTES..][..data.len()].copy_from_slice(data);
+        let (content, crc) = sector.split_at_mut(HEADER_BYTES + DATA_BYTES);
+        crc.copy_from_slice(&checksum(number, content).to_le_bytes());
+    }
+
+    fn decode(number: u32, sector: &[u8; SECTOR_BYTES]) -> Option<(Self, &[u8])> {
+        let (content, crc) = sector.split_last_chunk()?;
+        let (id, rest) = content.split_first_chunk()?;
+        let (generation, rest) = rest.split_first_chunk()?;
+        let (first, rest) = rest.split_first_chunk()?;
+        let (len, data) = rest.split_first_chunk()?;
+        let header = Self {
+            id: u64::from_le_bytes(*id),
+            generation: u64::from_le_bytes(*generation),
+            first: u32::from_le_bytes(*first),
+            len: u32::from_le_bytes(*len),
+        };
+        (checksum(number, content) == u32::from_le_bytes(*crc)).then_some((header, data))
+    }
+}
+
+/// The seed detects a sector that was written to the wrong place.
+fn checksum(number: u32, content: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(number);
+    hasher.update(content);
+    hasher.finalize()
+}

@@ -1,0 +1,120 @@
+//! The log of a running member. Entries go to the journal. Everything else is a checkpoint: one durable transaction,
+//! which also stores the journal's entries and the leases' unsynced commits, and starts the journal over.
+//!
+//! The store has the journal's label from a member's first batch until it stops. While it has none, it is complete and
+//! the journal's file means nothing.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use lessor::MemberId;
+use redb::Database;
+
+use super::disk::{self, Batch, Saved};
+use super::journal::{Journal, Label};
+use super::journal_file::JournalFile;
+use crate::{RaftError, lock};
+
+/// Its methods block.
+pub(crate) struct Store {
+    database: Arc<Database>,
+    member: MemberId,
+    file: Option<Box<dyn JournalFile>>,
+    state: Mutex<State>,
+}
+
+enum State {
+    /// Before the first batch. After a crash it has the entries of the last journal.
+    Opened {
+        journal_id: u64,
+        journalled: Option<Batch>,
+    },
+    Journalling {
+        journal: Journal,
+        journalled: Batch,
+    },
+    WithoutJournal,
+    /// Also after a failed write, which is never retried: a second fsync may succeed without the data.
+    Closed,
+}
+
+impl Store {
+    /// Reads the log and writes nothing. It is `None` if the store has never been part of a group.
+    pub(crate) fn open(
+        database: Arc<Database>,
+        member: MemberId,
+        file: Option<Box<dyn JournalFile>>,
+        journal_id: u64,
+    ) -> Result<(Self, Option<Saved>), RaftError> {
+        let mut saved = match disk::load(&database, file.as_deref())? {
+            Some(Saved { member: stored, .. }) if stored != member => {
+                return Err(RaftError::WrongMember { stored, configured: member });
+            }
+            Some(Saved { refused: Some(why), .. }) => return Err(RaftError::Barred(why)),
+            saved => saved,
+        };
+        let journalled = saved.as_mut().and_then(|saved| saved.journalled.take());
+        let state = Mutex::new(State::Opened { journal_id, journalled });
+        Ok((Self { database, member, file, state }, saved))
+    }
+
+    /// Bars the store from its group: reopened often enough, an old copy could pass for a newer one.
+    pub(crate) fn bar(&self, why: &str) -> Result<(), RaftError> {
+        disk::bar(&self.database, why)
+    }
+
+    /// Returns when the batch is durable.
+    pub(crate) fn save(&self, batch: Batch) -> Result<(), RaftError> {
+        let mut state = lock(&self.state);
+        let (mut journal, journalled) = match std::mem::replace(&mut *state, State::Closed) {
+            State::Opened { journal_id, journalled } => {
+                // The old journal is about to be overwritten.
+                journalled.map_or(Ok(()), |journalled| self.checkpoint(&journalled, None))?;
+                (self.create_journal(journal_id)?, Batch::default())
+            }
+            State::Journalling { mut journal, journalled } => {
+                if let Some(record) = batch.record()
+                    && journal.append(&record).map_err(|error| self.failed(&error))?
+                {
+                    *state = State::Journalling { journal, journalled: batch.after(journalled) };
+                    return Ok(());
+                }
+                (Some(journal), journalled)
+            }
+            State::WithoutJournal => (None, Batch::default()),
+            State::Closed => return Err(disk::failed(io::Error::other("the log is closed"))),
+        };
+        self.checkpoint(&batch.after(journalled), journal.as_mut().map(Journal::restart))?;
+        *state = match journal {
+            Some(journal) => State::Journalling { journal, journalled: Batch::default() },
+            None => State::WithoutJournal,
+        };
+        Ok(())
+    }
+
+    /// Makes the store complete, and deletes the journal.
+    pub(crate) fn close(&self) -> Result<(), RaftError> {
+        let (State::Opened { journalled: Some(journalled), .. }
+        | State::Journalling { journalled, .. }) =
+            std::mem::replace(&mut *lock(&self.state), State::Closed)
+        else {
+            return Ok(());
+        };
+        self.checkpoint(&journalled, None)?;
+        self.file.as_ref().map_or(Ok(()), |file| file.remove()).map_err(|error| self.failed(&error))
+    }
+
+    fn checkpoint(&self, batch: &Batch, journal: Option<Label>) -> Result<(), RaftError> {
+        disk::save(&self.database, self.member, batch, journal)
+    }
+
+    fn create_journal(&self, id: u64) -> Result<Option<Journal>, RaftError> {
+        let Some(file) = &self.file else { return Ok(None) };
+        let create = || file.create()?.map(|storage| Journal::create(storage, id)).transpose();
+        create().map_err(|error| self.failed(&error))
+    }
+
+    fn failed(&self, error: &io::Error) -> RaftError {
+        disk::journal_failed(self.file.as_deref().expect("there is a journal"), error)
+    }
+}
