@@ -76,6 +76,8 @@ pub struct StoreLimits {
     pub ended_leases: usize,
     /// How many compacted rows a commit removes, besides two for each of its changes.
     pub removed_rows: usize,
+    /// What a deferred commit may touch, and how many bytes of rows may wait for a flush.
+    pub deferred_bytes: usize,
 }
 
 impl Default for StoreLimits {
@@ -87,6 +89,7 @@ impl Default for StoreLimits {
             recent_bytes: 4 << 20,
             ended_leases: 4_096,
             removed_rows: 1_024,
+            deferred_bytes: 512 << 10,
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Serves HTTP/1.1 and HTTP/2 on one byte stream.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::service::service_fn;
@@ -52,7 +54,7 @@ pub(crate) async fn serve(
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), respond));
     tokio::select! {
         biased;
-        result = connection.as_mut() => return result,
+        result = coalesce(|cx| connection.as_mut().poll(cx)) => return result,
         _ = service.shutdown.acquire() => connection.as_mut().graceful_shutdown(),
         bytes = budget.stalled() => {
             warn!(peer, bytes, "closing a connection that does not read its responses");
@@ -61,4 +63,18 @@ pub(crate) async fn serve(
         }
     }
     connection.await
+}
+
+/// Polls a connection only after the other ready tasks have run. tokio would run it right after the first call that
+/// wakes it, and each response would be a write of its own.
+fn coalesce<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> impl Future<Output = T> {
+    let mut has_yielded = true;
+    poll_fn(move |cx| {
+        has_yielded = !has_yielded;
+        if has_yielded {
+            return poll(cx);
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
 }

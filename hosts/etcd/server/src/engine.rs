@@ -26,7 +26,7 @@ impl Engine {
     pub(crate) async fn open(config: &Config) -> Result<Self, OpenError> {
         let replica = Replica::new();
         let opened = lessor_raft::open_with(config.raft.clone(), |store, info| {
-            let store = KeyStore::new(store, replica.clone());
+            let store = KeyStore::new(store, replica.clone()).deferring();
             if info.has_log || config.keeps_revision {
                 store
             } else {

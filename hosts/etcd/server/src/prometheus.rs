@@ -17,7 +17,7 @@ use crate::service::{ETCD_VERSION, Service};
 
 /// Ours, etcd's, and the label that etcd has for `peer`.
 const ALIASES: &[(&str, &str, &str)] = &[
-    ("lessor_backend_commit_duration_seconds", "etcd_disk_backend_commit_duration_seconds", ""),
+    ("lessor_backend_flush_duration_seconds", "etcd_disk_backend_commit_duration_seconds", ""),
     ("lessor_is_primary", "etcd_server_is_leader", ""),
     ("lessor_lease_expired_total", "etcd_debugging_server_lease_expired_total", ""),
     ("lessor_lease_granted_total", "etcd_debugging_lease_granted_total", ""),

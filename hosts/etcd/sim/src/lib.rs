@@ -39,7 +39,8 @@ pub fn simulation<S: Debug + Send + 'static>(
 
 fn open(store: Box<dyn Backend>) -> (Box<dyn Backend>, Program) {
     let replica = Replica::new();
-    (Box::new(KeyStore::new(store, replica.clone())), Box::new(|seat| Box::pin(run(seat, replica))))
+    let store = KeyStore::new(store, replica.clone()).deferring();
+    (Box::new(store), Box::new(|seat| Box::pin(run(seat, replica))))
 }
 
 async fn run(seat: ServerSeat, replica: Replica) {

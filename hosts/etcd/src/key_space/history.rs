@@ -404,7 +404,12 @@ impl History {
     }
 
     fn first_change(&self, revision: i64) -> usize {
-        self.changes.partition_point(|change| change.revision < revision)
+        // Writes and current watches ask for the last few, where a binary search would miss the cache at each step.
+        let is_earlier = |change: &Logged| change.revision < revision;
+        if let Some(later) = self.changes.iter().rev().take(8).position(is_earlier) {
+            return self.changes.len() - later;
+        }
+        self.changes.partition_point(is_earlier)
     }
 
     pub(super) fn version(&self, change: &Logged) -> &Version {

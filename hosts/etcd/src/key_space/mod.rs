@@ -19,6 +19,7 @@ use crate::proto::store::command::Kind;
 use crate::proto::store::reply::Refusal;
 use crate::proto::store::{Membership, Meta, Publish, Reply};
 
+mod cost;
 mod erased;
 mod history;
 mod key_range;
@@ -176,6 +177,16 @@ impl KeySpace {
             }
             Err(refusal) => Reply { refusal: refusal.into(), response: None },
         }
+    }
+
+    /// Ends a deferred commit, whose rows wait. Returns the changed keys with their revisions.
+    pub(crate) fn take_changed(&mut self) -> Vec<(i64, Key)> {
+        self.rows.take_changed()
+    }
+
+    /// The size of the rows that wait.
+    pub(crate) fn unstored_bytes(&self) -> usize {
+        self.rows.pending_bytes()
     }
 
     /// Ends a commit. Returns the rows to write, and the changed keys with their revisions.

@@ -23,7 +23,9 @@ const PACKED_BYTES: usize = 60 << 10;
 pub(super) struct Rows {
     /// For the current commit, each with a length prefix.
     pending: Vec<u8>,
-    /// The changes in them, with their revisions.
+    /// The number of changes in them.
+    pending_changes: usize,
+    /// The changes that readers have not been shown, with their revisions.
     changed: Vec<(i64, Key)>,
     /// Compacted rows, which are removed a few at a time. A key's deletion comes after its earlier versions, so that a
     /// restart in between brings none back.
@@ -117,9 +119,19 @@ impl Rows {
         self.garbage.extend(dropped);
     }
 
+    pub(super) fn take_changed(&mut self) -> Vec<(i64, Key)> {
+        self.pending_changes += self.changed.len();
+        std::mem::take(&mut self.changed)
+    }
+
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.pending.len()
+    }
+
     /// Ends a commit. It removes so many compacted rows, and two more for each change, which outpaces the writers.
     pub(super) fn take(&mut self, digest: u64, removals: usize) -> (Vec<u8>, Vec<(i64, Key)>) {
-        for _ in 0..removals.saturating_add(2 * self.changed.len()) {
+        let changed = self.take_changed();
+        for _ in 0..removals.saturating_add(2 * std::mem::take(&mut self.pending_changes)) {
             let Some(at) = self.garbage.pop_front() else { break };
             self.push(at, None);
         }
@@ -129,7 +141,7 @@ impl Rows {
         if self.digest.replace(digest) != Some(digest) {
             self.push(DIGEST, Some(Digest { sum: digest }.encode_to_vec()));
         }
-        (std::mem::take(&mut self.pending), std::mem::take(&mut self.changed))
+        (std::mem::take(&mut self.pending), changed)
     }
 
     fn push(&mut self, Position { revision, sequence }: Position, value: Option<Vec<u8>>) {

@@ -248,3 +248,30 @@ fn the_lease_for_read_indexes_takes_no_key() {
     space.handle_granted(lease);
     assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
 }
+
+#[test]
+fn only_small_commands_that_compact_nothing_are_cheap() {
+    let mut space = KeySpace::new(StoreLimits::default());
+    let is_cheap = |space: &KeySpace, request: Request, quota| {
+        let command = crate::proto::store::Command {
+            kind: Some(Kind::Txn(request.into())),
+            quota,
+            automatic: false,
+        };
+        let command =
+            lessor::HostCommand { payload: command.encode_to_vec(), ..Default::default() };
+        space.is_cheap(&[lessor::Change::Host(lessor::LogIndex(1), command.into())])
+    };
+    space.handle_granted(7);
+    for key in 0..2_000 {
+        let put = Kind::Txn(put(&format!("many/{key}"), 1, 7).into());
+        space.handle_command(put, u64::MAX, Cause::Request);
+    }
+    assert!(is_cheap(&space, put("a", 100, 0), u64::MAX));
+    assert!(is_cheap(&space, delete("many/10", "many/11"), u64::MAX));
+    assert!(!is_cheap(&space, put("a", 1 << 20, 0), u64::MAX));
+    assert!(!is_cheap(&space, delete("many/", "many0"), u64::MAX));
+    assert!(!is_cheap(&space, delete("many/10", "many/11"), QUOTA));
+    let revoke = lessor::Write::DeleteLease(lessor::LeaseId::new(7).unwrap());
+    assert!(!space.is_cheap(&[lessor::Change::Write(revoke)]));
+}

@@ -25,12 +25,24 @@ pub struct KeyStore<B> {
     /// The revision to skip to when it is loaded.
     advance_to: Option<i64>,
     replies: Vec<(LogIndex, Vec<u8>)>,
+    defers: bool,
+    /// The commits that the replica has and `inner` lacks. Their rows wait in the key space.
+    unstored: Option<Transaction>,
 }
 
 impl<B: Backend> KeyStore<B> {
     /// Fills `replica` when the engine loads the store, and closes it when dropped.
     pub fn new(inner: B, replica: Replica) -> Self {
-        Self { inner, replica, is_loaded: false, advance_to: None, replies: Vec::new() }
+        let (is_loaded, advance_to, replies, defers, unstored) = Default::default();
+        Self { inner, replica, is_loaded, advance_to, replies, defers, unstored }
+    }
+
+    /// Applies small commits in memory, and stores many in one transaction; see [`Backend::defer`]. Use it only on a
+    /// durable log, such as that of `lessor-raft`.
+    #[must_use]
+    pub fn deferring(mut self) -> Self {
+        self.defers = true;
+        self
     }
 
     /// For a restored store, before it founds a cluster of one: when it is loaded, it skips to at least this revision
@@ -96,6 +108,7 @@ impl<B: Backend> KeyStore<B> {
             Some(item.clone())
         });
         let (applied, leases, items) = (snapshot.applied, leases.collect(), Vec::from_iter(items));
+        self.flush()?;
         self.inner.commit(snapshot)?;
         self.reload(applied, leases, items)
     }
@@ -104,40 +117,9 @@ impl<B: Backend> KeyStore<B> {
     fn apply(&mut self, mut transaction: Transaction) -> Result<(), BackendError> {
         let mut space = self.replica.lock();
         let compacted = space.history().compacted();
-        self.replies.clear();
-        for change in &transaction.changes {
-            match change {
-                Change::Write(Write::PutLease(record)) => {
-                    if space.handle_granted(record.id.get()) {
-                        self.replica.note_granted(record.id);
-                    }
-                }
-                Change::Write(Write::DeleteLease(id)) => {
-                    space.handle_revoked(id.get());
-                    self.replica.note_ended(id.get(), space.history().revision());
-                }
-                Change::Host(index, command) => {
-                    let Ok(Command { kind: Some(kind), quota, automatic }) =
-                        Command::decode(&*command.payload)
-                    else {
-                        self.replica.close();
-                        return Err(BackendError::other(format!(
-                            "log entry {index} is not a command of this version's key space; upgrade this member"
-                        )));
-                    };
-                    let cause = if automatic { Cause::Automatic } else { Cause::Request };
-                    self.replies
-                        .push((*index, space.handle_command(kind, quota, cause).encode_to_vec()));
-                }
-                Change::Write(Write::PutItem(item, _)) => space.handle_attached(item),
-                Change::Write(Write::DeleteItem(item)) => space.handle_detached(item),
-                Change::RangeDelete(delete) => {
-                    delete.items.iter().for_each(|item| space.handle_detached(item));
-                }
-                Change::HostState(_) => {}
-            }
-        }
+        self.replies = run(&self.replica, &mut space, &transaction.changes)?;
         transaction.changes.retain(|change| !matches!(change, Change::Host(..)));
+        let mut transaction = merge(self.unstored.take(), transaction);
         let (applied, revision, (payload, changed)) =
             (transaction.applied, space.history().revision(), space.take_rows());
         if !payload.is_empty() {
@@ -159,12 +141,60 @@ impl<B: Backend> KeyStore<B> {
     }
 }
 
+/// Applies changes in memory, and returns the replies.
+fn run(
+    replica: &Replica,
+    space: &mut KeySpace,
+    changes: &[Change],
+) -> Result<Vec<(LogIndex, Vec<u8>)>, BackendError> {
+    let mut replies = Vec::new();
+    for change in changes {
+        match change {
+            Change::Write(Write::PutLease(record)) => {
+                if space.handle_granted(record.id.get()) {
+                    replica.note_granted(record.id);
+                }
+            }
+            Change::Write(Write::DeleteLease(id)) => {
+                space.handle_revoked(id.get());
+                replica.note_ended(id.get(), space.history().revision());
+            }
+            Change::Host(index, command) => {
+                let Ok(Command { kind: Some(kind), quota, automatic }) =
+                    Command::decode(&*command.payload)
+                else {
+                    replica.close();
+                    return Err(BackendError::other(format!(
+                        "log entry {index} is not a command of this version's key space; upgrade this member"
+                    )));
+                };
+                let cause = if automatic { Cause::Automatic } else { Cause::Request };
+                replies.push((*index, space.handle_command(kind, quota, cause).encode_to_vec()));
+            }
+            Change::Write(Write::PutItem(item, _)) => space.handle_attached(item),
+            Change::Write(Write::DeleteItem(item)) => space.handle_detached(item),
+            Change::RangeDelete(delete) => {
+                delete.items.iter().for_each(|item| space.handle_detached(item));
+            }
+            Change::HostState(_) => {}
+        }
+    }
+    Ok(replies)
+}
+
+fn merge(earlier: Option<Transaction>, mut later: Transaction) -> Transaction {
+    let Some(Transaction { after, mut changes, .. }) = earlier else { return later };
+    changes.append(&mut later.changes);
+    Transaction { after, changes, ..later }
+}
+
 fn rows(index: LogIndex, payload: Vec<u8>) -> Change {
     Change::Host(index, Box::new(HostCommand { payload, ..HostCommand::default() }))
 }
 
 impl<B: Backend> Backend for KeyStore<B> {
     fn load(&mut self) -> Result<Stored, BackendError> {
+        self.flush()?;
         let stored = self.inner.load()?;
         if !self.is_loaded {
             self.reload(
@@ -193,6 +223,40 @@ impl<B: Backend> Backend for KeyStore<B> {
         if transaction.reset { self.install(transaction) } else { self.apply(transaction) }
     }
 
+    fn defer(&mut self, transaction: &Transaction) -> bool {
+        let is_next = self.is_loaded && transaction.after == self.replica.applied();
+        if !self.defers || !is_next || transaction.reset {
+            return false;
+        }
+        let Some(mut space) = self.replica.try_lock() else { return false };
+        let has_room = space.unstored_bytes() < self.replica.limits().deferred_bytes;
+        let is_deferred = has_room && space.is_cheap(&transaction.changes);
+        if is_deferred {
+            let replies = run(&self.replica, &mut space, &transaction.changes);
+            self.replies = replies.expect("a cheap command decodes");
+            let changes = transaction.changes.iter().filter(|it| !matches!(it, Change::Host(..)));
+            let rest = Transaction { changes: changes.cloned().collect(), ..*transaction };
+            self.unstored = Some(merge(self.unstored.take(), rest));
+            let (revision, changed) = (space.history().revision(), space.take_changed());
+            self.replica.unlock(space);
+            self.replica.publish(transaction.applied, revision, Some(&changed));
+        } else {
+            self.replica.unlock(space);
+        }
+        is_deferred
+    }
+
+    fn flush(&mut self) -> Result<(), BackendError> {
+        let Some(Transaction { applied, digest, .. }) = self.unstored else { return Ok(()) };
+        self.apply(Transaction {
+            after: applied,
+            applied,
+            digest,
+            reset: false,
+            changes: Vec::new(),
+        })
+    }
+
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
         std::mem::take(&mut self.replies)
     }
@@ -202,14 +266,17 @@ impl<B: Backend> Backend for KeyStore<B> {
     }
 
     fn delete_again(&mut self) -> Result<(), BackendError> {
+        self.flush()?;
         self.inner.delete_again()
     }
 
     fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        self.flush()?;
         self.inner.host_state()
     }
 
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
+        self.flush()?;
         self.inner.whole_state()
     }
 }

@@ -169,6 +169,11 @@ impl Replica {
         self.0.space.write().expect("a panic in a commit ends the engine")
     }
 
+    /// `None` while a reader holds the lock.
+    pub(super) fn try_lock(&self) -> Option<RwLockWriteGuard<'_, KeySpace>> {
+        self.0.space.try_write().ok()
+    }
+
     pub(super) fn unlock(&self, space: RwLockWriteGuard<'_, KeySpace>) {
         self.0.cluster_id.store(space.cluster_id(), Ordering::Relaxed);
         drop(space);

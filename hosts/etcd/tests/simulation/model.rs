@@ -32,7 +32,7 @@ pub(crate) struct Model {
 /// One life of a member.
 pub(crate) struct Process {
     member: MemberId,
-    replica: Replica,
+    pub(crate) replica: Replica,
     /// The position at which it started, or last installed a snapshot.
     pub(crate) loaded: Option<usize>,
     pub(crate) has_stopped: bool,

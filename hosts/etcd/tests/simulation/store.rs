@@ -26,7 +26,10 @@ impl ObservedStore {
         let replica = Replica::with_limits(limits(member));
         let process = lock(model).add_process(member, replica.clone());
         let inner = ProbedStore { inner, model: model.clone(), process };
-        Self { store: KeyStore::new(inner, replica), model: model.clone(), process }
+        let store = KeyStore::new(inner, replica);
+        // Member 3 stores each commit, as an embedded key space does.
+        let store = if member.0 == 3 { store } else { store.deferring() };
+        Self { store, model: model.clone(), process }
     }
 
     fn check(&self) {
@@ -39,6 +42,9 @@ pub(crate) fn limits(member: MemberId) -> StoreLimits {
     let mut limits = StoreLimits::default();
     (limits.write_bytes, limits.spare_visits) = (spec::WRITE_BYTES, spec::SPARE_VISITS);
     limits.removed_rows = [0, 1, limits.removed_rows][usize::try_from(member.0 % 3).unwrap()];
+    if member.0 == 2 {
+        limits.deferred_bytes = 3 << 10;
+    }
     match member.0 {
         1 => (limits.recent_changes, limits.ended_leases) = (3, 1),
         2 => (limits.recent_bytes, limits.ended_leases) = (60, 3),
@@ -67,6 +73,20 @@ impl Backend for ObservedStore {
         lock(&self.model).note_loaded(self.process, is_snapshot);
         self.check();
         Ok(())
+    }
+
+    fn defer(&mut self, transaction: &Transaction) -> bool {
+        let is_deferred = self.store.defer(transaction);
+        if is_deferred {
+            lock(&self.model).check(|model| model.follow(transaction));
+            lock(&self.model).note_loaded(self.process, false);
+            self.check();
+        }
+        is_deferred
+    }
+
+    fn flush(&mut self) -> Result<(), BackendError> {
+        self.store.flush().inspect_err(|_| lock(&self.model).note_stopped(self.process))
     }
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
@@ -116,7 +136,9 @@ impl Backend for ProbedStore {
             // It may also wait for the commit.
             if let Some(Ok(response)) = node.range(request).now_or_never() {
                 lock(&self.model).check(|model| {
-                    checkers::kv::during_commit(model, transaction.after, &response)
+                    // Deferred commits are visible before they are stored.
+                    let visible = model.process(self.process).replica.applied();
+                    checkers::kv::during_commit(model, visible, &response)
                 });
             }
         }

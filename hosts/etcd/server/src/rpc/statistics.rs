@@ -1,10 +1,11 @@
 //! The metrics of calls, under the names and labels that etcd's gRPC server has.
 #![expect(clippy::disallowed_methods, reason = "durations go only into metrics")]
 
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use metrics::{counter, gauge, histogram};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use tonic::Code;
 
 use super::methods::{METHODS, Method, Shape};
@@ -17,20 +18,45 @@ const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
 const PENDING: &str = "etcd_server_proposals_pending";
 const FAILED: &str = "etcd_server_proposals_failed_total";
 
+/// Empty in a server that exports no metrics.
+static SERIES: OnceLock<Series> = OnceLock::new();
+
+/// The series that every call updates, so that it looks up none.
+struct Series {
+    /// In the order of `METHODS`.
+    methods: Vec<MethodSeries>,
+    received: Counter,
+    sent: Counter,
+    pending: Gauge,
+}
+
+struct MethodSeries {
+    started: Counter,
+    succeeded: Counter,
+    /// Only for methods that were called, since it has many buckets.
+    duration: OnceLock<Histogram>,
+}
+
 /// Queries for rates and differences need the series before the first call.
 pub(crate) fn register_metrics() {
-    for method in METHODS {
-        let [service, name, shape] = labels(method);
-        counter!(STARTED, &[service, name, shape]).increment(0);
-        counter!(HANDLED, &[service, name, shape, ("grpc_code", "OK")]).increment(0);
-    }
-    [RECEIVED, SENT, FAILED].into_iter().for_each(|name| counter!(name).increment(0));
-    gauge!(PENDING).set(0);
+    let of_method = |method| MethodSeries {
+        started: counter!(STARTED, &labels(method)),
+        succeeded: handled(method, Code::Ok),
+        duration: OnceLock::new(),
+    };
+    counter!(FAILED).increment(0);
+    SERIES.get_or_init(|| Series {
+        methods: METHODS.iter().map(of_method).collect(),
+        received: counter!(RECEIVED),
+        sent: counter!(SENT),
+        pending: gauge!(PENDING),
+    });
 }
 
 /// Counts a call when it is dropped: as cancelled, unless it has ended.
 pub(super) struct Observed {
     method: &'static Method,
+    series: Option<&'static MethodSeries>,
     began: Instant,
     code: Option<Code>,
 }
@@ -40,8 +66,10 @@ pub(super) struct Proposal(());
 
 impl Observed {
     pub(super) fn start(method: &'static Method) -> Self {
-        counter!(STARTED, &labels(method)).increment(1);
-        Self { method, began: Instant::now(), code: None }
+        let position = METHODS.iter().position(|other| std::ptr::eq(other, method));
+        let series = SERIES.get().zip(position).map(|(all, position)| &all.methods[position]);
+        series.inspect(|series| series.started.increment(1));
+        Self { method, series, began: Instant::now(), code: None }
     }
 
     pub(super) fn end(&mut self, code: Code) {
@@ -49,19 +77,19 @@ impl Observed {
     }
 
     pub(super) fn requests(requests: Requests) -> Requests {
-        let received = counter!(RECEIVED);
-        requests.inspect_ok(move |request| received.increment(request.len() as u64)).boxed()
+        requests
+            .inspect_ok(|request| update(|all| all.received.increment(request.len() as u64)))
+            .boxed()
     }
 
     pub(super) fn responses(mut self, mut responses: Responses) -> Responses {
-        let sent = counter!(SENT);
         if self.method.shape == Shape::Unary {
             self.end(Code::Ok);
         }
         stream::poll_fn(move |cx| {
             responses.poll_next_unpin(cx).map(|response| {
                 match &response {
-                    Some(Ok(message)) => sent.increment(message.len() as u64),
+                    Some(Ok(message)) => update(|all| all.sent.increment(message.len() as u64)),
                     Some(Err(status)) => self.end(status.code()),
                     None => self.end(Code::Ok),
                 }
@@ -74,11 +102,15 @@ impl Observed {
 
 impl Drop for Observed {
     fn drop(&mut self) {
-        let [service, name, shape] = labels(self.method);
-        let code = CODES[self.code.unwrap_or(Code::Cancelled) as usize];
-        counter!(HANDLED, &[service, name, shape, ("grpc_code", code)]).increment(1);
-        histogram!("grpc_server_handling_seconds", &[service, name, shape])
-            .record(self.began.elapsed());
+        let Some(series) = self.series else { return };
+        let code = self.code.unwrap_or(Code::Cancelled);
+        if code == Code::Ok {
+            series.succeeded.increment(1);
+        } else {
+            handled(self.method, code).increment(1);
+        }
+        let duration = || histogram!("grpc_server_handling_seconds", &labels(self.method));
+        series.duration.get_or_init(duration).record(self.began.elapsed());
     }
 }
 
@@ -86,7 +118,7 @@ impl Proposal {
     pub(super) async fn observe<T>(
         write: impl Future<Output = Result<T, lessor_etcd::Error>>,
     ) -> Result<T, lessor_etcd::Error> {
-        gauge!(PENDING).increment(1);
+        update(|all| all.pending.increment(1));
         let (_pending, result) = (Self(()), write.await);
         if result.as_ref().is_err_and(|error| error.code() == Code::Unavailable as i32) {
             counter!(FAILED).increment(1);
@@ -97,8 +129,19 @@ impl Proposal {
 
 impl Drop for Proposal {
     fn drop(&mut self) {
-        gauge!(PENDING).decrement(1);
+        update(|all| all.pending.decrement(1));
     }
+}
+
+fn update(change: impl FnOnce(&Series)) {
+    if let Some(all) = SERIES.get() {
+        change(all);
+    }
+}
+
+fn handled(method: &Method, code: Code) -> Counter {
+    let [service, name, shape] = labels(method);
+    counter!(HANDLED, &[service, name, shape, ("grpc_code", CODES[code as usize])])
 }
 
 fn labels(method: &Method) -> [(&'static str, &'static str); 3] {

@@ -171,6 +171,8 @@ async fn defragment_and_restore_snapshot() {
         }
         Ok(file)
     };
+    // The store gets it only with the next flush.
+    put(&server, "a-last", "", 0).await;
     let file = served(download).await.unwrap();
     let (store, hash) = file.split_at(file.len() - 32);
     assert_eq!(
@@ -184,7 +186,7 @@ async fn defragment_and_restore_snapshot() {
     std::fs::write(&backup, file).unwrap();
     lessor_raft::restore(backup, store, LogIndex(0), |store| store).unwrap();
     restored.spawn().ready().await;
-    assert_eq!(restored.client.count("a").await, 1);
+    assert_eq!(restored.client.count("a").await, 2);
     assert_revisions_rise(&restored, revision + 1_000).await;
 
     // The others join with the flags of founders.
@@ -193,5 +195,5 @@ async fn defragment_and_restore_snapshot() {
     second.spawn().logged("member started").await;
     assert!(matches!(add(&restored, &peers[1]).await, Ok(_) | Err(Code::FailedPrecondition)));
     second.ready().await;
-    assert_eq!(second.client.count("a").await, 1);
+    assert_eq!(second.client.count("a").await, 2);
 }
