@@ -223,8 +223,8 @@ async fn fencing_tokens_increase_across_restores() {
     }
     assert_eq!(
         fs::read_dir(&site.directory).unwrap().count(),
-        3,
-        "a failed restore leaves nothing"
+        5,
+        "a failed restore leaves only the copy, and two stores with their journals"
     );
 }
 

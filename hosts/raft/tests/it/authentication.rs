@@ -89,6 +89,7 @@ async fn foreign_store_rejected() {
     group.kill(victim).await;
     other.kill(victim).await;
     std::fs::copy(other.store(victim), group.store(victim)).unwrap();
+    std::fs::copy(other.journal(victim), group.journal(victim)).unwrap();
     group.open(victim).await.unwrap();
     let why = group.exit_reason(victim).await;
     assert!(

@@ -48,6 +48,10 @@ impl Group {
         self.directory.path().join(format!("{member}.redb"))
     }
 
+    pub(crate) fn journal(&self, member: u64) -> PathBuf {
+        self.store(member).with_added_extension("journal")
+    }
+
     pub(crate) fn config(&self, member: u64) -> Config {
         let mut config = Config::new(MemberId(member), self.store(member), self.addresses.clone());
         // Tests look for the member that leads.

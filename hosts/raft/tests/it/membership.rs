@@ -114,7 +114,7 @@ async fn recover_from_majority_loss() {
     }
 }
 
-/// The last changes are only in the log, until its next write makes the lease tables durable.
+/// The last changes are only in the log, until its next checkpoint makes the lease tables durable.
 #[tokio::test(flavor = "multi_thread")]
 async fn standalone_store_keeps_acknowledged_writes() {
     let group = Group::bootstrap(1).await;
@@ -122,9 +122,11 @@ async fn standalone_store_keeps_acknowledged_writes() {
     for id in 1..4 {
         group.submit(grant(id)).await;
         // What a `kill -9` would leave. Two equal reads show that no write came between.
-        let read = || std::fs::read(group.store(1)).unwrap();
+        let read = || [group.store(1), group.journal(1)].map(|path| std::fs::read(path).unwrap());
         let bytes = eventually("a quiet store", async || Some(read()).filter(|it| *it == read()));
-        std::fs::write(&copy, bytes.await).unwrap();
+        let [store, journal] = bytes.await;
+        std::fs::write(&copy, store).unwrap();
+        std::fs::write(group.journal(2), journal).unwrap();
         lessor_raft::leave_group(&copy, |store| store).unwrap();
         let engine = lessor::open(&copy, lessor::Config::default()).await.unwrap();
         assert!(engine.lookup(lease(id)).await.unwrap().is_some(), "{id} was acknowledged");
