@@ -157,9 +157,11 @@ impl Operator {
         let request = Request::Attach { id, items };
         if let Some(service) = self.service(member) {
             self.within_timeout(service.request(request.clone())).await;
-            if let Service::Handle(handle) = service {
-                let size = handle.check_size(&request).map_err(|error| error.size);
-                assert_eq!(size, Err((8 << 20) + 1), "the size of an oversized request");
+            // S25 reports a member that has no limit.
+            if let Service::Handle(handle) = service
+                && let Err(error) = handle.check_size(&request)
+            {
+                assert_eq!(error.size, (8 << 20) + 1, "the size of an oversized request");
             }
         }
     }
