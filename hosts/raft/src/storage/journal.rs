@@ -1,5 +1,5 @@
-//! The journal: the log's newest entries, in a file of fixed size beside the store. An append is one write and one
-//! fsync, where a transaction of redb takes a dozen writes and two.
+//! The journal: the log's newest entries, in a file of fixed size beside the store. An append is usually one block and
+//! one fsync, where a transaction of redb takes a dozen pages and two.
 //!
 //! A record is a run of entries. It starts on a block boundary, so that no write touches an acknowledged block. Each of
 //! its sectors is, in little-endian:
@@ -10,8 +10,9 @@
 //! | 8 | the generation, which each checkpoint raises; 0 in a sector that no record has used |
 //! | 4 | the number of the record's first sector |
 //! | 4 | the length of the record |
-//! | 484 | its next bytes |
+//! | 483 | its next bytes |
 //! | 4 | CRC-32 of the above, seeded with the number of this sector |
+//! | 1 | zero |
 //!
 //! A disk writes a sector whole or not at all. So a torn record has valid sectors of an older generation, and a bad
 //! CRC always means corruption.
@@ -23,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 24;
-const DATA_BYTES: usize = SECTOR_BYTES - HEADER_BYTES - 4;
+const DATA_BYTES: usize = SECTOR_BYTES - HEADER_BYTES - 5;
 const BLOCK_SECTORS: u32 = 8;
 
 /// What the store knows of its journal. Stored in this layout.
@@ -85,6 +86,10 @@ impl Journal {
     pub(crate) fn append(&mut self, record: &[u8]) -> io::Result<bool> {
         let fits = |len: &u32| sectors_for(*len) <= self.label.sectors - self.end;
         let Some(len) = u32::try_from(record.len()).ok().filter(fits) else { return Ok(false) };
+        // A file size limit can end a write inside a sector, which would look corrupt. This byte is always zero, so
+        // writing it tests the limit and changes nothing.
+        self.storage
+            .write(u64::from(self.end + sectors_for(len)) * SECTOR_BYTES as u64 - 1, &[0])?;
         self.write(self.end, len, record)?;
         self.storage.sync_data()?;
         self.end += sectors_for(len);
@@ -160,11 +165,11 @@ impl Header {
         sector[20..24].copy_from_slice(&self.len.to_le_bytes());
         sector[HEADER_BYTES..][..data.len()].copy_from_slice(data);
         let (content, crc) = sector.split_at_mut(HEADER_BYTES + DATA_BYTES);
-        crc.copy_from_slice(&checksum(number, content).to_le_bytes());
+        crc[..4].copy_from_slice(&checksum(number, content).to_le_bytes());
     }
 
     fn decode(number: u32, sector: &[u8; SECTOR_BYTES]) -> Option<(Self, &[u8])> {
-        let (content, crc) = sector.split_last_chunk()?;
+        let (content, crc) = sector[..SECTOR_BYTES - 1].split_last_chunk()?;
         let (id, rest) = content.split_first_chunk()?;
         let (generation, rest) = rest.split_first_chunk()?;
         let (first, rest) = rest.split_first_chunk()?;

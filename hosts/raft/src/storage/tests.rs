@@ -29,6 +29,8 @@ struct Disk {
     operations: u64,
     fails_from: Option<u64>,
     journal_operations: u64,
+    /// As `RLIMIT_FSIZE`: a write is cut off here.
+    size_limit: Option<usize>,
 }
 
 #[derive(Clone, Default)]
@@ -92,12 +94,16 @@ impl StorageBackend for File {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).unwrap();
+        let room =
+            lock(&self.0).size_limit.map_or(usize::MAX, |limit| limit.saturating_sub(offset));
+        let (data, cut_off) = data.split_at(room.min(data.len()));
         self.change(|Content { bytes, dirty }| {
             for sector in offset / SECTOR..(offset + data.len()).div_ceil(SECTOR) {
                 dirty.entry(sector).or_insert_with(|| bytes[sector * SECTOR..][..SECTOR].into());
             }
             bytes[offset..][..data.len()].copy_from_slice(data);
-        })
+        })?;
+        if cut_off.is_empty() { Ok(()) } else { Err(io::ErrorKind::FileTooLarge.into()) }
     }
 }
 
@@ -263,8 +269,8 @@ fn random_batches_load_as_saved() {
 }
 
 #[test]
-fn append_is_one_write_and_one_fsync() {
-    assert_eq!(Member::with_records(0, 1).cost_of(100), (0, 2));
+fn append_is_two_writes_and_one_fsync() {
+    assert_eq!(Member::with_records(0, 1).cost_of(100), (0, 3));
 }
 
 #[test]
@@ -308,7 +314,7 @@ fn old_store_with_newer_journal() {
 #[test]
 fn flipped_bit_in_the_last_record() {
     let intact = Member::with_records(3, 1).disk();
-    for offset in [0, 8, 16, 20, 24, SECTOR - 1] {
+    for offset in [0, 8, 16, 20, 24, SECTOR - 2] {
         let mut disk = intact.clone();
         disk.files[JOURNAL].bytes[2 * BLOCK + offset] ^= 1;
         assert_refused(disk, "has a bad checksum in sector 16");
@@ -331,9 +337,20 @@ fn lost_write_before_a_later_record() {
 }
 
 #[test]
+fn file_size_limit_inside_a_sector() {
+    for limit in [1, 10, 100, SECTOR + 100, BLOCK - 2] {
+        let mut member = Member::with_records(1, 1);
+        let before = member.log.clone();
+        lock(&member.disk).size_limit = Some(BLOCK + limit);
+        member.append(100).unwrap_err();
+        assert_eq!(Member::open(member.disk(), 2).unwrap().log, before, "limit {limit}");
+    }
+}
+
+#[test]
 fn failed_fsync_is_not_retried() {
     let mut member = Member::with_records(1, 1);
-    let fsync = lock(&member.disk).operations + 2;
+    let fsync = lock(&member.disk).operations + 3;
     lock(&member.disk).fails_from = Some(fsync);
     assert_eq!(member.append(100).unwrap_err().remedy(), Remedy::Restart);
     lock(&member.disk).fails_from = None;
