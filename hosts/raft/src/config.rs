@@ -50,7 +50,7 @@ pub struct Config {
     pub max_request_bytes: usize,
     /// How many bytes of applied entries are kept, in memory and on disk. The leader keeps up to twice as many for a
     /// member that is catching up, which must cover the writes during a snapshot transfer. Default 32 MiB; below that,
-    /// messages and windows shrink in proportion.
+    /// messages and windows shrink in proportion. A [deferred](lessor::backend::Backend::defer) commit counts from its flush.
     pub max_log_bytes: u64,
     /// The size of redb's page cache, in bytes. Default 32 MiB.
     pub cache_bytes: usize,

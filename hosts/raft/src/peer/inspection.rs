@@ -11,7 +11,7 @@ pub struct Stats {
     pub snapshots_sent: u64,
     /// The size of the uncompacted log.
     pub log_bytes: u64,
-    /// The part of it that is not applied.
+    /// The part of it that the lease store lacks, and that cannot be compacted yet.
     pub unapplied_bytes: u64,
     /// The part of it that waits for the disk.
     pub unsaved_bytes: u64,
@@ -28,7 +28,7 @@ impl Peer {
             disk_stalls: self.disk_stalls,
             snapshots_sent: self.sender.started(),
             log_bytes: log.bytes_after(0),
-            unapplied_bytes: log.bytes_after(self.applied.0),
+            unapplied_bytes: log.bytes_after(self.stored.0),
             unsaved_bytes: log.bytes_after(self.node.raft.raft_log.persisted),
             largest_message: self.largest_message,
             voters: log.voters.members.voters.len(),
