@@ -37,6 +37,8 @@ const META: TableDefinition<&str, &[u8]> = RedbBackend::LOG;
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries");
 /// Just under a power of two, to which redb rounds a row up. Compaction frees only whole rows.
 const MAX_ROW_BYTES: usize = (256 << 10) - 256;
+/// The journal writes each byte twice, and holds it in memory meanwhile, so larger batches bypass it.
+const MAX_RECORD_BYTES: usize = 128 << 10;
 
 /// The Raft configuration, and the index from which it holds.
 #[derive(Clone, Default, Debug)]
@@ -133,7 +135,7 @@ impl Batch {
         };
         let mut record = Vec::new();
         for entry in entries {
-            if entry.data.is_empty() {
+            if entry.data.is_empty() || record.len() + entry.data.len() > MAX_RECORD_BYTES {
                 return None;
             }
             encode(entry, &mut record);
