@@ -84,7 +84,7 @@ impl Group {
         }
     }
 
-    /// Waits until a member's engine has failed permanently, and returns the reason.
+    /// Waits until a member's engine has failed permanently and closed its store, and returns the reason.
     pub(crate) async fn exit_reason(&mut self, member: u64) -> String {
         let handle = self.handles[position(member)].take().expect("it was opened");
         let ended = within("the end of a member", async {
@@ -92,6 +92,8 @@ impl Group {
                 match handle.lookup(lease(1)).await {
                     Err(CallError::Failed(error)) => {
                         assert_eq!(Remedy::of(&error), Remedy::Replace, "{error}");
+                        // Calls fail before the store is closed.
+                        handle.stop().await.expect_err("it has failed");
                         return error.to_string();
                     }
                     Ok(_) | Err(_) => sleep(Duration::from_millis(20)).await,
