@@ -69,7 +69,7 @@ impl Running {
         let outcome = self.run_until_ended(seat).await;
         // The next process must find the store closed, even if the log failed during a commit.
         if self.backend.is_none() {
-            self.committing.await;
+            drop(self.committing.await);
         }
         self.log.close().await;
         outcome
