@@ -95,14 +95,12 @@ pub async fn open_with<B: Backend>(
     let startup = Startup::new(config.clone(), Arc::new(TokioPlatform::current()), seed)?;
     let span = info_span!("member", group = config.group, member = config.member.0);
     let (runtime, absolute) = (TokioRuntime::new(), config.absolute_path());
-    let mut clients = None;
+    let (mut clients, mut client_guard) = (None, None);
     if let Some(listener) = &config.clients {
         let connections =
             Arc::new(Semaphore::new(listener.max_connections.min(Semaphore::MAX_PERMITS)));
-        clients = Some((
-            ClientPort::bind(listener, &config, connections).await?,
-            listener.allow_host_commands,
-        ));
+        let (port, guard) = ClientPort::bind(listener, &config, connections).await?.guarded();
+        (clients, client_guard) = (Some((port, listener.allow_host_commands)), Some(guard));
     }
 
     let open_store = move || RedbBackend::open_with_cache(config.path, config.cache_bytes);
@@ -112,7 +110,9 @@ pub async fn open_with<B: Backend>(
     let wrap_journal = config.wrap_journal.or(store.has_file().then_some(|storage| storage));
     let (backend, spools) = StreamingBackend::new(store, Some(directory_of(&absolute)));
 
-    let (transport, of_log) = (startup.bind().instrument(span.clone()).await?, runtime.clone());
+    let mut transport = startup.bind().instrument(span.clone()).await?;
+    transport.ports.extend(client_guard);
+    let of_log = runtime.clone();
     let open_log = move || {
         let journal = Box::new(BesideStore::new(&absolute, wrap_journal));
         startup.open_log(of_log, transport, database, journal, spools)

@@ -15,6 +15,7 @@ use tracing::warn;
 
 use super::server::{ClientServer, Engine, Outcome};
 use crate::transport::platform::{Listener, Platform as _, TokioPlatform};
+use crate::transport::port::PortGuard;
 use crate::{Config, Group, OpenError, Security};
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -98,6 +99,12 @@ impl ClientPort {
                 platform,
             ),
         })
+    }
+
+    /// Keeps the port only as long as the guard.
+    pub(crate) fn guarded(self) -> (Self, PortGuard) {
+        let (incoming, guard) = PortGuard::wrap(self.incoming);
+        (Self { incoming, ..self }, guard)
     }
 
     /// Accepts connections.

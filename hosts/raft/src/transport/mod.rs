@@ -13,6 +13,7 @@ mod outbound;
 #[cfg(feature = "tls")]
 pub(crate) mod pem;
 pub(crate) mod platform;
+pub(crate) mod port;
 pub(crate) mod rpc;
 pub(crate) mod tcp;
 #[cfg(test)]

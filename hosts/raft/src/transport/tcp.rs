@@ -15,6 +15,7 @@ use super::dialer::{Dialer, Source};
 use super::handshake::{Endpoint, Hello, Security};
 use super::outbound::Lane;
 use super::platform::{Task, TokioPlatform};
+use super::port::PortGuard;
 use super::rpc::forward::Route;
 use super::rpc::server::Service;
 use super::{QUEUE, Transport};
@@ -33,6 +34,8 @@ pub struct Tcp {
     /// Serves calls, once the member is open.
     pub(crate) service: Arc<OnceLock<Service>>,
     _acceptor: Task,
+    /// The member's ports, which are free once its driver has exited.
+    pub(crate) ports: Vec<PortGuard>,
 }
 
 struct Lanes {
@@ -65,7 +68,7 @@ impl Tcp {
         listen: &str,
         others: impl IntoIterator<Item = (MemberId, String)>,
     ) -> io::Result<Self> {
-        let listener = endpoint.platform.listen(listen).await?;
+        let (listener, port) = PortGuard::wrap(endpoint.platform.listen(listen).await?);
         let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
         let ((sender, inbox), service) = (mpsc::channel(QUEUE), Arc::new(OnceLock::new()));
         let acceptor = Arc::new(Acceptor {
@@ -77,6 +80,7 @@ impl Tcp {
         });
         let mut tcp = Self {
             _acceptor: Task::spawn(&*dialer.endpoint.platform, acceptor.run(listener)),
+            ports: vec![port],
             route: Arc::new(Route::new(dialer.clone())),
             dialer,
             peers: BTreeMap::new(),

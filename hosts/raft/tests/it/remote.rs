@@ -1,5 +1,7 @@
 //! Clients that are not members.
 
+use std::net::TcpListener;
+
 use lessor::concurrency::{Election, Session};
 use lessor::driver::{CallError, Handle, WatchEvent};
 use lessor::{Error, HostCommand, Item, RequestError};
@@ -51,6 +53,20 @@ async fn recipes_and_watches_survive_the_leader() {
     leases.stop().await.unwrap();
     assert_eq!(leases.renew(lease(1)).await, Err(RequestError::Stopped.into()));
     leader(&group).await;
+}
+
+/// A single worker runs the task that was woken last first, so the caller of `stop` runs before the acceptors.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn stop_frees_both_ports() {
+    let (group, clients) = bootstrap(1).await;
+    leader(&group).await;
+    let handle = group.handles[0].clone().unwrap();
+    let addresses = [group.addresses[0].1.clone(), clients[0].clone()];
+    let stop_and_bind = async move {
+        handle.stop().await.unwrap();
+        addresses.map(|address| TcpListener::bind(address).is_ok())
+    };
+    assert_eq!(tokio::spawn(stop_and_bind).await.unwrap(), [true, true]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
