@@ -145,7 +145,7 @@ bench-peers *ARGS:
 bench-cluster:
     released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
-# runs etcd's clients and their test suites against lessor-server; `bench` compares it with etcd (docs/ETCD.md)
+# runs etcd's clients and their test suites against lessor-server; `bench` and `memory` compare it with etcd (docs/ETCD.md)
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
 

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
+use raft::eraftpb::Message;
 use raft::{INVALID_ID, StateRole};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
@@ -79,10 +80,14 @@ impl ElectionTimer {
         self.drop_fsync_allowance(term);
     }
 
-    /// A peer has voted for a rival in `term`. The disks may be fast again, so the first retry does not wait for them.
-    pub(super) fn handle_rejection(&mut self, term: u64) {
+    /// A peer has voted for a rival in this term. The disks may be fast again, so the first retry does not wait for them.
+    pub(super) fn handle_rejection(&mut self, node: &mut Node, rejection: Message) {
+        let elapsed = node.raft.election_elapsed;
+        let _ = node.step(rejection);
         if self.failures == 0 {
-            self.drop_fsync_allowance(term);
+            self.drop_fsync_allowance(node.raft.term);
+            // raft-rs restarts the timer of a candidate that has lost. A late rejection must not postpone its retry.
+            node.raft.election_elapsed = elapsed;
         }
     }
 

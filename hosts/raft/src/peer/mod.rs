@@ -438,11 +438,10 @@ impl Peer {
                 }
                 let _ = self.node.step(message);
             }
-            (Type::MsgRequestVoteResponse, _) => {
-                if message.reject && message.term == self.node.raft.term {
-                    self.election.handle_rejection(message.term);
-                }
-                let _ = self.node.step(message);
+            (Type::MsgRequestVoteResponse, _)
+                if message.reject && message.term == self.node.raft.term =>
+            {
+                self.election.handle_rejection(&mut self.node, message);
             }
             (Type::MsgSnapshot, _) => self.handle_chunk(message.from, Chunk::of_message(message)),
             (Type::MsgAppend, _) if self.receiver.is_installing() => {}
@@ -454,6 +453,7 @@ impl Peer {
                 | Type::MsgAppendResponse
                 | Type::MsgRequestPreVoteResponse
                 | Type::MsgRequestVote
+                | Type::MsgRequestVoteResponse
                 | Type::MsgTimeoutNow,
                 _,
             ) => drop(self.node.step(message)),
