@@ -55,6 +55,11 @@ impl Stores {
         (store.opened, store.number) = (store.opened + 1, number);
     }
 
+    /// How often that member's store is known to have been opened.
+    pub(crate) fn starts_of(&self, member: u64) -> u32 {
+        self.by_member.get(&member).map_or(0, |store| store.opened)
+    }
+
     /// Compares this with what another member knows, and takes over what is new. Returns whether something was.
     pub(crate) fn learn(&mut self, own: u64, from: u64, other: &Self) -> Result<bool, Mismatch> {
         if self.group != other.group && self.group != 0 && other.group != 0 {

@@ -78,6 +78,7 @@ pub mod simulation {
     pub use crate::remote::client::start_client;
     pub use crate::startup::{Server, Startup};
     pub use crate::storage::backend::StreamingBackend;
+    pub use crate::storage::disk::saved_starts;
     pub use crate::storage::journal_file::JournalFile;
     pub use crate::storage::snapshot::Spools;
     pub use crate::transport::activity::Activity;

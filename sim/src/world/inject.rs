@@ -172,8 +172,7 @@ impl World {
             }
             Fault::CopyDisk { member } => {
                 self.emit_fault(Some(member), fault, "its disk is backed up");
-                let process = self.process_number(member);
-                self.machines.storage_mut(member).back_up(process);
+                self.machines.storage_mut(member).back_up();
                 HasEffect::Now
             }
             Fault::PutBack { member } => {

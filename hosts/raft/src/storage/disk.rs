@@ -309,6 +309,13 @@ pub(crate) fn load(
     }))
 }
 
+/// How many starts of `member` a store has saved, or `None` if it has no readable log.
+pub fn saved_starts(database: &Database, member: MemberId) -> Option<u32> {
+    let meta = database.begin_read().ok()?.open_table(META).ok()?;
+    let stores: Stores = required(&meta, "stores", record).ok()?;
+    Some(stores.starts_of(member.0))
+}
+
 fn read_rows(table: &redb::ReadOnlyTable<u64, &[u8]>, base: u64) -> Result<Vec<Entry>, RaftError> {
     let mut entries = Vec::new();
     for row in table.iter().map_err(failed)? {

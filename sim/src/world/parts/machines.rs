@@ -111,12 +111,13 @@ impl Machines {
         !self.process(member).is_started() && !self.storage(member).is_committing()
     }
 
-    /// Whether the member has restarted since its disk and log were backed up, and all peers have since received a
-    /// message from it. Otherwise no peer can tell the backup from the original.
+    /// Whether all peers have saved a later start of the member than its backup has. Otherwise one of them cannot tell
+    /// the backup from the original.
     pub(crate) fn peers_detect_rollback(&self, member: MemberId) -> bool {
-        let process = self.process(member);
-        self.storage(member).has_log_backup_before(process.number())
-            && self.members().all(|other| other == member || process.has_reached(other))
+        self.storage(member).starts_in_backup(member).is_some_and(|in_backup| {
+            let mut peers = self.members().filter(|other| *other != member);
+            peers.all(|peer| self.storage(peer).saved_starts(member) > in_backup)
+        })
     }
 
     /// Whether the member and the voters that have never met it are no majority. Such a majority would take an empty
@@ -131,9 +132,8 @@ impl Machines {
         2 * accepting.count() <= voters.len()
     }
 
-    /// A message of the current process of `from` has reached `to`.
+    /// A message of `from` has reached `to`.
     pub(crate) fn handle_delivery(&mut self, from: MemberId, to: MemberId) {
-        self.process_mut(from).reach(to);
         self.storage_mut(to).meet(from);
     }
 
@@ -146,9 +146,6 @@ impl Machines {
 
     pub(crate) fn exit(&mut self, member: MemberId) {
         // It may not have persisted the messages that it has received.
-        for machine in self.all.iter_mut().filter(|it| it.process.state() != ProcessState::Gone) {
-            machine.process.forget_peer(member);
-        }
         self.storage_mut(member).forget_unsaved_peers();
         self.process_mut(member).exit();
     }

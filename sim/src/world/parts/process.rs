@@ -1,9 +1,6 @@
 //! The life cycle of a member's process.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
-
-use lessor::MemberId;
 
 use crate::env::packet::Packet;
 
@@ -20,8 +17,6 @@ pub(crate) struct Process {
     failure: Option<Failure>,
     /// Whether it has resigned, and not campaigned since.
     resigned: bool,
-    /// The peers that have received a message from it.
-    reached: BTreeSet<MemberId>,
     /// When its engine's last wait for a CPU ends.
     starved_until: Duration,
 }
@@ -78,7 +73,6 @@ impl Process {
     pub(super) fn boot(&mut self, now: Duration) {
         (self.state, self.since, self.number) = (ProcessState::Opening, now, self.number + 1);
         (self.resigned, self.failure) = (false, None);
-        self.reached.clear();
     }
 
     pub(crate) fn serve(&mut self) {
@@ -136,18 +130,6 @@ impl Process {
 
     pub(crate) fn set_resigned(&mut self, resigned: bool) {
         self.resigned = resigned;
-    }
-
-    pub(super) fn reach(&mut self, peer: MemberId) {
-        self.reached.insert(peer);
-    }
-
-    pub(super) fn has_reached(&self, peer: MemberId) -> bool {
-        self.reached.contains(&peer)
-    }
-
-    pub(super) fn forget_peer(&mut self, peer: MemberId) {
-        self.reached.remove(&peer);
     }
 
     pub(crate) fn starved_until(&self) -> Duration {

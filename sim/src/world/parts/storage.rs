@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::MemberId;
+use lessor_raft::simulation::saved_starts;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::journal::last_record_offset;
@@ -24,11 +25,9 @@ pub(crate) struct Storage {
     backup: Option<(Vec<u8>, Medium)>,
     /// The journal at that backup, if it is one of this disk.
     backup_journal: Vec<u8>,
-    /// The number of the process at the last backup.
-    backed_up_by: u64,
     /// Whether the log was lost with the disk, so that the member must not continue.
     has_lost_log: bool,
-    /// The peers whose store ID the log has received, each with the log's fsync count at that time.
+    /// The peers from which a custom log has received a message, each with the log's fsync count at that time.
     known_peers: BTreeMap<MemberId, u64>,
     commits: Commits,
     crash: Option<PendingCrash>,
@@ -122,8 +121,8 @@ impl Storage {
         }
     }
 
-    pub(crate) fn back_up(&mut self, process: u64) {
-        (self.backup, self.backed_up_by) = (Some((self.disk.copy(), self.medium)), process);
+    pub(crate) fn back_up(&mut self) {
+        self.backup = Some((self.disk.copy(), self.medium));
         self.backup_journal = self.disk.copy_journal();
     }
 
@@ -131,8 +130,15 @@ impl Storage {
         self.backup.as_ref()
     }
 
-    pub(super) fn has_log_backup_before(&self, process: u64) -> bool {
-        self.backup.is_some() && self.synced_by_log && self.backed_up_by < process
+    /// How many starts of `member` the backup knows of, if it is a sound one of the Raft host.
+    pub(super) fn starts_in_backup(&self, member: MemberId) -> Option<u32> {
+        let (file, medium) = self.backup.as_ref()?;
+        (self.synced_by_log && *medium == Medium::Sound).then(|| starts_in(file, member))
+    }
+
+    /// How many starts of `member` the Raft log would know of after a power cut.
+    pub(super) fn saved_starts(&self, member: MemberId) -> u32 {
+        if self.is_corrupt() { 0 } else { starts_in(&self.disk.platter(), member) }
     }
 
     /// Replaces the backup with a sound one from elsewhere.
@@ -172,7 +178,11 @@ impl Storage {
     }
 
     pub(super) fn knows(&self, peer: MemberId) -> bool {
-        self.known_peers.contains_key(&peer)
+        if self.synced_by_log {
+            self.saved_starts(peer) > 0
+        } else {
+            self.known_peers.contains_key(&peer)
+        }
     }
 
     pub(super) fn forget_unsaved_peers(&mut self) {
@@ -305,4 +315,12 @@ impl Storage {
         self.crash = None;
         self.disk.heal();
     }
+}
+
+fn starts_in(file: &[u8], member: MemberId) -> u32 {
+    // Opening writes to the file.
+    let copy = FaultyDisk::new();
+    copy.put_back(file);
+    let database = redb::Builder::new().create_with_backend(copy.mount());
+    database.ok().and_then(|database| saved_starts(&database, member)).unwrap_or(0)
 }
