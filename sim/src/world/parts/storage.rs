@@ -27,7 +27,7 @@ pub(crate) struct Storage {
     backup_journal: Vec<u8>,
     /// Whether the log was lost with the disk, so that the member must not continue.
     has_lost_log: bool,
-    /// The peers from which a custom log has received a message, each with the log's fsync count at that time.
+    /// The peers that the log has heard from, each with its fsync count at that time. Read only if it has its own disk.
     known_peers: BTreeMap<MemberId, u64>,
     commits: Commits,
     crash: Option<PendingCrash>,
