@@ -8,7 +8,7 @@
 //! | add a checker or a fault | [`judge::Checker`], [`fault::Injector`] |
 //! | replay a scenario file from code | [`scenario::Scenario`], [`record::report::Report`] |
 //!
-//! The default feature `cli` has the command line and its campaigns. Application tests build faster without it.
+//! Application tests build faster with `--cfg lessor_sim_no_cli`, which leaves out the command line and its campaigns.
 
 // Each module imports only those above it. `world` decides everything and owns no clock, thread or socket; only `host`
 // and `cli` name madsim.
@@ -29,7 +29,7 @@
 // | `cli/` | one file for each command |
 
 #![cfg_attr(
-    not(feature = "cli"),
+    lessor_sim_no_cli,
     allow(dead_code, unreachable_pub, unused_imports, reason = "the command line uses the rest")
 )]
 
@@ -46,7 +46,7 @@ compile_error!(concat!(
 #[cfg(madsim)]
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod campaign;
-#[cfg(all(madsim, feature = "cli"))]
+#[cfg(all(madsim, not(lessor_sim_no_cli)))]
 mod cli;
 mod compat;
 pub mod env;
@@ -65,7 +65,7 @@ mod simulation;
 mod stopwatch;
 mod world;
 
-#[cfg(all(madsim, feature = "cli"))]
+#[cfg(all(madsim, not(lessor_sim_no_cli)))]
 pub use self::cli::main;
 #[cfg(madsim)]
 #[doc(hidden)]

@@ -1,24 +1,24 @@
 //! Runs many scenarios: campaigns over seeds, shrinking, model checking and injected bugs.
 
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod bank;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod batch;
 pub(crate) mod deadline;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod exhaust;
 mod fingerprint;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod guided;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod machine;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod mutants;
 pub mod pool;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod seeds;
 pub mod shrink;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 pub mod why;
 
 pub(crate) use self::fingerprint::fingerprint;

@@ -5,7 +5,7 @@ pub(crate) mod basis;
 pub mod coverage;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod events;
-#[cfg(feature = "cli")]
+#[cfg(not(lessor_sim_no_cli))]
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod lanes;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
