@@ -122,14 +122,14 @@ fuzz-targets:
 torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
-# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.0.
+# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.2.
 # runs the operational fault trials at full size, and reports times and memory (docs/RAFT.md)
 trials name="":
     STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
-# tests a rolling upgrade from release 0.1.0
-upgrade:
-    member=$(hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
+# tests a rolling upgrade of lessor-raft from a release, by default 0.1.2
+upgrade from="3478caa":
+    member=$(RELEASE={{ from }} hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
         cargo test --release --package lessor-raft --test it -- processes::upgrade --nocapture
 
 # runs the benchmarks of the core and the driver (docs/BENCHMARKS.md)
@@ -141,7 +141,7 @@ bench *ARGS:
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.0 (docs/RAFT.md)
+# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.2 (docs/RAFT.md)
 bench-cluster:
     released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
@@ -175,16 +175,17 @@ check-msrv:
         --package lessor-sim --package lessor-server --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
 # Not in the gate: the tool and ten builds of rustdoc JSON take longer than the tests. The version is 0.x, so
-# `--release-type` keeps a version bump from excusing a break.
-# fails if a library crate has a breaking API change since the revision `since`, by default release 0.1.1
-semver since="e71565a":
+# `--release-type` keeps a version bump from excusing a break. lessor-etcd-sim needs protoc.
+# fails if a library crate has a breaking API change since the revision `since`, by default release 0.1.2
+semver since="3478caa":
     @cargo semver-checks --version >/dev/null 2>&1 || { \
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
         exit 1; \
     }
-    RUSTFLAGS='--cfg madsim' RUSTDOCFLAGS='--cfg madsim' cargo semver-checks --all-features --release-type minor \
+    RUSTFLAGS='--cfg madsim --cfg tokio_unstable' RUSTDOCFLAGS='--cfg madsim --cfg tokio_unstable' \
+        cargo semver-checks --all-features --release-type minor \
         --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim \
-        --package lessor-etcd
+        --package lessor-etcd $(git cat-file -e {{ since }}:hosts/etcd/sim 2>/dev/null && echo --package lessor-etcd-sim)
 
 # shows the API changes since the revision `since`, and checks that the crates can be published
 release-check since: deny check-msrv (semver since)

@@ -35,7 +35,9 @@ jobs:
         with: { fetch-depth: 0 }
       - uses: ./.github/actions/rust
         with: { tools: "just@1.59.0 cargo-semver-checks@0.51.0" }
+      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: just semver
+      - run: just semver e71565a
 
   deny:
     runs-on: ubuntu-latest

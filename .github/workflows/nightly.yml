@@ -107,6 +107,7 @@ jobs:
       - run: just torture 200
       - run: just trials
       - run: just upgrade
+      - run: just upgrade a143d00
       - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
 
   # Fuzzes the parsers of stored data and of scenarios, then checks that the targets detect their canaries.

@@ -62,13 +62,15 @@ install_clientv3() {
     )
 }
 
-# lessor-server 0.1.1, from the history of this checkout.
+# A released lessor-server, from the history of this checkout.
 install_release() {
-    release=$cache/release/target/release/lessor-server
+    local source=$cache/release-${RELEASE:=3478caa}
+    release=${RELEASE_PROGRAMS:-$source/target/release}/lessor-server
     [ -x "$release" ] && return
-    mkdir -p "$cache/release"
-    git archive e71565a | tar -x -C "$cache/release"
-    (cd "$cache/release" && CARGO_TARGET_DIR=target cargo build --locked --quiet --release --package lessor-server)
+    [ -z "${RELEASE_PROGRAMS:-}" ] || fail "$release is not a program; correct or unset RELEASE_PROGRAMS"
+    mkdir -p "$source"
+    git archive "$RELEASE" | tar -x -C "$source"
+    (cd "$source" && CARGO_TARGET_DIR=target cargo build --locked --quiet --release --package lessor-server)
 }
 
 install_kubernetes() {

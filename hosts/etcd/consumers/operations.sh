@@ -156,7 +156,7 @@ step_upgrade() {
     stop workload
     expect 'attached keys\(\[kept\]\)' ctl lease timetolive --keys "$lease"
     await 60 'one hash' has_one_hash
-    echo "upgrade: from 0.1.1 with no lease lost; $(grep ^handovers "$work/workload.log" | tail -n 1)"
+    echo "upgrade: from ${RELEASE_PROGRAMS:-$RELEASE} with no lease lost; $(grep ^handovers "$work/workload.log" | tail -n 1)"
 }
 
 # Measures one member of each server.

@@ -1,6 +1,6 @@
 //! Throughput, traffic and failover time of one member and of three, on loopback.
 //!
-//! `just bench-cluster` also compares this build with release 0.1.0, so this file must compile against both.
+//! `just bench-cluster` also compares this build with a release, so this file must compile against both.
 
 #![expect(clippy::disallowed_methods, reason = "measures real time")]
 

@@ -65,3 +65,26 @@ fn open_e71565a_store() {
     };
     assert_opens_whole(include_bytes!("../fixtures/e71565a/store.redb.gz"), &expected);
 }
+
+#[test]
+fn open_3478caa_store() {
+    let lease = |number, ttl, remaining: Option<u64>| LeaseRecord {
+        id: id(number),
+        ttl,
+        remaining: remaining.map(Ttl::from_secs),
+    };
+    let expected = Stored {
+        applied: LogIndex(13),
+        digest: Digest::from_u64(0xbcf8_adaf_48b3_1329),
+        id_salt: 11_269_640_097_926_532_926,
+        snapshot: Snapshot {
+            leases: vec![
+                lease(-2, Ttl::from_secs(600), None),
+                lease(1, Ttl::from_secs(3_600), Some(3_598)),
+                lease(6_849_699_114_789_888_053, Ttl::MAX, Some(8_999_999_998)),
+            ],
+            items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
+        },
+    };
+    assert_opens_whole(include_bytes!("../fixtures/3478caa/store.redb.gz"), &expected);
+}

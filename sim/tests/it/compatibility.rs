@@ -19,9 +19,10 @@ use serde_json::{Value, json};
 #[derive(Clone, Copy)]
 struct Release(&'static str);
 
-const A143D00: Release = Release("a143d00");
-const E71565A: Release = Release("e71565a");
-const RELEASES: [Release; 2] = [A143D00, E71565A];
+const V0_1_0: Release = Release("a143d00");
+const V0_1_1: Release = Release("e71565a");
+const V0_1_2: Release = Release("3478caa");
+const RELEASES: [Release; 3] = [V0_1_0, V0_1_1, V0_1_2];
 
 #[test]
 fn scenarios_load() {
@@ -32,7 +33,7 @@ fn scenarios_load() {
         load(release, "scenario.toml");
         load(release, "scenario-raft.toml");
     }
-    load(E71565A, "scenario-1.toml");
+    load(V0_1_1, "scenario-1.toml");
 }
 
 #[test]
@@ -44,7 +45,7 @@ fn schema_2_round_trips() {
 #[test]
 fn campaign_merges() {
     // The second has a liveness failure.
-    for (release, exit_code) in [(A143D00, 0), (E71565A, 3)] {
+    for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0)] {
         let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
         assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
     }
@@ -110,16 +111,17 @@ fn events_file_renders() {
 
 #[test]
 fn events_file_with_clients_renders() {
-    let mut released = String::new();
-    let file = File::open(E71565A.fixture("events-2.jsonl.gz")).unwrap();
-    flate2::read::GzDecoder::new(file).read_to_string(&mut released).unwrap();
+    let [older, newer] = [V0_1_1, V0_1_2].map(|release| {
+        let file = File::open(release.fixture("events-2.jsonl.gz")).unwrap();
+        std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap()
+    });
     let fields = |events: &str| -> BTreeSet<String> {
         let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
         clients.flat_map(|event| event.as_object().unwrap().clone()).map(|(key, _)| key).collect()
     };
     let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/lock-holder-is-paused.toml");
-    let current = fields(&E71565A.sim(&["replay", scenario, "--events", "-"]));
-    for events in [include_str!("../fixtures/events-2.jsonl"), &released] {
+    let current = fields(&V0_1_1.sim(&["replay", scenario, "--events", "-"]));
+    for events in [include_str!("../fixtures/events-2.jsonl"), &older, &newer] {
         assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@2");
         assert_eq!(events_in(&picture(events)), events);
         assert_eq!(&fields(events) - &current, BTreeSet::new());

@@ -10,9 +10,16 @@ use lessor::{Item, LogIndex, Request, Response};
 use crate::group::{Group, lease};
 use crate::values::{Values, put};
 
+/// Unpacks a store, with its journal if it has one.
 fn unpack(fixture: &str, to: &Path) {
-    let fixture = File::open(format!("tests/fixtures/{fixture}.redb.gz")).unwrap();
-    std::io::copy(&mut GzDecoder::new(fixture), &mut File::create(to).unwrap()).unwrap();
+    let open = |suffix| File::open(format!("tests/fixtures/{fixture}.{suffix}.gz"));
+    let copy = |from, to: &Path| {
+        std::io::copy(&mut GzDecoder::new(from), &mut File::create(to).unwrap()).unwrap()
+    };
+    copy(open("redb").unwrap(), to);
+    if let Ok(journal) = open("redb.journal") {
+        copy(journal, &to.with_added_extension("journal"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,14 +40,20 @@ async fn released_cluster_replays_log() {
 }
 
 #[test]
-fn restore_e71565a_stores_and_backup() {
+fn restore_released_stores_and_backups() {
     let prepare = |store: RedbBackend| store.host_tables(Values);
-    for (name, has_last) in
-        [("member-1", true), ("member-3", false), ("member-4", true), ("backup", false)]
-    {
+    for (name, has_last) in [
+        ("e71565a/member-1", true),
+        ("e71565a/member-3", false),
+        ("e71565a/member-4", true),
+        ("e71565a/backup", false),
+        ("3478caa/member-1", true),
+        ("3478caa/member-2", true),
+        ("3478caa/backup", false),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
-        unpack(&format!("e71565a/{name}"), &source);
+        unpack(name, &source);
         lessor_raft::restore(source, &path, LogIndex(1_000), prepare).unwrap();
         let mut store = prepare(RedbBackend::open(path).unwrap());
         let snapshot = store.load().unwrap().snapshot;

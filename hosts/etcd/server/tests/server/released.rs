@@ -1,4 +1,4 @@
-//! The data directory and the backup of release e71565a, and a store of format 2, open with their whole content.
+//! The data directory and the backup of each release, and a store of format 2, open with their whole content.
 
 use std::fs::File;
 use std::path::Path;
@@ -17,30 +17,45 @@ use crate::process::{Server, free_address, served};
 use crate::protocol::{next, prefix, watch};
 
 #[tokio::test]
-async fn open_killed_server_data() {
+async fn open_killed_e71565a_server() {
+    open_killed_server("e71565a", &["lessor.redb"], 3_730_135_679_887_991_513).await;
+}
+
+#[tokio::test]
+async fn open_killed_3478caa_server() {
+    let files = ["lessor.redb", "lessor.redb.journal"];
+    open_killed_server("3478caa", &files, 15_410_813_345_577_068_994).await;
+}
+
+async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) {
     let mut server = server();
-    unpack("e71565a/data/lessor.redb.gz", &server.directory.path().join("lessor.redb"));
+    for file in files {
+        unpack(&format!("{release}/data/{file}.gz"), &server.directory.path().join(file));
+    }
     server.spawn().ready().await;
     let header = server.client.status().await.header.unwrap();
-    assert_eq!((header.cluster_id, header.member_id), (3_730_135_679_887_991_513, 3_814_588_639));
+    assert_eq!((header.cluster_id, header.member_id), (cluster_id, 3_814_588_639));
     assert_history(&server.client, 10).await;
     assert_leases(&server.client, &[b"a", b"c\xff"], &[b"l/7"]).await;
-    // By now it has format 2.
+    // By now it has the current formats.
     server.signal("KILL").await;
     server.spawn().ready().await;
     assert_history(&server.client, 10).await;
 }
 
 #[tokio::test]
-async fn restore_released_backup() {
-    let mut server = server();
-    let [backup, store] = ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
-    unpack("e71565a/backup.redb.gz", &backup);
-    lessor_raft::restore(backup, store, LogIndex(1 << 40), |store| store).unwrap();
-    server.arguments.push("--keep-revision".to_owned());
-    server.spawn().ready().await;
-    assert_history(&server.client, 8).await;
-    assert_leases(&server.client, &[b"c\xff"], &[b"b", b"l/7"]).await;
+async fn restore_released_backups() {
+    for release in ["e71565a", "3478caa"] {
+        let mut server = server();
+        let [backup, store] =
+            ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
+        unpack(&format!("{release}/backup.redb.gz"), &backup);
+        lessor_raft::restore(backup, store, LogIndex(1 << 40), |store| store).unwrap();
+        server.arguments.push("--keep-revision".to_owned());
+        server.spawn().ready().await;
+        assert_history(&server.client, 8).await;
+        assert_leases(&server.client, &[b"c\xff"], &[b"b", b"l/7"]).await;
+    }
 }
 
 /// The fixture put `a` under lease 7, put and deleted `gone`, put `b`, and was compacted automatically at 5. It then put
