@@ -57,7 +57,7 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// [`Error::ValueTooLong`], or if the session or the engine ends.
+    /// [`Error::ValueTooLong`], or as [`Mutex::lock`](super::Mutex::lock).
     pub async fn campaign(&self, value: impl AsRef<[u8]>) -> Result<Leadership, Error> {
         let value = value.as_ref();
         if value.len() > MAX_VALUE {
@@ -79,7 +79,8 @@ impl Election {
         let Some(leader) = observation.recv().await? else { return Ok(None) };
         // Without a ticket it has resigned.
         let (lease, ticket) = (&self.session.lease, Scope::Item(self.queue.ticket(leader.token)));
-        let mut watch = lease.handle.watch_from(ticket, observation.watch.index()).await?;
+        let watch = lease.handle.watch_from(ticket, observation.watch.index());
+        let mut watch = lease.ended.or(async { Ok(watch.await?) }).await?;
         Ok(watch.take_holders().pop().map(|_| leader))
     }
 
@@ -118,7 +119,7 @@ impl Deref for Leadership {
 
 impl Observation {
     /// Returns the current leader, and on later calls each change; `None` means that there is no leader. Tokens only
-    /// rise. An observer that lags skips to the latest. Cancel-safe.
+    /// rise, unless a recovery lowers the log index. An observer that lags skips to the latest. Cancel-safe.
     ///
     /// # Errors
     ///
@@ -137,7 +138,13 @@ impl Observation {
                 }
                 WatchEvent::Detached(item) | WatchEvent::Revoked(item, _) => current
                     .filter(|leader| item != self.queue.announcement(leader.token, &leader.value)),
-                WatchEvent::Lagged => continue,
+                WatchEvent::Lagged => {
+                    // A recovery has lost that token's entry, so the next leaders have lower ones.
+                    if self.watch.index() < self.newest {
+                        self.newest = LogIndex(0);
+                    }
+                    continue;
+                }
             };
             if self.reported.as_ref() != Some(&leader) {
                 self.newest = leader.as_ref().map_or(self.newest, |leader| leader.token);

@@ -2,6 +2,7 @@
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::proxy::CauseSender;
 use super::subscribers::Missed;
 use super::watchers::Watcher;
 use crate::{ExpiredBatch, Instant, Request, RequestError, Response, Ticket};
@@ -37,6 +38,7 @@ pub(super) enum Call {
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) reply: oneshot::Sender<Result<Response, RequestError>>,
+    pub(super) cause: CauseSender,
     /// Whether it still holds a permit.
     pub(super) has_permit: bool,
 }

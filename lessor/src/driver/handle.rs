@@ -13,6 +13,8 @@ use super::executor::Executor;
 use super::exit::{self, ExitReceiver, ExitSender};
 use super::expired::Expired;
 use super::forward::{Forward, Forwarder};
+use super::proxy::REFUSED;
+use super::rejection::{Rejection, RejectionHandler, RejectionKind};
 use super::request_size::{self, RequestTooLarge};
 use super::runtime::Runtime;
 use crate::{
@@ -52,6 +54,7 @@ struct Engine {
     aborted: Arc<AtomicBool>,
     ended: ExitReceiver,
     max_request_bytes: usize,
+    on_rejection: Option<RejectionHandler>,
 }
 
 impl WeakHandle {
@@ -324,7 +327,12 @@ impl Handle {
         // Created first, so that cancelling this call also unsubscribes.
         let expired = Expired { batches, subscriber, calls: self.calls.downgrade() };
         self.send(Call::Subscribe { subscriber, sender, reply })?;
-        ready.await.map_err(|_| self.engine.ended.error())??;
+        let result = ready.await.map_err(|_| self.engine.ended.error())?;
+        if result == Err(REFUSED) {
+            let why = "only a member's own process can call `expired`; use `watch_prefix`";
+            return Err(self.refuse(Rejection::new(RejectionKind::Forbidden, why)));
+        }
+        result?;
         Ok(expired)
     }
 
@@ -379,6 +387,44 @@ impl Handle {
         request_size::check(request, self.engine.max_request_bytes)
     }
 
+    /// Passes the typed cause to `handler` when a call through this handle or its later clones meets a size limit, or
+    /// at a remote client a quota, a limit, a ban, a failing connection or its deadline. The call itself can only return
+    /// [`Error::EmptyItem`], `NotPrimary` or `Unknown`. It replaces an earlier handler.
+    ///
+    /// The handler runs in the calling task, before the call returns, and must not block. It also gets the causes that
+    /// the sessions, locks and watches on this handle meet, including those that they retry. To tell concurrent calls
+    /// apart, give each a clone with its own handler.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// # let leases = lessor::open(directory.path().join("leases"), lessor::Config::default()).await?;
+    /// let (sender, causes) = std::sync::mpsc::channel();
+    /// let leases = leases.with_max_request_bytes(4).on_rejection(move |cause| drop(sender.send(cause)));
+    /// assert!(leases.lease_of("too long").await.is_err());
+    /// let cause = causes.try_recv()?;
+    /// assert_eq!((cause.kind(), cause.is_retryable()), (lessor::driver::RejectionKind::TooLarge, false));
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn on_rejection(mut self, handler: impl Fn(Rejection) + Send + Sync + 'static) -> Self {
+        Arc::make_mut(&mut self.engine).on_rejection = Some(RejectionHandler(Arc::new(handler)));
+        self
+    }
+
+    pub(super) fn report(&self, rejection: Rejection) {
+        if let Some(RejectionHandler(handler)) = &self.engine.on_rejection {
+            handler(rejection);
+        }
+    }
+
+    fn refuse(&self, rejection: Rejection) -> CallError {
+        tracing::warn!("{rejection}");
+        self.report(rejection);
+        REFUSED.into()
+    }
+
     /// The caller's clock, tasks and random numbers. Code that uses no others also runs under the simulator.
     #[must_use]
     pub fn executor(&self) -> &Executor {
@@ -404,8 +450,7 @@ impl Handle {
     /// An error of any call.
     pub async fn request(&self, request: Request) -> Result<Response, CallError> {
         if let Err(error) = self.check_size(&request) {
-            tracing::warn!("{error}");
-            return Err(RequestError::Refused(Error::EmptyItem).into());
+            return Err(self.refuse(Rejection::new(RejectionKind::TooLarge, error.to_string())));
         }
         let own = matches!(request, Request::Promote | Request::Demote);
         let Some(Forwarder(forwarder)) = self.forwarder.as_ref().filter(|_| !own) else {
@@ -438,11 +483,15 @@ impl Handle {
         }
         let ticket = Ticket(self.number());
         let (reply, answer) = oneshot::channel();
-        let caller = Caller { reply, has_permit };
+        let (cause, rejection) = self.engine.on_rejection.is_some().then(oneshot::channel).unzip();
+        let caller = Caller { reply, cause, has_permit };
         self.send(Call::Request { received: self.engine.clock.now(), ticket, request, caller })?;
         let mut cancel = CancelOnDrop { calls: &self.calls, ticket, ended: false };
         let answer = answer.await;
         cancel.ended = true;
+        if let Some(rejection) = rejection.and_then(|mut it| it.try_recv().ok()) {
+            self.report(rejection);
+        }
         Ok(answer.map_err(|_| self.engine.ended.torn_down())??)
     }
 
@@ -556,6 +605,7 @@ pub(super) fn handle(queue: usize, runtime: &Arc<impl Runtime>) -> (Handle, Driv
         aborted: aborted.clone(),
         ended,
         max_request_bytes: usize::MAX,
+        on_rejection: None,
     };
     let handle = Handle { calls: sender, engine: Arc::new(engine), forwarder: None };
     (handle, DriverSide { calls, permits, aborted, end })

@@ -32,6 +32,7 @@ mod pinned;
 mod platform;
 #[doc(hidden)]
 pub mod proxy;
+mod rejection;
 mod request_size;
 mod runtime;
 #[doc(hidden)]
@@ -57,6 +58,7 @@ pub use self::observer::Observer;
 #[cfg(feature = "redb")]
 pub use self::open::{open, open_observed, open_store};
 pub(crate) use self::platform::Milestone;
+pub use self::rejection::{Rejection, RejectionKind};
 pub use self::request_size::RequestTooLarge;
 pub use self::runtime::{Runtime, TokioRuntime};
 pub use self::subscribers::Missed;

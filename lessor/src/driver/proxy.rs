@@ -11,8 +11,8 @@ use super::handle::{self, DriverSide};
 use super::platform::Platform;
 pub use super::watch::Subscription;
 pub use super::watchers::{QUEUES, Scope, Watcher};
-use super::{Executor, Handle, TokioRuntime, WatchEvent};
-use crate::{Error, LogIndex, Request, RequestError, Response};
+use super::{Executor, Handle, Rejection, TokioRuntime};
+use crate::{Error, Request, RequestError, Response};
 
 /// What a handle returns for a call that is not served to it. [`Error`] cannot have a variant of its own for that.
 pub const REFUSED: RequestError = RequestError::Refused(Error::EmptyItem);
@@ -22,8 +22,8 @@ pub struct Proxy(DriverSide);
 
 /// A call to pass on to a member. Requests and watches share one range of IDs.
 pub enum ProxyCall {
-    /// A request, and where its response goes.
-    Request(u64, Request, Responder),
+    /// A request, and where its response and the cause of a failure go.
+    Request(u64, Request, Responder, CauseSender),
     /// A new watch.
     Watch(u64, Watcher),
     /// The caller has dropped this request or watch.
@@ -32,6 +32,9 @@ pub enum ProxyCall {
 
 /// Takes the response to a request.
 pub type Responder = oneshot::Sender<Result<Response, RequestError>>;
+
+/// Takes the cause of a failure before its response, if the handle asks for causes.
+pub type CauseSender = Option<oneshot::Sender<Rejection>>;
 
 impl Proxy {
     /// A proxy and its handle, which runs on tokio unless it gets a simulated platform.
@@ -49,16 +52,13 @@ impl Proxy {
             match self.0.calls.recv().await.unwrap_or(Call::Stop) {
                 Call::Request { ticket, request, caller, .. } => {
                     self.0.permits.add_permits(caller.has_permit.into());
-                    return Some(ProxyCall::Request(ticket.0, request, caller.reply));
+                    return Some(ProxyCall::Request(ticket.0, request, caller.reply, caller.cause));
                 }
                 Call::Watch(id, watcher) => return Some(ProxyCall::Watch(id, watcher)),
                 Call::Forget(ticket) => return Some(ProxyCall::Cancel(ticket.0)),
                 Call::Unwatch(id) => return Some(ProxyCall::Cancel(id)),
                 // A subscriber can hold back revokes.
                 Call::Subscribe { reply, .. } => {
-                    tracing::warn!(
-                        "only a member's own process can call `expired`; use `watch_prefix`"
-                    );
                     let _ = reply.send(Err(REFUSED));
                 }
                 Call::Unsubscribe { .. } => {}
@@ -81,8 +81,9 @@ impl Proxy {
 }
 
 impl Watcher {
-    /// Fails a watch that has had no event yet with [`REFUSED`].
-    pub fn refuse(self) {
-        let _ = self.sender.try_send((LogIndex(0), WatchEvent::Lagged));
+    /// Fails a watch that has had no event yet.
+    pub fn fail(self, error: RequestError, cause: Rejection) {
+        // The caller may have cancelled.
+        let _ = self.failure.send((error, cause));
     }
 }

@@ -1,11 +1,12 @@
 //! The caller's side of a watch.
 
-use tokio::sync::mpsc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
 
 use super::call::Call;
-use super::proxy::REFUSED;
 use super::watchers::{Holders, QUEUES, Scope, WatchEvent, Watcher};
-use super::{CallError, Handle, Milestone};
+use super::{CallError, Handle, Milestone, may_succeed_later};
 use crate::{Item, LogIndex};
 
 /// The holders of an item or a prefix, then every change in log order. Like a handle, it keeps the engine running.
@@ -24,25 +25,36 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// If the engine has ended.
+    /// If the engine has ended. At a remote client also `NotPrimary` after its request timeout, and `EmptyItem` beyond
+    /// its [limits](Self::on_rejection).
     pub async fn watch(&self, item: impl Into<Item>) -> Result<Watch, CallError> {
-        self.watch_from(Scope::Item(item.into()), LogIndex(0)).await
+        self.watch_once(Scope::Item(item.into()), LogIndex(0)).await
     }
 
     /// Watches all items that start with `prefix`. To find the current ones, the engine passes over all leases once.
     ///
     /// # Errors
     ///
-    /// If the engine has ended.
+    /// As [`watch`](Self::watch).
     pub async fn watch_prefix(&self, prefix: impl Into<Item>) -> Result<Watch, CallError> {
-        self.watch_from(Scope::Prefix(prefix.into()), LogIndex(0)).await
+        self.watch_once(Scope::Prefix(prefix.into()), LogIndex(0)).await
     }
 
+    /// Waits through any outage. Each timeout of a remote client reports its cause.
     pub(crate) async fn watch_from(
         &self,
         scope: Scope,
         min_index: LogIndex,
     ) -> Result<Watch, CallError> {
+        loop {
+            match self.watch_once(scope.clone(), min_index).await {
+                Err(error) if may_succeed_later(&error) => self.executor().sleep(RETRY_DELAY).await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn watch_once(&self, scope: Scope, min_index: LogIndex) -> Result<Watch, CallError> {
         let subscription = Subscription::open(self, scope.clone(), min_index, CAPACITY).await?;
         Ok(Watch { handle: self.clone(), scope, subscription })
     }
@@ -67,8 +79,8 @@ impl Watch {
         Ok(WatchEvent::Lagged)
     }
 
-    /// The log index up to which the member had stored entries with the last event. It never falls. Changes that were
-    /// stored together share one, so it is not a fencing token.
+    /// The log index up to which the member had stored entries with the last event. Changes that were stored together
+    /// share one, so it is not a fencing token. It falls only with a lag, after a recovery of the cluster has lost entries.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         self.subscription.index
@@ -98,7 +110,7 @@ impl Subscription {
     ///
     /// # Errors
     ///
-    /// If the engine has ended, or a proxy refuses the watch.
+    /// If the engine has ended, or a proxy fails the watch.
     pub async fn open(
         handle: &Handle,
         scope: Scope,
@@ -109,11 +121,13 @@ impl Subscription {
         // Created first, so that cancelling this call also unsubscribes.
         let mut this =
             Self { id, index: min_index, first: None, events, calls: handle.calls.downgrade() };
-        handle.send(Call::Watch(id, Watcher { scope, min_index, sender }))?;
-        let Some((_, first)) = this.recv().await else { return Err(handle.ended().await) };
-        if first == WatchEvent::Lagged {
-            return Err(REFUSED.into());
-        }
+        let (failure, mut failed) = oneshot::channel();
+        handle.send(Call::Watch(id, Watcher { scope, min_index, sender, failure }))?;
+        let Some((_, first)) = this.recv().await else {
+            let Ok((error, cause)) = failed.try_recv() else { return Err(handle.ended().await) };
+            handle.report(cause);
+            return Err(error.into());
+        };
         this.first = Some(first);
         Ok(this)
     }
@@ -138,5 +152,6 @@ impl Drop for Subscription {
     }
 }
 
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Unread events per watch.
 const CAPACITY: usize = 4_096;

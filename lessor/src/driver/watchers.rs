@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
-use crate::{Change, Item, LeaseId, Lessor, LogIndex, Member, Transaction, Write};
+use super::Rejection;
+use crate::{Change, Item, LeaseId, Lessor, LogIndex, Member, RequestError, Transaction, Write};
 
 /// Locks and elections keep their items under this prefix. They get an ordered index, which the lessor lacks.
 pub const QUEUES: &[u8] = b"lessor.queue/";
@@ -45,6 +46,8 @@ pub struct Watcher {
     pub min_index: LogIndex,
     /// Closed if the watcher lags.
     pub sender: mpsc::Sender<(LogIndex, WatchEvent)>,
+    /// Takes the reason if a proxy cannot start it.
+    pub failure: oneshot::Sender<(RequestError, Rejection)>,
 }
 
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lessor::Request;
-use lessor::driver::Handle;
+use lessor::driver::{Handle, Rejection};
 use lessor_raft::serving::{ClientPort, Engine, Outcome};
 use tokio::sync::Semaphore;
 use tracing::info;
@@ -49,7 +49,7 @@ impl Engine for Service {
         Some(self.engine().handle.clone())
     }
 
-    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
         Box::pin(async move { self.engine().node.native_request(request).await })
     }
 }

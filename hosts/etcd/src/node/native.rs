@@ -1,5 +1,6 @@
 //! The requests of lessor's own clients, which share the leases and the quota with etcd's.
 
+use lessor::driver::{Rejection, RejectionKind};
 use lessor::{Request, RequestError, Response};
 
 use super::Node;
@@ -11,16 +12,16 @@ impl Node {
     pub async fn native_request(
         &self,
         mut request: Request,
-    ) -> Result<Result<Response, RequestError>, String> {
+    ) -> Result<Result<Response, RequestError>, Rejection> {
         let (hidden, quota) = (READ_INDEX.lease(), self.0.settings.quota);
         if request.lease() == Some(hidden) {
-            return Err(format!("lease {hidden} is the server's own; use another ID"));
+            let why = format!("lease {hidden} is the server's own; use another ID");
+            return Err(Rejection::new(RejectionKind::Forbidden, why));
         }
         let has_room = match &request {
             Request::Host(_) => {
-                return Err(
-                    "the server takes no host commands; use an etcd client for keys".to_owned()
-                );
+                let why = "the server takes no host commands; use an etcd client for keys";
+                return Err(Rejection::new(RejectionKind::Forbidden, why));
             }
             Request::Grant { .. } | Request::GrantOnce { .. } => {
                 let exists = |space: &KeySpace| {
@@ -45,9 +46,10 @@ impl Node {
         match has_room {
             Ok(true) => {}
             Ok(false) => {
-                return Err(format!(
+                let why = format!(
                     "the quota of {quota} bytes is used up; free some, or raise --quota-backend-bytes"
-                ));
+                );
+                return Err(Rejection::new(RejectionKind::Quota, why));
             }
             Err(_) => return Ok(Err(RequestError::NotPrimary { leader: None })),
         }

@@ -11,7 +11,7 @@ use lessor::driver::{Executor, Handle, simulation};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info};
 
-use super::link::{Event, Link, Writer};
+use super::link::{Event, Link, Writer, cause};
 use super::protocol::{self, MAX_REQUEST_BYTES};
 use super::router::Router;
 use crate::Security;
@@ -28,7 +28,8 @@ pub struct ClientConfig {
     pub group: Option<String>,
     /// The client's certificate, and the authorities of the members' listeners. Default: no TLS.
     pub security: Security,
-    /// After this time a request fails: with `NotPrimary` if no member was connected, and otherwise with `Unknown`.
+    /// After this time a request fails: with `Unknown` if a member may have executed it, and otherwise with
+    /// `NotPrimary`, as does the start of a watch.
     /// Default 10 s, which outlasts a member's own timeout.
     pub request_timeout: Duration,
 }
@@ -53,7 +54,8 @@ pub enum ConnectError {
     /// The list of addresses is empty.
     #[error("there is no address to connect to; list those of all members")]
     NoAddress,
-    /// No member has accepted the client. Each address has its reason.
+    /// No member has accepted the client. Each address has its reason. If the member or TLS refused, the
+    /// [inner error](io::Error::get_ref) is a [`Rejection`](lessor::driver::Rejection).
     #[error("no member accepts this client ({}); check that they run and listen for clients", reasons(.0))]
     Unreachable(Vec<(String, io::Error)>),
 }
@@ -70,6 +72,7 @@ fn reasons(errors: &[(String, io::Error)]) -> String {
 ///
 /// Renews and reads move to a new leader unnoticed, and watches report `Lagged`. A write is never repeated: if its
 /// connection breaks, it fails with `Unknown`. `promote`, `demote` and `expired` are refused.
+/// [`Handle::on_rejection`] gives the cause of a refusal or a timeout.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -172,7 +175,7 @@ impl Client {
                 Some((link, event)) = inbox.recv() => self.handle_event(link, event),
                 call = proxy.recv(), if !is_stopping => match call {
                     Some(call) => {
-                        if let ProxyCall::Request(_, request, _) = &call {
+                        if let ProxyCall::Request(_, request, ..) = &call {
                             self.platform.observe_request(request);
                         }
                         self.router.handle_call(self.executor.now(), call);
@@ -188,7 +191,7 @@ impl Client {
     fn handle_event(&mut self, link: usize, event: Event) {
         let address = &self.addresses[link];
         match event {
-            Event::Reply(reply) => self.router.handle_reply(link, reply),
+            Event::Reply(reply) => self.router.handle_reply(self.executor.now(), link, reply),
             Event::Connected(member, view, writer) => {
                 debug!(address, member = member.0, "connected to a member");
                 self.writers.insert(link, writer);
@@ -199,7 +202,7 @@ impl Client {
                     Some(_) => info!(address, %error, "lost the connection to a member"),
                     None => debug!(address, %error, "cannot connect to a member"),
                 }
-                self.router.handle_disconnected(link);
+                self.router.handle_failure(link, cause(address, &error));
                 if let Some((_, failed)) = &mut self.opening {
                     failed.insert(link, error);
                 }

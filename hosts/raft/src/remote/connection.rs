@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use lessor::driver::proxy::{QUEUES, Scope, Subscription};
+use lessor::driver::{Rejection, RejectionKind};
 use lessor::{LogIndex, Request, RequestError};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
@@ -29,10 +30,11 @@ pub(super) async fn serve(
     server: &ClientServer,
     engine: &dyn Engine,
     view: View,
+    protocol: u16,
 ) -> io::Error {
     let large_replies = Semaphore::new(1);
     let (replies, mut queued) = mpsc::channel(QUEUED_REPLIES);
-    let client = Client { server, engine, replies, large_replies: &large_replies };
+    let client = Client { server, engine, protocol, replies, large_replies: &large_replies };
     tokio::select! {
         biased;
         Err(error) = writer.send_loop(&mut queued, identity::<Frame<'_>>) => error,
@@ -44,6 +46,7 @@ pub(super) async fn serve(
 struct Client<'a> {
     server: &'a ClientServer,
     engine: &'a dyn Engine,
+    protocol: u16,
     replies: mpsc::Sender<Frame<'a>>,
     /// One reply of unbounded size is built or buffered at a time.
     large_replies: &'a Semaphore,
@@ -127,7 +130,8 @@ impl<'a> Client<'a> {
         );
         let turn = self.turn(is_large).await;
         let outcome = if let Request::Promote | Request::Demote = request {
-            Err("a client cannot move the leadership; use `lessor-raft transfer`".to_owned())
+            let why = "a client cannot move the leadership; use `lessor-raft transfer`";
+            Err(Rejection::new(RejectionKind::Forbidden, why))
         } else {
             self.engine.request(request).await
         };
@@ -137,7 +141,7 @@ impl<'a> Client<'a> {
                 Reply::Response(id, Err(RequestError::NotPrimary { leader: None }))
             }
             Ok(response) => Reply::Response(id, response),
-            Err(why) => Reply::Refused(id, why),
+            Err(why) => Reply::rejection(self.protocol, id, &why),
         };
         self.send(&reply, turn).await
     }
@@ -145,20 +149,24 @@ impl<'a> Client<'a> {
     async fn watch(&self, id: u64, scope: Scope, min_index: LogIndex) -> io::Result<()> {
         // Locks must not wait for a large read.
         let is_large = matches!(&scope, Scope::Prefix(prefix) if !prefix.key().starts_with(QUEUES));
+        if is_large && min_index > LogIndex(0) {
+            // The index may never come, so it must not wait for it while it has the turn.
+            self.subscribe(Scope::Item(QUEUES.into()), min_index).await?;
+        }
         let mut turn = self.turn(is_large).await;
-        let handle =
-            self.engine.handle().ok_or_else(|| io::Error::other("the member has ended"))?;
-        let mut events = Subscription::open(&handle, scope, min_index, UNSENT_EVENTS)
-            .await
-            .map_err(io::Error::other)?;
-        // It would keep the engine running.
-        drop(handle);
+        let mut events = self.subscribe(scope, min_index).await?;
         while let Some((index, event)) = events.recv().await
             && let Some(event) = EventRecord::of(event)
         {
             self.send(&Reply::Event(id, index, event), turn.take()).await?;
         }
         self.send(&Reply::Lagged(id), None).await
+    }
+
+    async fn subscribe(&self, scope: Scope, min_index: LogIndex) -> io::Result<Subscription> {
+        let handle =
+            self.engine.handle().ok_or_else(|| io::Error::other("the member has ended"))?;
+        Subscription::open(&handle, scope, min_index, UNSENT_EVENTS).await.map_err(io::Error::other)
     }
 
     async fn turn(&self, is_large: bool) -> Option<SemaphorePermit<'a>> {

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use lessor::MemberId;
+use lessor::driver::{Rejection, RejectionKind};
 use tokio::sync::{mpsc, oneshot};
 
 use super::protocol::{self, MAX_HANDSHAKE_BYTES, Reply, View};
@@ -56,20 +57,24 @@ impl Link {
     }
 
     async fn connect(&self) -> io::Result<(Connection, MemberId, View)> {
-        let mut connection = self.endpoint.dial(&self.address).await?;
-        connection.writer.send(&self.hello).await?;
-        let welcome = match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
-            Ok(frame) => protocol::decode_welcome(&frame),
-            Err(error) if error.get_ref().is_none() && error.kind() != io::ErrorKind::TimedOut => {
-                None
+        let mut connection = self.endpoint.dial(&self.address).await.map_err(classify_tls)?;
+        // If the member has hung up, its TLS alert may still be readable.
+        let _ = connection.writer.send(&self.hello).await;
+        let kind = match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
+            Ok(frame) => match protocol::decode_welcome(&frame) {
+                Some(Ok((member, view))) => return Ok((connection, member, view)),
+                Some(Err(rejection)) => return Err(io::Error::other(rejection)),
+                None => RejectionKind::Incompatible,
+            },
+            Err(error) if error.get_ref().is_some() || error.kind() == io::ErrorKind::TimedOut => {
+                return Err(classify_tls(error));
             }
-            Err(error) => return Err(error),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => RejectionKind::Incompatible,
+            Err(_) => RejectionKind::Unavailable,
         };
         let why = "it sends no welcome; check that this is a member's port for lessor's clients, and that both sides or \
                    neither use TLS";
-        let (member, view) =
-            welcome.unwrap_or_else(|| Err(why.to_owned())).map_err(io::Error::other)?;
-        Ok((connection, member, view))
+        Err(io::Error::other(Rejection::new(kind, why)))
     }
 
     async fn exchange(&self, connection: Connection, member: MemberId, view: View) -> io::Error {
@@ -97,4 +102,20 @@ impl Link {
         // If the client has ended, so will this task.
         let _ = self.events.send((self.position, event)).await;
     }
+}
+
+/// rustls reports all its errors as `InvalidData`, which a socket never does.
+fn classify_tls(error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::InvalidData {
+        return error;
+    }
+    let why = format!("{error}; check the certificates of both sides, and renew an expired one");
+    io::Error::new(error.kind(), Rejection::new(RejectionKind::Certificate, why))
+}
+
+/// What a failure of the link to this address means for a call.
+pub(super) fn cause(address: &str, error: &io::Error) -> Rejection {
+    let rejection = error.get_ref().and_then(|inner| inner.downcast_ref());
+    let kind = rejection.map_or(RejectionKind::Unavailable, Rejection::kind);
+    Rejection::new(kind, format!("{address}: {error}"))
 }

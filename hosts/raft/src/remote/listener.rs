@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use lessor::Request;
 use lessor::RequestError::Stopped;
-use lessor::driver::{Handle, WeakHandle};
+use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
 use tokio::sync::Semaphore;
 use tracing::warn;
 
@@ -146,13 +146,12 @@ impl Engine for Embedded {
         self.handle.upgrade()
     }
 
-    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
         Box::pin(async move {
             if matches!(request, Request::Host(_)) && !self.allow_host_commands {
-                return Err(
-                    "clients may send no host commands; see `ClientListener::allow_host_commands`"
-                        .to_owned(),
-                );
+                let why =
+                    "clients may send no host commands; see `ClientListener::allow_host_commands`";
+                return Err(Rejection::new(RejectionKind::Forbidden, why));
             }
             let Some(handle) = self.handle() else { return Ok(Err(Stopped)) };
             Ok(handle.request(request).await.map_err(Into::into))

@@ -1,15 +1,18 @@
-//! Client protocol 1: postcard in the transport's frames. A client sends a [`hello`] and then [`Call`]s with IDs; a member
+//! Client protocol 2: postcard in the transport's frames. A client sends a [`hello`] and then [`Call`]s with IDs; a member
 //! sends a [`welcome`] and then [`Reply`]s, in any order. A change needs a new version and a fixture.
+//!
+//! Protocol 2 gives each refusal a kind. Its handshake appends fields that protocol 1 ignores, so either side may be the older.
 
-use lessor::driver::WatchEvent;
 use lessor::driver::proxy::{QUEUES, Scope};
+use lessor::driver::{Rejection, RejectionKind, WatchEvent};
 use lessor::{Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::to_postcard;
 
 const MAGIC: &[u8] = b"lessor-client\0";
-const VERSION: u16 = 1;
+const OLDEST: u16 = 1;
+const NEWEST: u16 = 2;
 pub(super) const MAX_HANDSHAKE_BYTES: u32 = 1_024;
 
 /// Of keys and payload, as a handle counts them.
@@ -36,11 +39,22 @@ pub(super) enum Reply {
     /// The member's view has changed.
     View(View),
     Response(u64, Result<Response, RequestError>),
-    /// The request is not allowed, for this reason. Nothing was done.
+    /// Protocol 1's form of `Rejected`.
     Refused(u64, String),
     Event(u64, LogIndex, EventRecord),
     /// The watch has missed events, and has ended.
     Lagged(u64),
+    /// The request is not allowed, for this reason. Nothing was done.
+    Rejected(u64, KindRecord, String),
+}
+
+/// The kinds of rejection that a member sends.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum KindRecord {
+    Forbidden,
+    Quota,
+    Limit,
+    Incompatible,
 }
 
 /// Who leads, as far as one member knows.
@@ -67,33 +81,73 @@ pub(super) enum EventRecord {
 
 /// With a group's name, only a member of that group accepts it.
 pub(super) fn hello(group: Option<&str>) -> Vec<u8> {
-    [MAGIC, &to_postcard(&(VERSION, group))].concat()
+    [MAGIC, &to_postcard(&(OLDEST, group, NEWEST))].concat()
 }
 
-/// Says why a member of `group` refuses a hello.
-pub(super) fn check_hello(frame: &[u8], group: &str) -> Result<(), String> {
+/// Returns the newest protocol that both sides have, or why a member of `group` refuses a hello.
+pub(super) fn check_hello(frame: &[u8], group: &str) -> Result<u16, String> {
     let bytes = frame.strip_prefix(MAGIC).ok_or("this port is for clients; check the address")?;
-    let version: u16 = postcard::from_bytes(bytes).unwrap_or_default();
-    if version != VERSION {
+    let (oldest, bytes) = postcard::take_from_bytes::<u16>(bytes).unwrap_or_default();
+    if !(OLDEST..=NEWEST).contains(&oldest) {
         return Err(format!(
-            "client protocol {version} is not supported, only {VERSION}; upgrade the older side"
+            "client protocol {oldest} is not supported, only {OLDEST} to {NEWEST}; upgrade the older side"
         ));
     }
-    match postcard::from_bytes(bytes).map_err(|_| "malformed handshake")? {
-        (VERSION, Some::<&str>(wanted)) if wanted != group => {
+    match postcard::take_from_bytes(bytes).map_err(|_| "malformed handshake")? {
+        (Some::<&str>(wanted), _) if wanted != group => {
             Err(format!("this is a member of the group {group:.200}; check the addresses"))
         }
-        _ => Ok(()),
+        (_, newest) => Ok(postcard::from_bytes(newest).unwrap_or(oldest).clamp(oldest, NEWEST)),
     }
 }
 
-/// The form of a refusal is the same in all versions.
-pub(super) fn welcome(verdict: &Result<(MemberId, View), String>) -> Vec<u8> {
-    [MAGIC, &to_postcard(verdict)].concat()
+/// A refusal begins alike in all versions.
+pub(super) fn welcome(verdict: &Result<(MemberId, View), Rejection>) -> Vec<u8> {
+    let kind = verdict.as_ref().err().map(|why| to_postcard(&KindRecord::of(why)));
+    let verdict = verdict.as_ref().map_err(Rejection::to_string);
+    [MAGIC, &to_postcard(&verdict), &kind.unwrap_or_default()].concat()
 }
 
-pub(super) fn decode_welcome(frame: &[u8]) -> Option<Result<(MemberId, View), String>> {
-    postcard::from_bytes(frame.strip_prefix(MAGIC)?).ok()
+pub(super) fn decode_welcome(frame: &[u8]) -> Option<Result<(MemberId, View), Rejection>> {
+    let (verdict, kind): (Result<_, String>, _) =
+        postcard::take_from_bytes(frame.strip_prefix(MAGIC)?).ok()?;
+    Some(verdict.map_err(|why| match postcard::from_bytes::<KindRecord>(kind) {
+        Ok(kind) => kind.with(why),
+        Err(_) => classify_protocol_1(why, KindRecord::Incompatible),
+    }))
+}
+
+/// Only release 0.1.2 refuses without a kind, so these texts cannot change.
+pub(super) fn classify_protocol_1(why: String, otherwise: KindRecord) -> Rejection {
+    if why.starts_with("the quota of ") {
+        KindRecord::Quota.with(why)
+    } else if why.starts_with("this member has its most connections") {
+        KindRecord::Limit.with(why)
+    } else {
+        otherwise.with(why)
+    }
+}
+
+impl KindRecord {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds arise in the client")]
+    fn of(rejection: &Rejection) -> Self {
+        match rejection.kind() {
+            RejectionKind::Quota => Self::Quota,
+            RejectionKind::Limit => Self::Limit,
+            RejectionKind::Incompatible => Self::Incompatible,
+            _ => Self::Forbidden,
+        }
+    }
+
+    pub(super) fn with(self, why: String) -> Rejection {
+        let kind = match self {
+            Self::Forbidden => RejectionKind::Forbidden,
+            Self::Quota => RejectionKind::Quota,
+            Self::Limit => RejectionKind::Limit,
+            Self::Incompatible => RejectionKind::Incompatible,
+        };
+        Rejection::new(kind, why)
+    }
 }
 
 impl Call {
@@ -109,6 +163,13 @@ impl Call {
 }
 
 impl Reply {
+    pub(super) fn rejection(protocol: u16, id: u64, why: &Rejection) -> Self {
+        match protocol {
+            1 => Self::Refused(id, why.to_string()),
+            _ => Self::Rejected(id, KindRecord::of(why), why.to_string()),
+        }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         to_postcard(self)
     }

@@ -6,30 +6,43 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lessor::driver::proxy::{ProxyCall, REFUSED, Responder, Watcher};
+use lessor::driver::proxy::{ProxyCall, REFUSED, Watcher};
+use lessor::driver::{Rejection, RejectionKind};
 use lessor::{Instant, LogIndex, MemberId, Request, RequestError, Response};
 use tracing::warn;
 
+use super::caller::Caller;
 use super::protocol::{
-    Call, Cost, EventRecord, Load, MAX_WATCH_KEY_BYTES, MAX_WATCHES, Reply, ScopeRecord, View,
+    Call, Cost, EventRecord, KindRecord, Load, MAX_WATCH_KEY_BYTES, MAX_WATCHES, Reply,
+    ScopeRecord, View, classify_protocol_1,
 };
+use super::resync::Resync;
 
 /// Nothing was done, and the caller may retry.
 const NOT_SENT: RequestError = RequestError::NotPrimary { leader: None };
+/// Before a read or renew goes to the same member again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct Router {
     request_timeout: Duration,
     /// The open connections, by the position of their address.
     links: BTreeMap<usize, Link>,
+    /// Why each other link has none.
+    failures: BTreeMap<usize, Rejection>,
     /// The link that gets new calls.
     target: Option<usize>,
     /// By the handle's ID.
     calls: BTreeMap<u64, Pending>,
     /// The calls that wait for a link or for room on it: renews, other requests and watches.
     waiting: [BTreeSet<u64>; 3],
-    /// Of requests, the earliest first.
+    /// The reads and renews that no leader has served, with the time of their next attempt.
+    retries: VecDeque<(Instant, u64)>,
+    /// Of requests and the starts of watches, the earliest first.
     deadlines: VecDeque<(Instant, u64)>,
     watches: usize,
+    resync: Resync,
+    /// Probes count down, so that their IDs are none of the handle's.
+    last_probe_id: u64,
     /// A call that is sent again gets a new ID on the wire.
     last_wire_id: u64,
     frames: VecDeque<(usize, Vec<u8>)>,
@@ -47,26 +60,25 @@ struct Pending {
     caller: Caller,
     /// Its link and wire ID.
     sent: Option<(usize, u64)>,
-    /// An earlier copy of this renew may have extended the lease.
-    is_in_doubt: bool,
-}
-
-enum Caller {
-    Request(Request, Responder),
-    Watch { watcher: Watcher, has_begun: bool },
+    /// What it returns if its deadline passes while it is not in flight.
+    error: RequestError,
 }
 
 impl Router {
     pub(super) fn new(request_timeout: Duration) -> Self {
-        let (links, calls, waiting, deadlines, frames) = Default::default();
+        let (links, failures, calls, waiting, retries, deadlines, frames) = Default::default();
         Self {
             request_timeout,
             links,
+            failures,
             target: None,
             calls,
             waiting,
+            retries,
             deadlines,
             watches: 0,
+            resync: Resync::default(),
+            last_probe_id: u64::MAX,
             last_wire_id: 0,
             frames,
         }
@@ -87,20 +99,16 @@ impl Router {
 
     pub(super) fn handle_call(&mut self, now: Instant, call: ProxyCall) {
         let (id, caller) = match call {
-            ProxyCall::Request(id, request, responder) => {
-                self.deadlines.push_back((now.saturating_add(self.request_timeout), id));
-                (id, Caller::Request(request, responder))
+            ProxyCall::Request(id, request, responder, cause) => {
+                (id, Caller::Request(request, responder, cause))
             }
             ProxyCall::Watch(id, watcher) => {
-                if self.watches == MAX_WATCHES {
-                    warn!("a client has {MAX_WATCHES} watches; drop some, or watch a prefix");
-                    return watcher.refuse();
+                if let Err(why) = self.admit(&watcher) {
+                    warn!("{why}");
+                    return watcher.fail(REFUSED, why);
                 }
-                if !ScopeRecord::from(watcher.scope.clone()).is_valid() {
-                    warn!(
-                        "a client watches over {MAX_WATCH_KEY_BYTES} bytes of a key; watch a prefix of it"
-                    );
-                    return watcher.refuse();
+                if watcher.min_index > LogIndex(0) {
+                    self.resync.schedule(now);
                 }
                 self.watches += 1;
                 (id, Caller::Watch { watcher, has_begun: false })
@@ -108,13 +116,21 @@ impl Router {
             ProxyCall::Cancel(id) => return drop(self.remove(id)),
         };
         self.waiting[caller.queue()].insert(id);
-        self.calls.insert(id, Pending { caller, sent: None, is_in_doubt: false });
+        self.calls.insert(id, Pending { caller, sent: None, error: NOT_SENT });
+        self.deadlines.push_back((now.saturating_add(self.request_timeout), id));
     }
 
     pub(super) fn handle_connected(&mut self, link: usize, member: MemberId, view: View) {
+        self.failures.remove(&link);
         self.links
             .insert(link, Link { member, view, in_flight: BTreeMap::new(), load: Load::default() });
         self.retarget();
+    }
+
+    /// A link has closed, or cannot connect.
+    pub(super) fn handle_failure(&mut self, link: usize, cause: Rejection) {
+        self.failures.insert(link, cause);
+        self.handle_disconnected(link);
     }
 
     pub(super) fn handle_disconnected(&mut self, link: usize) {
@@ -125,17 +141,17 @@ impl Router {
         }
     }
 
-    pub(super) fn handle_reply(&mut self, link: usize, reply: Reply) {
+    pub(super) fn handle_reply(&mut self, now: Instant, link: usize, reply: Reply) {
         match reply {
             Reply::View(view) => {
                 self.links.entry(link).and_modify(|link| link.view = view);
                 self.retarget();
             }
-            Reply::Response(wire_id, response) => self.respond(link, wire_id, response),
+            Reply::Response(wire_id, response) => self.respond(now, link, wire_id, response),
             Reply::Refused(wire_id, why) => {
-                warn!(why, "a member has refused a request");
-                self.respond(link, wire_id, Err(REFUSED));
+                self.reject(link, wire_id, classify_protocol_1(why, KindRecord::Forbidden));
             }
+            Reply::Rejected(wire_id, kind, why) => self.reject(link, wire_id, kind.with(why)),
             Reply::Event(wire_id, index, event) => self.deliver(link, wire_id, index, event),
             Reply::Lagged(wire_id) => {
                 if let Some(id) = self.release(link, wire_id) {
@@ -147,16 +163,21 @@ impl Router {
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         while let Some((_, id)) = self.deadlines.pop_front_if(|(deadline, _)| *deadline <= now) {
-            if let Some(pending) = self.remove(id) {
-                let error = pending.sent.map_or(NOT_SENT, |_| RequestError::Unknown);
-                pending.respond(Err(error));
-            }
+            self.expire(now, id);
+        }
+        while let Some((_, id)) = self.retries.pop_front_if(|(due, _)| *due <= now) {
+            self.enqueue(id);
+        }
+        if self.resync.poll_timeout().is_some_and(|due| due <= now) {
+            self.check_resuming(now);
         }
     }
 
     pub(super) fn poll_timeout(&mut self) -> Option<Instant> {
-        while self.deadlines.pop_front_if(|(_, id)| !self.calls.contains_key(id)).is_some() {}
-        self.deadlines.front().map(|(deadline, _)| *deadline)
+        let is_over = |id: &u64| self.calls.get(id).is_none_or(|it| it.caller.has_begun());
+        while self.deadlines.pop_front_if(|(_, id)| is_over(id)).is_some() {}
+        let timers = self.deadlines.front().into_iter().chain(self.retries.front());
+        timers.map(|(due, _)| *due).chain(self.resync.poll_timeout()).min()
     }
 
     /// The next frame, with its link. From then on its call counts as sent.
@@ -171,7 +192,7 @@ impl Router {
             .find_map(|(queue, cost)| link.load.has_room(cost).then(|| queue.pop_first())?)?;
         let pending = self.calls.get_mut(&id).expect("a call leaves its queue when it ends");
         let call = match &pending.caller {
-            Caller::Request(request, _) => Call::Request(request.clone()),
+            Caller::Request(request, ..) => Call::Request(request.clone()),
             Caller::Watch { watcher, .. } => {
                 Call::Watch(watcher.scope.clone().into(), watcher.min_index)
             }
@@ -183,6 +204,84 @@ impl Router {
         link.in_flight.insert(self.last_wire_id, (id, cost));
         pending.sent = Some((target, self.last_wire_id));
         Some((target, frame))
+    }
+
+    fn admit(&self, watcher: &Watcher) -> Result<(), Rejection> {
+        if !ScopeRecord::from(watcher.scope.clone()).is_valid() {
+            let why =
+                format!("a watched key has over {MAX_WATCH_KEY_BYTES} bytes; watch a prefix of it");
+            return Err(Rejection::new(RejectionKind::TooLarge, why));
+        }
+        if self.watches == MAX_WATCHES {
+            let why = format!("a client has {MAX_WATCHES} watches; drop some, or watch a prefix");
+            return Err(Rejection::new(RejectionKind::Limit, why));
+        }
+        Ok(())
+    }
+
+    fn enqueue(&mut self, id: u64) {
+        if let Some(pending) = self.calls.get(&id) {
+            self.waiting[pending.caller.queue()].insert(id);
+        }
+    }
+
+    fn expire(&mut self, now: Instant, id: u64) {
+        let Some(pending) = self.calls.get(&id).filter(|it| !it.caller.has_begun()) else { return };
+        let error = match (&pending.caller, pending.sent) {
+            // Its caller would only start over, so a slow listing would never arrive.
+            (caller, Some(_)) if caller.is_resuming() => {
+                let next = now.saturating_add(self.request_timeout.max(RETRY_DELAY));
+                return self.deadlines.push_back((next, id));
+            }
+            (Caller::Request(..), Some(_)) => RequestError::Unknown,
+            _ => pending.error,
+        };
+        self.remove(id).expect("it is pending").caller.fail(error, self.timeout_cause());
+    }
+
+    /// Without a connection, a member that refuses says more than one that is down.
+    fn timeout_cause(&self) -> Rejection {
+        let failures = self.failures.values().filter(|_| !self.is_connected());
+        let refusals = failures.clone().filter(|it| it.kind() != RejectionKind::Unavailable);
+        refusals.max_by_key(|it| it.is_retryable()).cloned().unwrap_or_else(|| {
+let reasons = String::from_iter(failures.map(|failure| format!(" ({failure})")));
+let why = format!("no member has served the call within {:?}{reasons}; check that a majority runs and is reachable", self.request_timeout);
+Rejection::new(RejectionKind::Unavailable, why)
+})
+    }
+
+    fn check_resuming(&mut self, now: Instant) {
+        let resuming = self.calls.values().filter(|pending| pending.caller.is_resuming());
+        let wire_ids = Vec::from_iter(resuming.map(|pending| Some(pending.sent?.1)));
+        // A probe that has failed makes room for the next.
+        self.resynchronise();
+        let probe = self.resync.handle_timeout(wire_ids.iter().flatten().copied().collect());
+        if let Some((request, responder)) = probe {
+            self.last_probe_id -= 1;
+            self.handle_call(now, ProxyCall::Request(self.last_probe_id, request, responder, None));
+        }
+        if !wire_ids.is_empty() {
+            self.resync.schedule(now);
+        }
+    }
+
+    /// Sends the watches again that a probe has found to be ahead of the log.
+    fn resynchronise(&mut self) {
+        let Some((index, wire_ids)) = self.resync.poll_index() else { return };
+        let mut ahead = Vec::new();
+        for (id, pending) in &mut self.calls {
+            if let Caller::Watch { watcher, has_begun: false } = &mut pending.caller
+                && pending.sent.is_some_and(|(_, wire_id)| wire_ids.contains(&wire_id))
+                && watcher.min_index > index
+            {
+                watcher.min_index = index;
+                ahead.push(*id);
+            }
+        }
+        if !ahead.is_empty() {
+            warn!(index = index.0, "the cluster's log index has fallen; fencing tokens may repeat");
+        }
+        ahead.into_iter().for_each(|id| self.withdraw(id));
     }
 
     /// Prefers the leader of the highest term, then a member that can forward to it, and then the present target.
@@ -198,6 +297,10 @@ impl Router {
             std::mem::replace(&mut self.target, best).filter(|old| Some(*old) != best)
         {
             self.recall(old);
+        }
+        // There may be a leader now.
+        while let Some((_, id)) = self.retries.pop_front() {
+            self.enqueue(id);
         }
     }
 
@@ -217,23 +320,48 @@ impl Router {
     /// Gives up on a call's member. It is sent again unless its caller could tell.
     fn withdraw(&mut self, id: u64) {
         match self.remove(id).expect("it is pending").caller {
-            Caller::Request(request, responder) if is_write(&request) => {
-                let _ = responder.send(Err(RequestError::Unknown));
+            caller @ Caller::Request(..) if caller.is_write() => {
+                caller.respond(Err(RequestError::Unknown));
             }
             // Dropping its sender makes it lag.
             Caller::Watch { has_begun: true, .. } => {}
             caller @ (Caller::Request(..) | Caller::Watch { .. }) => {
                 self.watches += usize::from(matches!(caller, Caller::Watch { .. }));
                 self.waiting[caller.queue()].insert(id);
-                let is_in_doubt = matches!(caller, Caller::Request(Request::Renew { .. }, _));
-                self.calls.insert(id, Pending { caller, sent: None, is_in_doubt });
+                // The first copy of a renew may have extended the lease.
+                let is_renew = matches!(caller, Caller::Request(Request::Renew { .. }, ..));
+                let error = if is_renew { RequestError::Unknown } else { NOT_SENT };
+                self.calls.insert(id, Pending { caller, sent: None, error });
             }
         }
     }
 
-    fn respond(&mut self, link: usize, wire_id: u64, response: Result<Response, RequestError>) {
+    fn respond(
+        &mut self,
+        now: Instant,
+        link: usize,
+        wire_id: u64,
+        response: Result<Response, RequestError>,
+    ) {
+        let Some(id) = self.release(link, wire_id) else { return };
+        let pending = self.calls.get_mut(&id).expect("it is pending");
+        if let Err(error @ (RequestError::NotPrimary { .. } | RequestError::Unknown)) = response
+            && !pending.caller.is_write()
+        {
+            pending.sent = None;
+            if pending.error != RequestError::Unknown {
+                pending.error = error;
+            }
+            return self.retries.push_back((now.saturating_add(RETRY_DELAY), id));
+        }
+        self.remove(id).expect("it is pending").caller.respond(response);
+        self.resynchronise();
+    }
+
+    fn reject(&mut self, link: usize, wire_id: u64, why: Rejection) {
+        warn!(%why, "a member has refused a request");
         if let Some(pending) = self.release(link, wire_id).and_then(|id| self.remove(id)) {
-            pending.respond(response);
+            pending.caller.fail(REFUSED, why);
         }
     }
 
@@ -276,67 +404,5 @@ impl Router {
             }
         }
         Some(pending)
-    }
-}
-
-impl Pending {
-    fn respond(self, response: Result<Response, RequestError>) {
-        let Caller::Request(request, responder) = self.caller else { return };
-        let _ = responder.send(match response {
-            // A handle panics at a response of another kind.
-            Ok(response) if !fits(&request, &response) => Err(RequestError::Unknown),
-            Err(RequestError::NotPrimary { .. }) if self.is_in_doubt => Err(RequestError::Unknown),
-            response => response,
-        });
-    }
-}
-
-impl Caller {
-    fn queue(&self) -> usize {
-        match self {
-            Self::Request(Request::Renew { .. }, _) => 0,
-            Self::Request(..) => 1,
-            Self::Watch { .. } => 2,
-        }
-    }
-
-    fn is_write(&self) -> bool {
-        matches!(self, Self::Request(request, _) if is_write(request))
-    }
-}
-
-/// Whether a second copy could have an effect of its own. A renew's TTL counts from the first.
-fn is_write(request: &Request) -> bool {
-    use Request::{Items, LeaseOf, Leases, Lookup, Renew, TimeToLive};
-    !matches!(
-        request,
-        Renew { .. }
-            | Lookup { .. }
-            | TimeToLive { .. }
-            | Items { .. }
-            | Leases { .. }
-            | LeaseOf { .. }
-    )
-}
-
-fn fits(request: &Request, response: &Response) -> bool {
-    match request {
-        Request::Grant { .. } | Request::GrantOnce { .. } => {
-            matches!(response, Response::Granted { .. })
-        }
-        Request::Revoke { .. }
-        | Request::Attach { .. }
-        | Request::Detach { .. }
-        | Request::Claim { .. } => {
-            matches!(response, Response::Applied { .. })
-        }
-        Request::Renew { .. } => matches!(response, Response::Renewed { .. }),
-        Request::Lookup { .. } => matches!(response, Response::Lookup(_)),
-        Request::TimeToLive { .. } => matches!(response, Response::TimeToLive(_)),
-        Request::Items { .. } => matches!(response, Response::Items(_)),
-        Request::Leases { .. } => matches!(response, Response::Leases(_)),
-        Request::LeaseOf { .. } => matches!(response, Response::LeaseOf(_)),
-        Request::Promote | Request::Demote => matches!(response, Response::Done),
-        Request::Host(_) => matches!(response, Response::Host { .. }),
     }
 }

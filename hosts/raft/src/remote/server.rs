@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lessor::driver::Handle;
+use lessor::driver::{Handle, Rejection, RejectionKind};
 use lessor::{MemberId, Request, RequestError, Response};
 use tokio::sync::{Notify, Semaphore};
 use tracing::debug;
@@ -29,7 +29,7 @@ pub trait Engine: Send + Sync {
     fn handle(&self) -> Option<Handle>;
 
     /// Executes a request, or says why a client may not make it.
-    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>>;
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>>;
 }
 
 /// What an engine responds.
@@ -135,21 +135,22 @@ impl ClientServer {
         self.has_client.notify_one();
         let mut connection: Connection = self.endpoint.secure_incoming(stream).await?;
         let hello = connection.reader.read(MAX_HANDSHAKE_BYTES).await?;
-        let permit = protocol::check_hello(&hello, &self.group).and_then(|()| {
-            let full = |_| {
-                "this member has its most connections; close some, or raise its limit".to_owned()
-            };
-            self.connections.clone().try_acquire_owned().map_err(full)
+        let protocol = protocol::check_hello(&hello, &self.group)
+            .map_err(|why| Rejection::new(RejectionKind::Incompatible, why));
+        let admitted = protocol.and_then(|protocol| {
+            let full = "this member has its most connections; close some, or raise its limit";
+            let permit = self.connections.clone().try_acquire_owned();
+            Ok((protocol, permit.map_err(|_| Rejection::new(RejectionKind::Limit, full))?))
         });
         let view = *lock(&self.view);
-        let verdict = permit.as_ref().map(|_| (self.member, view)).map_err(Clone::clone);
+        let verdict = admitted.as_ref().map(|_| (self.member, view)).map_err(Clone::clone);
         connection.writer.send(&protocol::welcome(&verdict)).await?;
-        let (permit, server) = (permit.map_err(io::Error::other)?, self.clone());
+        let ((protocol, permit), server) = (admitted.map_err(io::Error::other)?, self.clone());
         self.platform().spawn_detached(Box::pin(async move {
             tokio::select! {
                 biased;
                 _ = server.open.acquire() => {}
-                error = connection::serve(connection, &server, &*engine, view) => {
+                error = connection::serve(connection, &server, &*engine, view, protocol) => {
                     debug!(%error, "a client's connection has ended");
                 }
             }

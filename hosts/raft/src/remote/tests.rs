@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lessor::backend::MemoryBackend;
 use lessor::driver::proxy::{ProxyCall, Scope, Watcher};
-use lessor::driver::{Driver, Handle, LocalLog, TokioRuntime, WatchEvent};
+use lessor::driver::{
+    Driver, Handle, LocalLog, Rejection, RejectionKind, TokioRuntime, WatchEvent,
+};
 use lessor::{Instant, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -37,13 +39,21 @@ fn router() -> Router {
 
 fn request(router: &mut Router, id: u64, request: Request) -> oneshot::Receiver<Outcome> {
     let (responder, response) = oneshot::channel();
-    router.handle_call(Instant::ZERO, ProxyCall::Request(id, request, responder));
+    router.handle_call(Instant::ZERO, ProxyCall::Request(id, request, responder, None));
     response
 }
 
 fn watch(router: &mut Router, id: u64) -> mpsc::Receiver<(LogIndex, WatchEvent)> {
-    let (sender, events) = mpsc::channel(4);
-    let watcher = Watcher { scope: Scope::Item("a".into()), min_index: LogIndex(0), sender };
+    resume(router, id, LogIndex(0))
+}
+
+fn resume(
+    router: &mut Router,
+    id: u64,
+    min_index: LogIndex,
+) -> mpsc::Receiver<(LogIndex, WatchEvent)> {
+    let ((sender, events), (failure, _)) = (mpsc::channel(4), oneshot::channel());
+    let watcher = Watcher { scope: Scope::Item("a".into()), min_index, sender, failure };
     router.handle_call(Instant::ZERO, ProxyCall::Watch(id, watcher));
     events
 }
@@ -61,12 +71,12 @@ fn new_leader_gets_renews_but_no_write_twice() {
     let (mut renewed, mut revoked) =
         (request(&mut router, 1, RENEW), request(&mut router, 2, REVOKE));
     assert_eq!(sent(&mut router), [(1, 1), (1, 2)]);
-    router.handle_reply(3, Reply::View(view(2, 2)));
+    router.handle_reply(Instant::ZERO, 3, Reply::View(view(2, 2)));
     assert_eq!(sent(&mut router), [(2, 3)]);
     // The deposed leader's claim to lead, and its response to the first copy, are ignored.
-    router.handle_reply(1, Reply::Response(1, Err(RequestError::Unknown)));
+    router.handle_reply(Instant::ZERO, 1, Reply::Response(1, Err(RequestError::Unknown)));
     let response = Response::Renewed { ttl: Ttl::from_secs(5) };
-    router.handle_reply(2, Reply::Response(3, Ok(response.clone())));
+    router.handle_reply(Instant::ZERO, 2, Reply::Response(3, Ok(response.clone())));
     assert_eq!(renewed.try_recv(), Ok(Ok(response)));
     assert!(revoked.try_recv().is_err());
     router.handle_disconnected(1);
@@ -76,13 +86,18 @@ fn new_leader_gets_renews_but_no_write_twice() {
 #[test]
 fn unreachable_leader_is_served_by_its_follower() {
     let mut router = router();
-    router.handle_reply(3, Reply::View(View { term: Term(1), leader: None }));
+    router.handle_reply(Instant::ZERO, 3, Reply::View(View { term: Term(1), leader: None }));
     router.handle_disconnected(1);
     let mut renewed = request(&mut router, 1, RENEW);
     assert_eq!(sent(&mut router), [(2, 1)]);
     router.handle_disconnected(2);
     assert_eq!(sent(&mut router), [(3, 2)]);
-    router.handle_reply(3, Reply::Response(2, Err(RequestError::NotPrimary { leader: None })));
+    router.handle_reply(
+        Instant::ZERO,
+        3,
+        Reply::Response(2, Err(RequestError::NotPrimary { leader: None })),
+    );
+    router.handle_timeout(Instant::ZERO.saturating_add(TIMEOUT));
     assert_eq!(
         renewed.try_recv(),
         Ok(Err(RequestError::Unknown)),
@@ -110,8 +125,12 @@ fn only_a_watch_that_has_begun_lags() {
     let mut router = router();
     let (begun, waiting) = (watch(&mut router, 1), watch(&mut router, 2));
     sent(&mut router);
-    router.handle_reply(1, Reply::Event(1, LogIndex(5), EventRecord::Holders(Vec::new())));
-    router.handle_reply(2, Reply::View(view(2, 2)));
+    router.handle_reply(
+        Instant::ZERO,
+        1,
+        Reply::Event(1, LogIndex(5), EventRecord::Holders(Vec::new())),
+    );
+    router.handle_reply(Instant::ZERO, 2, Reply::View(view(2, 2)));
     assert_eq!((begun.len(), begun.is_closed(), waiting.is_closed()), (1, true, false));
     // Both end at the old leader.
     assert_eq!(sent(&mut router), [(1, 1), (1, 2), (2, 3)]);
@@ -122,34 +141,87 @@ fn response_of_another_kind_is_unknown() {
     let mut router = router();
     let mut renewed = request(&mut router, 1, RENEW);
     sent(&mut router);
-    router.handle_reply(1, Reply::Response(1, Ok(Response::Done)));
+    router.handle_reply(Instant::ZERO, 1, Reply::Response(1, Ok(Response::Done)));
     assert_eq!(renewed.try_recv(), Ok(Err(RequestError::Unknown)));
 }
 
-const FIXTURE: &str = "client-protocol-1.txt";
+fn next_timeout(router: &mut Router) -> Instant {
+    let now = router.poll_timeout().unwrap();
+    router.handle_timeout(now);
+    now
+}
+
+#[test]
+fn reads_and_renews_are_retried_until_their_deadline() {
+    for (call, attempts) in [(RENEW, 100), (Request::Lookup { id: LEASE }, 100), (REVOKE, 1)] {
+        for error in [RequestError::NotPrimary { leader: Some(MemberId(2)) }, RequestError::Unknown]
+        {
+            let (mut router, mut now) = (router(), Instant::ZERO);
+            let mut response = request(&mut router, 1, call.clone());
+            for wire_id in 1..=attempts {
+                assert_eq!(sent(&mut router), [(1, wire_id)]);
+                router.handle_reply(now, 1, Reply::Response(wire_id, Err(error)));
+                assert_eq!(sent(&mut router), []);
+                if attempts > 1 {
+                    now = next_timeout(&mut router);
+                }
+            }
+            assert_eq!((response.try_recv(), router.poll_timeout()), (Ok(Err(error)), None));
+        }
+    }
+}
+
+#[test]
+fn only_a_watch_ahead_of_the_log_is_lowered() {
+    let mut router = router();
+    let _watches = [18, 64].map(|index| resume(&mut router, index, LogIndex(index)));
+    sent(&mut router);
+    next_timeout(&mut router);
+    assert_eq!(sent(&mut router), []);
+    let now = next_timeout(&mut router);
+    assert_eq!(sent(&mut router), [(1, 3)]);
+    // Its index may be newer than the probe's.
+    let _later = resume(&mut router, 70, LogIndex(70));
+    sent(&mut router);
+    let granted = Response::Granted { id: LEASE, ttl: Ttl::from_secs(1), index: LogIndex(19) };
+    router.handle_reply(now, 1, Reply::Response(3, Ok(granted)));
+    let again = Call::Watch(ScopeRecord::Item("a".into()), LogIndex(19));
+    assert_eq!(
+        Vec::from_iter(std::iter::from_fn(|| router.poll_frame())),
+        [(1, Call::Unwatch.encode(2)), (1, again.encode(5))]
+    );
+}
+
+const FIXTURES: [&str; 2] = ["client-protocol-1.txt", "client-protocol-2.txt"];
 
 /// The bytes of a frame's meaning, and that meaning.
 fn transcode(kind: &str, frame: &[u8]) -> Option<(Vec<u8>, String)> {
     match kind {
         "hello" => protocol::check_hello(frame, "leases")
             .ok()
-            .map(|()| (frame.to_vec(), "accepted".to_owned())),
-        "welcome" => {
-            protocol::decode_welcome(frame).map(|it| (protocol::welcome(&it), format!("{it:?}")))
-        }
+            .map(|_| (frame.to_vec(), "accepted".to_owned())),
+        "welcome" => protocol::decode_welcome(frame)
+            .map(|it| (protocol::welcome(&it), format!("{:?}", it.map_err(|why| why.to_string())))),
         "call" => Call::decode(frame).map(|(id, call)| (call.encode(id), format!("{id} {call:?}"))),
         _ => Reply::decode(frame).map(|reply| (reply.encode(), format!("{reply:?}"))),
     }
 }
 
 #[test]
-fn protocol_1_is_unchanged() {
-    for (kind, bytes, meaning) in frames(FIXTURE) {
+fn protocols_are_unchanged() {
+    for (kind, mut bytes, meaning) in frames(FIXTURES[0]) {
+        let transcoded = transcode(&kind, &bytes);
+        // Protocol 2 appends the kind of a refusal.
+        bytes.extend((kind == "welcome" && meaning.starts_with("Err")).then_some(3));
+        assert_eq!(transcoded, Some((bytes, meaning)));
+    }
+    for (kind, bytes, meaning) in frames(FIXTURES[1]) {
         assert_eq!(transcode(&kind, &bytes), Some((bytes, meaning)));
     }
-    assert_eq!(protocol::hello(Some("leases")), frames(FIXTURE)[0].1);
-    let newer = protocol::check_hello(b"lessor-client\0\x02", "leases").unwrap_err();
-    assert!(newer.contains("protocol 2 is not supported"), "{newer}");
+    let [old, new] = FIXTURES.map(|name| frames(name).remove(0).1);
+    assert!(protocol::hello(Some("leases")) == new && new.starts_with(&old));
+    let newer = protocol::check_hello(b"lessor-client\0\x03", "leases").unwrap_err();
+    assert!(newer.contains("protocol 3 is not supported"), "{newer}");
 }
 
 struct Local(Handle);
@@ -159,7 +231,7 @@ impl Engine for Local {
         Some(self.0.clone())
     }
 
-    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
         Box::pin(async move { Ok(self.0.request(request).await.map_err(Into::into)) })
     }
 }
@@ -189,7 +261,7 @@ impl Member {
         Connection::new(Arc::new(TokioPlatform::current()), Box::new(near))
     }
 
-    async fn connect(&self) -> Result<Connection, String> {
+    async fn connect(&self) -> Result<Connection, Rejection> {
         let mut connection = self.dial();
         connection.writer.send(&protocol::hello(None)).await.unwrap();
         protocol::decode_welcome(&connection.reader.next().await.unwrap())
@@ -209,7 +281,7 @@ async fn stalled_client_is_closed_and_costs_others_nothing() {
     let member = Member::open().await;
     let (mut stalled, mut healthy) =
         (member.connect().await.unwrap(), member.connect().await.unwrap());
-    assert!(member.connect().await.err().unwrap().contains("most connections"));
+    assert_eq!(member.connect().await.err().unwrap().kind(), RejectionKind::Limit);
     for id in 0..4_000 {
         stalled.writer.send(&Call::Request(RENEW).encode(id)).await.unwrap();
     }
@@ -252,11 +324,35 @@ async fn client_beyond_the_protocol_is_closed() {
     assert_renews(&mut member.connect().await.unwrap()).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn refusal_has_the_form_of_the_clients_protocol() {
+    let member = Member::open().await;
+    for (fixture, form) in FIXTURES.into_iter().zip(["Refused(1, ", "Rejected(1, Forbidden"]) {
+        let Connection { mut reader, mut writer } = member.dial();
+        writer.send(&frames(fixture)[0].1).await.unwrap();
+        reader.next().await.unwrap();
+        writer.send(&Call::Request(Request::Promote).encode(1)).await.unwrap();
+        let (_, reply) = transcode("reply", &reader.next().await.unwrap()).unwrap();
+        assert!(reply.starts_with(form), "{reply}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_ahead_of_the_log_blocks_no_listing() {
+    let member = Member::open().await;
+    let Connection { mut reader, mut writer } = member.connect().await.unwrap();
+    let ahead = Call::Watch(ScopeRecord::Prefix("a".into()), LogIndex(64));
+    writer.send(&ahead.encode(1)).await.unwrap();
+    writer.send(&Call::Request(Request::Lookup { id: LEASE }).encode(2)).await.unwrap();
+    let reply = Reply::decode(&reader.next().await.unwrap());
+    assert!(matches!(reply, Some(Reply::Response(2, Ok(_)))), "{reply:?}");
+}
+
 /// Every call that decodes also reaches an engine, which must survive it.
 #[tokio::test(start_paused = true)]
 async fn fuzzed_frames_are_rejected_or_harmless() {
     let (member, mut router, mut accepted) = (Member::open().await, router(), 0);
-    for bytes in mutants_of(frames(FIXTURE).into_iter().map(|frame| frame.1).collect()) {
+    for bytes in mutants_of(FIXTURES.into_iter().flat_map(frames).map(|frame| frame.1).collect()) {
         for kind in ["hello", "welcome", "call", "reply"] {
             let Some((again, meaning)) = transcode(kind, &bytes) else { continue };
             assert_eq!(
@@ -268,7 +364,7 @@ async fn fuzzed_frames_are_rejected_or_harmless() {
         if let Some(reply) = Reply::decode(&bytes) {
             let _callers = (request(&mut router, 1, RENEW), watch(&mut router, 2));
             sent(&mut router);
-            router.handle_reply(1, reply);
+            router.handle_reply(Instant::ZERO, 1, reply);
             (1..=2).for_each(|id| router.handle_call(Instant::ZERO, ProxyCall::Cancel(id)));
             router.handle_disconnected(1);
             router = self::router();

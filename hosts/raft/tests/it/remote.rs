@@ -1,15 +1,18 @@
 //! Clients that are not members.
 
 use std::net::TcpListener;
+use std::sync::mpsc;
+use std::time::Duration;
 
-use lessor::concurrency::{Election, Session};
-use lessor::driver::{CallError, Handle, WatchEvent};
+use lessor::concurrency::{self, Election, Mutex, Session};
+use lessor::driver::RejectionKind::{Forbidden, Limit, TooLarge, Unavailable};
+use lessor::driver::{CallError, Handle, RejectionKind, WatchEvent};
 use lessor::{Error, HostCommand, Item, RequestError};
 use lessor_raft::{
     ClientConfig, ClientListener, ConnectError, OpenError, Remedy, connect, connect_with,
 };
 
-use crate::group::{DAY, Group, free_address, lease};
+use crate::group::{DAY, Group, free_address, lease, served};
 use crate::timing::{eventually, within};
 
 /// Returns the addresses for clients.
@@ -22,6 +25,11 @@ async fn bootstrap(members: u64) -> (Group, Vec<String>) {
         addresses.push(address);
     }
     (group, addresses)
+}
+
+pub(crate) fn with_causes(handle: Handle) -> (Handle, mpsc::Receiver<RejectionKind>) {
+    let (sender, causes) = mpsc::channel();
+    (handle.on_rejection(move |cause| _ = sender.send(cause.kind())), causes)
 }
 
 async fn leader(group: &Group) -> u64 {
@@ -73,7 +81,7 @@ async fn stop_frees_both_ports() {
 async fn client_cannot_administer() {
     let (group, addresses) = bootstrap(1).await;
     leader(&group).await;
-    let leases = connect(&addresses).await.unwrap();
+    let (leases, causes) = with_causes(connect(&addresses).await.unwrap());
     let refusals: [Result<(), CallError>; 6] = [
         leases.demote().await,
         leases.promote().await,
@@ -83,6 +91,10 @@ async fn client_cannot_administer() {
         leases.watch(vec![1; 5 << 10]).await.map(drop),
     ];
     assert_eq!(refusals.map(|result| result.unwrap_err().refusal()), [Some(Error::EmptyItem); 6]);
+    assert_eq!(
+        Vec::from_iter(causes.try_iter()),
+        [Forbidden, Forbidden, Forbidden, Forbidden, TooLarge, TooLarge]
+    );
     assert_eq!(
         eventually("a read", async || leases.lease_of(vec![1; (1 << 20) - 1]).await.ok()).await,
         None
@@ -121,4 +133,60 @@ async fn wrong_settings_name_their_remedy() {
         matches!(error, OpenError::InsecureListener(_)) && error.remedy() == Remedy::Reconfigure,
         "{error}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watch_has_a_deadline_and_a_limit() {
+    let (mut group, addresses) = bootstrap(1).await;
+    let mut config = ClientConfig::new(addresses);
+    config.request_timeout = Duration::from_secs(1);
+    let leases = eventually("a connection", async || connect_with(config.clone()).await.ok()).await;
+    let ((leases, causes), mut watches) = (with_causes(leases), Vec::new());
+    while let Ok(watch) = served(|| leases.watch("a")).await {
+        watches.push(watch);
+    }
+    assert_eq!(causes.try_iter().last(), Some(Limit));
+    drop(watches);
+    group.kill(1).await;
+    let error = within("a deadline", leases.watch("a")).await.unwrap_err();
+    assert_eq!((error.refusal(), causes.try_recv()), (Some(Error::NotPrimary), Ok(Unavailable)));
+}
+
+/// The only member goes back to an older copy of its store, which has the session but not its locks.
+#[tokio::test(flavor = "multi_thread")]
+async fn recipes_and_watches_survive_a_fallen_index() {
+    let (mut group, addresses) = bootstrap(1).await;
+    let leases = eventually("a connection", async || connect(&addresses).await.ok()).await;
+    let session = Session::new(&leases, DAY).await.unwrap();
+    let (store, copy) = (group.store(1), group.store(2));
+    let mut restart = async |from, to| {
+        group.handles[0].take().unwrap().stop().await.unwrap();
+        std::fs::copy(from, to).unwrap();
+        let mut config = group.config(1);
+        config.clients = Some(ClientListener::new(&addresses[0]));
+        group.open_as(1, config).await.unwrap();
+    };
+    restart(&store, &copy).await;
+    for _ in 0..100 {
+        served(|| leases.attach(session.lease(), ["service/web"])).await.unwrap();
+    }
+    let (election, mutex) =
+        (Election::new(&session, "primary").unwrap(), Mutex::new(&session, "ledger").unwrap());
+    let (_old, guard) = (election.campaign("old").await.unwrap(), mutex.lock().await.unwrap());
+    eventually("the ticket", async || {
+        let items = leases.items(session.lease(), None, 9).await.ok()??;
+        items.iter().all(|item| !item.to_string().contains("/arrival/")).then_some(())
+    })
+    .await;
+    let mut leaders = election.observe().await.unwrap();
+    assert_eq!(leaders.recv().await.unwrap().unwrap().value, b"old");
+    let mut watch = served(|| leases.watch_prefix("service/")).await.unwrap();
+    watch.recv().await.unwrap();
+
+    restart(&copy, &store).await;
+    assert_eq!(within("a lag", watch.recv()).await.unwrap(), WatchEvent::Lagged);
+    assert_eq!(watch.recv().await.unwrap(), WatchEvent::Holders(Vec::new()));
+    assert_eq!(within("the loss", guard.lost()).await, concurrency::Error::LockLost);
+    let _new = election.campaign("new").await.unwrap();
+    assert_eq!(within("a leader", leaders.recv()).await.unwrap().unwrap().value, b"new");
 }

@@ -135,6 +135,34 @@ async fn admin_requires_certificate_and_tls_1_3() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn client_learns_of_an_expired_certificate() {
+    use crate::timing::eventually;
+    let (clients, mut group, address) = (Authority::new(), Group::prepare(1), free_address());
+    let (mut config, mut remote) = (group.config(1), RemoteConfig::new([&address]));
+    config.clients.insert(ClientListener::new(&address)).security = clients.sign("127.0.0.1");
+    group.open_as(1, config.clone()).await.unwrap();
+    (remote.security, remote.request_timeout) =
+        (clients.sign("client"), Duration::from_millis(100));
+    let leases = eventually("a connection", async || connect_with(remote.clone()).await.ok()).await;
+    let (leases, causes) = crate::remote::with_causes(leases);
+
+    let (key, mut params) =
+        (KeyPair::generate().unwrap(), CertificateParams::new(["127.0.0.1".to_owned()]).unwrap());
+    params.not_after = rcgen::date_time_ymd(2000, 1, 1);
+    fs::write(clients.file("member.pem"), params.signed_by(&key, &clients.issuer).unwrap().pem())
+        .unwrap();
+    fs::write(clients.file("member.key"), key.serialize_pem()).unwrap();
+    config.clients.as_mut().unwrap().security = Security::Tls(clients.load().unwrap());
+    group.handles[0].take().unwrap().stop().await.unwrap();
+    group.open_as(1, config).await.unwrap();
+    eventually("the cause", async || {
+        leases.lease_of("a").await.unwrap_err();
+        causes.try_iter().find(|kind| *kind == lessor::driver::RejectionKind::Certificate)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn client_certificate_opens_only_the_client_port() {
     let (members, clients, mut group) = (Authority::new(), Authority::new(), Group::prepare(1));
     let (mut config, address) = (secured(&group, 1, members.sign("127.0.0.1")), free_address());
