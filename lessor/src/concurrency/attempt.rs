@@ -4,6 +4,8 @@
 //! 2. Claim a *ticket* item that is named after the token, then detach the arrival.
 //! 3. Wait for the other arrivals to go, since they may turn into lower tickets, and then for all lower tickets.
 //!
+//! A lock without contenders is granted after step 1. If a quota then refuses its ticket, the arrival holds it.
+//!
 //! A waiter watches only its predecessor, so a handover takes one commit and wakes one task. No item is used twice, so a
 //! delayed detach cannot release a later lock. Reads are local, but never older than the attempt's last write or read.
 
@@ -18,6 +20,7 @@ use super::Error;
 use super::latch::{Latch, SetOnDrop};
 use super::queue::Queue;
 use super::session::SessionLease;
+use crate::driver::proxy::REFUSED;
 use crate::driver::{CallError, Milestone, Scope, Watch, WatchEvent};
 use crate::{Item, LogIndex};
 
@@ -47,6 +50,8 @@ pub(super) struct Attempt {
     items: Vec<Item>,
     /// Items of which a claim may still be in flight.
     in_doubt: Vec<Item>,
+    /// Whether it has missed changes while it waited.
+    has_lagged: bool,
 }
 
 impl Attempt {
@@ -61,6 +66,7 @@ impl Attempt {
             index: LogIndex(0),
             items: Vec::new(),
             in_doubt: Vec::new(),
+            has_lagged: false,
         };
         let unattended = SetOnDrop(ended.clone(), CallError::Unattended.into());
         lease.executor.spawn(async move {
@@ -90,7 +96,12 @@ impl Attempt {
             }
         }
         let ticket = self.queue.ticket(token);
-        self.claim(&ticket).await?;
+        match self.claim(&ticket).await {
+            Err(error) if self.token.is_none() && is_refusal(&error) => {
+                return ended.or(removal(&lease, arrival, self.index)).await;
+            }
+            result => result?,
+        };
         self.index = lease.detach(slice::from_ref(&arrival)).await?;
         self.items.retain(|item| *item != arrival);
         self.sweep();
@@ -102,6 +113,7 @@ impl Attempt {
                 reason = &mut removed => return reason,
                 result = self.wait_for_turn(token, &mode) => result?,
             }
+            self.confirm_ticket(token).await?;
             if let Mode::Campaign(value) = &mode {
                 self.claim(&self.queue.announcement(token, value)).await?;
             }
@@ -130,10 +142,21 @@ impl Attempt {
         self.drain(tickets).await
     }
 
+    /// A recovery of the cluster that has lost the predecessor's ticket has lost this one too.
+    async fn confirm_ticket(&mut self, token: LogIndex) -> Result<(), Error> {
+        if self.has_lagged {
+            let own = (self.queue.ticket(token), self.queue.ticket(LogIndex(token.0 + 1)));
+            self.ended.clone().or(self.last(own)).await?.ok_or(Error::LockLost)?;
+        }
+        Ok(())
+    }
+
     /// Returns once every item that is now in the range has gone.
     async fn drain(&mut self, (start, mut end): (Item, Item)) -> Result<(), Error> {
         while let Some((item, mut watch)) = self.last((start.clone(), end.clone())).await? {
-            if let WatchEvent::Detached(_) | WatchEvent::Revoked(..) = watch.recv().await? {
+            let event = watch.recv().await?;
+            self.has_lagged |= event == WatchEvent::Lagged;
+            if let WatchEvent::Detached(_) | WatchEvent::Revoked(..) = event {
                 end = item;
             }
             self.index = watch.index();
@@ -149,11 +172,14 @@ impl Attempt {
 
     async fn claim(&mut self, item: &Item) -> Result<LogIndex, Error> {
         self.ended.check()?;
-        let (index, is_in_doubt) = self.lease.claim(item).await?;
-        self.index = index;
-        self.items.push(item.clone());
+        let (result, is_in_doubt) = self.lease.claim(item).await;
+        // The refusal of a retry says nothing about the earlier copy.
+        if result.is_ok() || is_in_doubt {
+            self.items.push(item.clone());
+        }
         self.in_doubt.extend(is_in_doubt.then(|| item.clone()));
-        self.ended.check().map(|()| index)
+        self.index = result?;
+        self.ended.check().map(|()| self.index)
     }
 
     fn grant(&mut self, token: LogIndex) {
@@ -180,14 +206,41 @@ impl Attempt {
         for item in self.in_doubt.extract_if(.., |item| !self.items.contains(item)) {
             let (lease, index) = (self.lease.clone(), self.index);
             self.lease.executor.spawn(async move {
-                let Err(_) = lease.ended.or(keep_detached(&lease, item, index)).await;
+                while let Err(error) =
+                    lease.ended.or(keep_detached(&lease, item.clone(), index)).await
+                    && is_refusal(&error)
+                {
+                    lease.executor.sleep(POLL_INTERVAL).await;
+                }
             });
         }
     }
 }
 
-/// Fails once an item of the session is gone.
+/// Whether a quota or a limit has refused a call.
+fn is_refusal(error: &Error) -> bool {
+    *error == Error::Call(REFUSED.into())
+}
+
+/// Fails once an item of the session is gone. A client that has its most watches polls, and so keeps its lock.
 async fn removal(lease: &SessionLease, item: Item, index: LogIndex) -> Result<Infallible, Error> {
+    loop {
+        let Err(error) = watch_removal(lease, item.clone(), index).await;
+        if !is_refusal(&error) {
+            return Err(error);
+        }
+        lease.executor.sleep(POLL_INTERVAL).await;
+        if lease.handle.lease_of(item.clone()).await.is_ok_and(|holder| holder != Some(lease.id)) {
+            return Err(Error::LockLost);
+        }
+    }
+}
+
+async fn watch_removal(
+    lease: &SessionLease,
+    item: Item,
+    index: LogIndex,
+) -> Result<Infallible, Error> {
     let mut watch = lease.handle.watch_from(Scope::Item(item), index).await?;
     loop {
         match watch.recv().await? {
@@ -212,9 +265,12 @@ async fn keep_detached(
             index = lease.detach(slice::from_ref(&item)).await?;
         } else {
             watch.recv().await?;
+            index = watch.index();
         }
     }
 }
 
+/// In place of a watch that was refused.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long `try_lock` waits to learn whether a simultaneous contender came first.
 const TIE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -25,7 +25,8 @@ impl Mutex {
     ///
     /// # Errors
     ///
-    /// If the session or the engine ends.
+    /// If the session or the engine ends, or [`Error::Call`] if a [quota or limit](crate::driver::Handle::on_rejection)
+    /// refuses it. No refusal takes away a lock that was granted.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
         MutexGuard::acquire(&self.session, &self.queue, Mode::Lock).await
     }
@@ -35,7 +36,7 @@ impl Mutex {
     ///
     /// # Errors
     ///
-    /// If the session or the engine ends.
+    /// As [`lock`](Self::lock).
     pub async fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
         match MutexGuard::acquire(&self.session, &self.queue, Mode::TryLock).await {
             Err(Error::LockLost) => Ok(None),

@@ -140,12 +140,12 @@ impl SessionLease {
         format!("{}.{}", self.id, self.attempts.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Returns the index, and whether a copy of the request may still be applied later.
-    pub(super) async fn claim(&self, item: &Item) -> Result<(LogIndex, bool), Error> {
+    /// Returns the result, and whether a copy of the request may still be applied later.
+    pub(super) async fn claim(&self, item: &Item) -> (Result<LogIndex, Error>, bool) {
         let mut is_in_doubt = false;
         let on_error = |error| is_in_doubt |= error == CallError::Request(RequestError::Unknown);
-        let index = self.write(|| self.handle.claim(self.id, [item.clone()]), on_error).await?;
-        Ok((index, is_in_doubt))
+        let result = self.write(|| self.handle.claim(self.id, [item.clone()]), on_error).await;
+        (result, is_in_doubt)
     }
 
     pub(super) async fn detach(&self, items: &[Item]) -> Result<LogIndex, Error> {

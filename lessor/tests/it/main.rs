@@ -30,6 +30,7 @@ mod member_machine;
 mod metrics;
 mod random;
 mod redb_backend;
+mod refusals;
 mod released;
 mod runtimes;
 mod seed;

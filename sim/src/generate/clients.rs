@@ -20,6 +20,7 @@ pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
         let recipes = recipe_steps(scenario, Duration::ZERO);
         scenario.steps.extend(client_faults(draw, clients, at));
         scenario.steps.extend(delayed_awaits(draw, &recipes));
+        scenario.steps.extend(quotas(draw, &recipes));
         scenario.steps.extend(recipes);
         scenario.steps.sort_by_key(|step| step.at);
     }
@@ -70,6 +71,23 @@ fn delayed_awaits(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
             on: Some(on),
             holder: None,
             skip: Some(draw.below(skip)),
+        };
+        client_step(draw.pick(recipes).at, &fault)
+    };
+    (0..count).map(fault).collect()
+}
+
+/// A quota that fills up between any two requests of an operation.
+fn quotas(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
+    let count = draw.pick(&[0, 0, 3, 6]).min(recipes.len());
+    let fault = |_| {
+        let fault = ClientFault {
+            action: ClientAction::Quota,
+            lasts: Span(draw.span_ms(20, 3_000)),
+            client: None,
+            on: Some(ClientWindow::Request),
+            holder: None,
+            skip: Some(draw.below(4)),
         };
         client_step(draw.pick(recipes).at, &fault)
     };

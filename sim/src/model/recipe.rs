@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::concurrency::Error;
 use lessor::driver::WatchEvent;
-use lessor::{Item, LeaseId, LogIndex, MemberId, Ttl};
+use lessor::{Item, LeaseId, LogIndex, MemberId, Request, Ttl};
 
 use super::queue::{Queue, brief};
 
@@ -25,6 +25,8 @@ pub enum RecipeEvent<'a> {
         member: MemberId,
         since: LogIndex,
     },
+    /// A server has refused this request of the client.
+    OverQuota(&'a Request),
     /// The process has ended, with all its calls.
     Exited,
 }

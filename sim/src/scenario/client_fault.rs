@@ -46,6 +46,8 @@ pub(crate) enum ClientAction {
     Disconnect,
     /// Its open connections to members carry nothing more, and neither end is told. New ones work.
     HalfOpen,
+    /// The servers refuse its grants, attaches and claims, as at a full quota.
+    Quota,
     /// Holds the bytes between it and the other clients.
     Partition,
     /// Its fallible calls fail before they reach the resource.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lessor::driver::proxy::REFUSED;
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::parts::agenda::{ClientDue, Due};
@@ -136,6 +137,9 @@ impl World {
             ClientDue::Recipe(recipe) => drop(self.start_recipe(*recipe)),
             ClientDue::Arrive { client, id, request } => match self.client_member(client) {
                 None => self.client_answered(client, id, NO_LEADER),
+                Some(_) if self.quota_refuses(client, &request) => {
+                    self.client_answered(client, id, Err(REFUSED));
+                }
                 member => self.send_request(Caller::Client(client, id), member, request, false),
             },
             // The member has stopped, not the client.

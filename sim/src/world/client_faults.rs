@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use lessor::Request;
+
 use super::parts::agenda::ClientDue;
 use super::parts::client::Process;
 use super::{ClientTask, World};
+use crate::judge::RecipeEvent;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 
 impl World {
@@ -23,6 +26,19 @@ impl World {
     pub(crate) fn client_wakes(&mut self, client: usize) -> Duration {
         self.client_reaches(client, ClientWindow::Await);
         self.clients.get_mut(client).take_stall()
+    }
+
+    /// A request reaches a server. Returns whether it is refused before the engine sees it.
+    pub(crate) fn quota_refuses(&mut self, client: usize, request: &Request) -> bool {
+        use Request::{Attach, Claim, Grant, GrantOnce};
+        let needs_room =
+            matches!(request, Grant { .. } | GrantOnce { .. } | Attach { .. } | Claim { .. });
+        let is_refused = needs_room && self.clients.get(client).is_over_quota(self.now());
+        if is_refused {
+            self.client_note(client, "operation", &format!("{request}: refused by the quota"));
+            self.recipe_event(client, &RecipeEvent::OverQuota(request));
+        }
+        is_refused
     }
 
     /// Returns whether there is such a client.
@@ -80,6 +96,7 @@ fn describe(action: ClientAction, lasts: Duration) -> String {
         ClientAction::Disconnect => "disconnected for",
         ClientAction::HalfOpen => return "its connections to the members go silent".to_owned(),
         ClientAction::Partition => "partitioned from the other clients for",
+        ClientAction::Quota => "over its quota for",
         ClientAction::FailCalls => "calls fail before they apply, for",
         ClientAction::LoseResponses => "calls fail after they apply, for",
         ClientAction::HangCalls => "new calls hang, for",

@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
-use lessor::driver::Handle;
 use lessor::driver::simulation::Platform as _;
+use lessor::driver::{Handle, Rejection, RejectionKind};
 use lessor::{MemberId, Request, RequestError};
 use lessor_raft::serving::{ClientServer, Engine, Outcome};
 use lessor_raft::simulation::{Callback, Listener, Platform, Stream, start_client};
@@ -52,7 +52,11 @@ impl Engine for Observed {
         self.process.engine.upgrade()
     }
 
-    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, String>> {
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
+        if self.process.refuses(self.client, &request) {
+            let why = "the simulated quota is used up; retry later";
+            return Box::pin(async move { Err(Rejection::new(RejectionKind::Quota, why)) });
+        }
         let (responder, response) = oneshot::channel();
         self.process.send(Some(self.client), request, responder);
         Box::pin(async { Ok(response.await.unwrap_or(Err(RequestError::Unknown))) })

@@ -6,9 +6,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use lessor::driver::proxy::{Proxy, ProxyCall, Responder};
+use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder};
 use lessor::driver::simulation::{Platform, Task};
-use lessor::driver::{Handle, WeakHandle};
+use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
 use lessor::{Instant, Item, LogIndex, MemberId, Request};
 use lessor_raft::Group;
 use lessor_raft::simulation::Platform as _;
@@ -136,6 +136,10 @@ impl MemberProcess {
         is_running.then_some(Self { member, number, engine, group, platform, runtime, responders })
     }
 
+    pub(super) fn refuses(&self, client: usize, request: &Request) -> bool {
+        self.runtime.shared.update(|world| world.quota_refuses(client, request))
+    }
+
     /// Sends a request to the member's engine, unless the process has ended.
     pub(super) fn send(&self, client: Option<usize>, request: Request, responder: Responder) {
         let id = self.runtime.shared.update(|world| {
@@ -162,8 +166,11 @@ impl MemberProcess {
     async fn relay(self, mut proxy: Proxy) {
         while let Some(call) = proxy.recv().await {
             match call {
-                ProxyCall::Request(_, request, responder) => self.send(None, request, responder),
-                ProxyCall::Watch(_, watcher) => watcher.refuse(),
+                ProxyCall::Request(_, request, responder, _) => self.send(None, request, responder),
+                ProxyCall::Watch(_, watcher) => {
+                    let why = "a simulated server program cannot watch items";
+                    watcher.fail(REFUSED, Rejection::new(RejectionKind::Forbidden, why));
+                }
                 ProxyCall::Cancel(_) => {}
             }
         }

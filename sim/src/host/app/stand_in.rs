@@ -22,7 +22,7 @@ pub(super) fn connect(process: &Process, services: Services, responders: Respond
         let running = Arc::new(Semaphore::new(0));
         while let Some(call) = proxy.recv().await {
             match call {
-                ProxyCall::Request(_, request, responder) => {
+                ProxyCall::Request(_, request, responder, _) => {
                     let id = own.shared.update(|world| world.client_sends(own.client, request));
                     lock(&responders).insert(id, responder);
                 }

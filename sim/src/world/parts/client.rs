@@ -31,6 +31,7 @@ pub(crate) struct Client {
     cut_off_until: Duration,
     disconnected_until: Duration,
     partitioned_until: Duration,
+    over_quota_until: Duration,
     /// For the next task that wakes.
     stalled_until: Duration,
     /// What happens to its fallible calls, and until when.
@@ -82,6 +83,7 @@ impl Client {
             cut_off_until: Duration::ZERO,
             disconnected_until: Duration::ZERO,
             partitioned_until: Duration::ZERO,
+            over_quota_until: Duration::ZERO,
             stalled_until: Duration::ZERO,
             call_fault: None,
             delay: Duration::ZERO,
@@ -168,6 +170,10 @@ impl Client {
         self.partitioned_until.saturating_sub(now)
     }
 
+    pub(crate) fn is_over_quota(&self, now: Duration) -> bool {
+        self.over_quota_until > now
+    }
+
     pub(super) fn is_stalled(&self, now: Duration) -> bool {
         self.stalled_until > now
     }
@@ -235,6 +241,7 @@ impl Client {
             ClientAction::Pause => extend(&mut self.paused_until),
             ClientAction::CutOff => extend(&mut self.cut_off_until),
             ClientAction::Partition => extend(&mut self.partitioned_until),
+            ClientAction::Quota => extend(&mut self.over_quota_until),
             ClientAction::Disconnect => {
                 extend(&mut self.cut_off_until);
                 extend(&mut self.disconnected_until);

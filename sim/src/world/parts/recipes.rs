@@ -149,7 +149,9 @@ impl Recipes {
                 (script.running, script.sessions) = Default::default();
                 None
             }
-            RecipeEvent::Queued(_) | RecipeEvent::LaggedEarly { .. } => None,
+            RecipeEvent::Queued(_)
+            | RecipeEvent::OverQuota(_)
+            | RecipeEvent::LaggedEarly { .. } => None,
         }
     }
 

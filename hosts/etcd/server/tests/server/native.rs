@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use lessor::concurrency::{Mutex, Session};
+use lessor::concurrency::{self, Election, Mutex, Session};
+use lessor::driver::RejectionKind;
 use lessor::{Error, HostCommand, LeaseOrder, RequestId, Ttl};
 use lessor_raft::connect;
 use tonic::Code;
@@ -49,6 +50,35 @@ async fn items_count_towards_the_quota() {
     leases.revoke(id).await.unwrap();
     assert_eq!(server.client.count("k").await, 0);
     server.client.put("k", vec![0; 900_000], 0).await.unwrap();
+}
+
+#[tokio::test]
+async fn lock_holds_with_room_for_one_item() {
+    let address = free_address();
+    let _server = Server::start(&format!(
+        "--listen-native-url http://{address} --quota-backend-bytes 1048576"
+    ))
+    .await;
+    let (sender, mut causes) = tokio::sync::mpsc::unbounded_channel();
+    let leases = timing::eventually("a connection", async || connect([&address]).await.ok()).await;
+    let leases = leases.on_rejection(move |cause| drop(sender.send(cause)));
+    let session = Session::new(&leases, DAY).await.unwrap();
+    // Leaves about 1,600 bytes, and an item of this name takes 1,200.
+    let (filler, name) = ([vec![1; 981_000]], [b'n'; 1_024]);
+    timing::eventually("an attach", async || {
+        leases.attach(session.lease(), filler.clone()).await.ok()
+    })
+    .await;
+    let mutex = Mutex::new(&session, name).unwrap();
+    let guard = mutex.lock().await.unwrap();
+    while within(causes.recv()).await.unwrap().kind() != RejectionKind::Quota {}
+    assert!(matches!(mutex.try_lock().await, Err(concurrency::Error::Call(_))));
+    assert!(guard.is_valid());
+    guard.unlock().await.unwrap();
+    let refused = Election::new(&session, name).unwrap().campaign("a").await;
+    assert!(matches!(refused, Err(concurrency::Error::Call(_))));
+    let items = async || leases.items(session.lease(), None, 9).await.ok()?;
+    assert_eq!(timing::eventually("a read", items).await.len(), 1);
 }
 
 #[tokio::test]

@@ -94,11 +94,11 @@ impl Worker {
             }
             Release::Drop => drop(self.begin(Method::Drop(queue, token), Some(session))),
             release @ (Release::Close | Release::Revoke | Release::Evict) => {
-                let call = self.begin(Method::Lost(queue, token), Some(session));
+                let call = self.begin(Method::Lost(queue.clone(), token), Some(session));
                 let reason = tokio::select! {
                     biased;
                     reason = guard.lost() => reason,
-                    reason = self.take_away(session, release) => match reason {},
+                    reason = self.take_away(session, &queue, release) => match reason {},
                 };
                 call.report(&Outcome::Failed(&reason));
                 if guard.is_valid() || guard.run(async {}).await.is_ok() {
@@ -110,7 +110,13 @@ impl Worker {
     }
 
     /// Ends a session's locks without their guards. It repeats, because a claim may still be in flight.
-    async fn take_away(&self, session: &Session, release: Release) -> std::convert::Infallible {
+    async fn take_away(
+        &self,
+        session: &Session,
+        queue: &Queue,
+        release: Release,
+    ) -> std::convert::Infallible {
+        let mut arrivals_of = None;
         loop {
             // The guard reports what an error means for it.
             if release == Release::Close {
@@ -119,20 +125,26 @@ impl Worker {
                 let _call = self.begin(Method::Revoke, Some(session));
                 let _ = self.handle.revoke(session.lease()).await;
             } else {
-                self.evict(session).await;
+                self.evict(session, arrivals_of).await;
+                // A lock whose ticket was refused is held by its arrival.
+                arrivals_of = Some(queue).filter(|queue| !queue.is_election);
             }
             self.handle.executor().sleep(RETRY_DELAY).await;
         }
     }
 
-    pub(super) async fn evict(&self, session: &Session) {
+    pub(super) async fn evict(&self, session: &Session, arrivals_of: Option<&Queue>) {
         let lease = session.lease();
-        let is_ticket = |item: &_| matches!(Queue::parse(item), Some((_, Place::Ticket(_))));
+        let is_evicted = |item: &_| {
+            Queue::parse(item).is_some_and(|(queue, place)| {
+                matches!(place, Place::Ticket(_)) || arrivals_of == Some(&queue)
+            })
+        };
         let _call = self.begin(Method::Evict, Some(session));
         let evict = async {
             let first = self.handle.watch_prefix(QUEUES).await?.recv().await?;
             let WatchEvent::Holders(mut items) = first else { return Ok(()) };
-            items.retain(|(item, holder)| *holder == lease && is_ticket(item));
+            items.retain(|(item, holder)| *holder == lease && is_evicted(item));
             self.handle.detach(lease, items.into_iter().map(|(item, _)| item)).await.map(drop)
         };
         // Whether it was applied does not matter.

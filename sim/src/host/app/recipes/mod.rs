@@ -79,7 +79,7 @@ impl Worker {
             Op::Open => self.session_for(recipe).await.map(drop),
             Op::Close => self.close(&self.session().await?, recipe).await,
             Op::Evict => {
-                self.with_probes(self.evict(&self.session().await?)).await;
+                self.with_probes(self.evict(&self.session().await?, None)).await;
                 Ok(())
             }
             Op::Stop => unreachable!("the main task stops the handle"),

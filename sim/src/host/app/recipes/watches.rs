@@ -70,14 +70,14 @@ impl Worker {
     pub(super) async fn watch(&self, recipe: &Recipe) -> Result<(), Interrupted> {
         let (key, is_prefix) = (Item::from(recipe.name()), recipe.op == Op::WatchPrefix);
         let call = self.begin(Method::Watch { key: key.clone(), is_prefix }, None);
-        let open = async {
+        let open = self.retry(async || {
             let key = key.clone();
             if is_prefix {
                 self.handle.watch_prefix(key).await
             } else {
                 self.handle.watch(key).await
             }
-        };
+        });
         let mut opened = None;
         let follow = async {
             let watch = opened.insert(call.call(recipe, open).await?);

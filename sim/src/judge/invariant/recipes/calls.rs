@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use lessor::{LeaseId, LogIndex};
+use lessor::{LeaseId, LogIndex, Request};
 
 use super::history::History;
 use crate::judge::RecipeEvent;
@@ -41,6 +41,8 @@ pub(crate) struct Active {
     pub(super) elapsed: Duration,
     /// Whether another caller may have detached its ticket.
     pub(super) is_evicted: bool,
+    /// Whether a quota has refused a request that may be its own.
+    pub(super) is_over_quota: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +90,11 @@ impl Calls {
             RecipeEvent::Returned(id, &Outcome::Acquired(token), _) => {
                 self.active.entry(id).and_modify(|call| call.acquired = Some((now, token)));
             }
+            RecipeEvent::OverQuota(request) => {
+                for call in self.active.values_mut().filter(|call| call.client == client) {
+                    call.is_over_quota |= may_send(&call.call, request);
+                }
+            }
             RecipeEvent::Ended(id) => drop(self.active.remove(&id)),
             RecipeEvent::Exited => {
                 self.active.retain(|_, call| call.client != client);
@@ -115,10 +122,27 @@ impl Calls {
             _ => {}
         }
         let (client, call, elapsed) = (client.to_owned(), call.clone(), Duration::ZERO);
-        let active =
-            Active { id, client, call, began, queued: None, acquired: None, elapsed, is_evicted };
+        let active = Active {
+            id,
+            client,
+            call,
+            began,
+            queued: None,
+            acquired: None,
+            elapsed,
+            is_evicted,
+            is_over_quota: false,
+        };
         self.active.insert(id, active);
     }
+}
+
+fn may_send(call: &Call, request: &Request) -> bool {
+    if let (Request::Claim { id, items }, Some(queue)) = (request, call.method.contends_for()) {
+        return call.lease == Some(*id)
+            && items.iter().filter_map(Queue::parse).any(|(of, _)| of == *queue);
+    }
+    matches!((request, &call.method), (Request::Grant { .. }, Method::Open(_)))
 }
 
 impl fmt::Display for Active {

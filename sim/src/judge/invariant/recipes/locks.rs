@@ -86,9 +86,11 @@ impl Rule for Fairness {
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let Some((queue, _)) = acquired(calls, call, outcome) else { return Check::skip() };
-        // A `try_lock` leaves the queue before it returns.
+        // A `try_lock` leaves the queue before it returns, and so does a call that a quota refuses.
         let waits = |rival: &&Active| {
-            rival.acquired.is_none() && !matches!(rival.call.method, Method::TryLock(_))
+            rival.acquired.is_none()
+                && !rival.is_over_quota
+                && !matches!(rival.call.method, Method::TryLock(_))
         };
         let mut waiters = calls.rivals(call, queue).filter(waits);
         match waiters.find(|rival| rival.queued.is_some_and(|queued| queued < call.began)) {

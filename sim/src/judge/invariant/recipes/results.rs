@@ -89,6 +89,12 @@ fn missing_cause(calls: &Calls, call: &Active, error: &Error) -> Option<&'static
         Error::Call(cause) if cause.refusal() == Some(lessor::Error::TtlTooLarge) => {
             (exceeded_limit(method) == Some(Limit::Ttl), VALID)
         }
+        Error::Call(cause) if cause.refusal() == Some(lessor::Error::EmptyItem) => {
+            match call.acquired {
+                Some(_) => (false, "it to keep the lock that it was granted, also at a full quota"),
+                None => (call.is_over_quota, "no refusal, since no quota has refused its requests"),
+            }
+        }
         _ => (calls.stopped.contains(&call.client), "it to retry, since its handle runs"),
     };
     (!has_cause).then_some(expected)

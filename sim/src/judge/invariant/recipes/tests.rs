@@ -350,3 +350,17 @@ fn early_lag_needs_a_snapshot() {
     assert!(!run.report(1, &lag(1, 1)));
     assert!(run.report(1, &lag(1, 3)) && run.report(1, &lag(2, 1)));
 }
+
+#[test]
+fn quota_fails_only_a_waiting_call() {
+    let (mut run, queue) =
+        (Run::<JustifiedResults>::new(), Queue { is_election: false, name: "x".into() });
+    let error = Error::Call(lessor::driver::proxy::REFUSED.into());
+    let call = run.begin(1, Method::Lock(queue));
+    assert!(run.returns(call, &Failed(&error)));
+    let items = vec!["lessor.queue/lock/1:x/arrival/1.0".into()];
+    run.report(1, &RecipeEvent::OverQuota(&lessor::Request::Claim { id: lease(1), items }));
+    assert!(!run.returns(call, &Failed(&error)));
+    assert!(!run.returns(call, &Acquired(LogIndex(3))));
+    assert!(run.returns(call, &Failed(&error)));
+}

@@ -1,0 +1,113 @@
+//! Locks of a remote client whose server refuses some calls, in virtual time.
+
+use std::time::Duration;
+
+use lessor::concurrency::{Error, Mutex, Session};
+use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Scope, Subscription, Watcher};
+use lessor::driver::{Handle, Rejection, RejectionKind};
+use lessor::{Item, Request, RequestError, Ttl};
+use tokio::time::sleep;
+
+use crate::concurrency::engine;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The first claims get these errors, of which `Unknown` comes after the claim is applied.
+fn remote(
+    engine: &Handle,
+    claims: Vec<Option<RequestError>>,
+    on_watch: fn(Handle, Watcher),
+) -> Handle {
+    let ((mut proxy, handle), engine, mut claims) =
+        (Proxy::new(None), engine.clone(), claims.into_iter());
+    tokio::spawn(async move {
+        while let Some(call) = proxy.recv().await {
+            match call {
+                ProxyCall::Request(_, request, responder, _) => {
+                    let error =
+                        matches!(request, Request::Claim { .. }).then(|| claims.next()?).flatten();
+                    let response = match error {
+                        Some(REFUSED) => Err(REFUSED),
+                        _ => engine.request(request).await.map_err(Into::into),
+                    };
+                    let _ = responder.send(error.map_or(response, Err));
+                }
+                ProxyCall::Watch(_, watcher) => on_watch(engine.clone(), watcher),
+                ProxyCall::Cancel(_) => {}
+            }
+        }
+    });
+    handle
+}
+
+/// The watch lags at its first change.
+fn relay(engine: Handle, Watcher { scope, min_index, sender, .. }: Watcher) {
+    tokio::spawn(async move {
+        let mut events = Subscription::open(&engine, scope, min_index, 9).await.unwrap();
+        let _ = sender.try_send(events.recv().await.unwrap());
+        events.recv().await;
+    });
+}
+
+fn refuse_items(engine: Handle, watcher: Watcher) {
+    if let Scope::Item(_) = watcher.scope {
+        watcher.fail(REFUSED, Rejection::new(RejectionKind::Limit, "no room"));
+    } else {
+        relay(engine, watcher);
+    }
+}
+
+async fn contender(leases: &Handle) -> (Session, Mutex) {
+    let session = Session::new(leases, Ttl::from_secs(10)).await.unwrap();
+    (session.clone(), Mutex::new(&session, "a").unwrap())
+}
+
+async fn items(engine: &Handle, session: &Session) -> Vec<Item> {
+    sleep(MINUTE).await;
+    engine.items(session.lease(), None, 9).await.unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_holds_without_its_ticket() {
+    let engine = engine().await;
+    let (session, own) = contender(&remote(&engine, vec![None, Some(REFUSED)], relay)).await;
+    let (guard, (_, other)) = (own.lock().await.unwrap(), contender(&engine).await);
+    assert!(other.try_lock().await.unwrap().is_none());
+    let (token, waiter) = (guard.token(), tokio::spawn(async move { other.lock().await }));
+    sleep(MINUTE).await;
+    assert!(guard.is_valid() && !waiter.is_finished());
+    guard.unlock().await.unwrap();
+    assert!(waiter.await.unwrap().unwrap().token() > token);
+    assert_eq!(items(&engine, &session).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_holds_without_its_watch() {
+    let engine = engine().await;
+    let (session, mutex) = contender(&remote(&engine, Vec::new(), refuse_items)).await;
+    let (guard, ticket) = (mutex.lock().await.unwrap(), items(&engine, &session).await);
+    assert!(guard.is_valid());
+    engine.detach(session.lease(), ticket).await.unwrap();
+    assert_eq!(guard.lost().await, Error::LockLost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_retry_leaves_no_item() {
+    let (engine, claims) = (engine().await, vec![Some(RequestError::Unknown), Some(REFUSED)]);
+    let (session, mutex) = contender(&remote(&engine, claims, relay)).await;
+    assert_eq!(mutex.lock().await.unwrap_err(), Error::Call(REFUSED.into()));
+    assert_eq!(items(&engine, &session).await, []);
+}
+
+/// As after a recovery that has lost both tickets, if the watch of the predecessor resumes first.
+#[tokio::test(start_paused = true)]
+async fn lagged_waiter_needs_its_ticket() {
+    let engine = engine().await;
+    let (session, mutex) = contender(&remote(&engine, Vec::new(), refuse_items)).await;
+    let _guard = mutex.lock().await.unwrap();
+    let waiter = tokio::spawn(async move { mutex.lock().await });
+    // Between two polls.
+    sleep(Duration::from_millis(500)).await;
+    engine.detach(session.lease(), items(&engine, &session).await).await.unwrap();
+    assert_eq!(waiter.await.unwrap().unwrap_err(), Error::LockLost);
+}
