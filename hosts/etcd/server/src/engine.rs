@@ -1,15 +1,14 @@
-//! The running member behind the service. A defragmentation stops it, and opens another.
+//! The running member behind the service. A defragmentation stops it, and opens another for the same node.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lessor::backend::RedbBackend;
 use lessor::driver::{DriverError, Handle};
-use lessor_etcd::{KeyStore, Node, Replica, with_tables};
+use lessor_etcd::{KeyStore, Node, Replica};
 use lessor_raft::{Group, OpenError, RaftError, Remedy};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::blocking;
 use crate::config::Config;
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,7 +17,7 @@ pub(crate) struct Engine {
     pub(crate) node: Node,
     pub(crate) group: Group,
     /// Has no permits; closing it ends the streams that wait for this replica.
-    pub(crate) closing: Semaphore,
+    pub(crate) closing: Arc<Semaphore>,
     pub(crate) handle: Handle,
 }
 
@@ -37,9 +36,21 @@ impl Engine {
         Ok(Self::new(handle, group, replica, config))
     }
 
+    /// Opens the successor of a stopped engine, and resumes the paused node on it.
+    pub(crate) async fn reopen(
+        &self,
+        config: &Config,
+        replica: &Replica,
+    ) -> Result<Self, OpenError> {
+        let wrap = |store| KeyStore::new(store, replica.clone()).deferring();
+        let (handle, group) = lessor_raft::open_with_backend(config.raft.clone(), wrap).await?;
+        self.node.resume(handle.clone());
+        Ok(Self { node: self.node.clone(), group, closing: self.closing.clone(), handle })
+    }
+
     pub(crate) fn new(handle: Handle, group: Group, replica: Replica, config: &Config) -> Self {
         let node = Node::new(handle.clone(), replica, config.node.clone());
-        Self { node, group, closing: Semaphore::new(0), handle }
+        Self { node, group, closing: Semaphore::new(0).into(), handle }
     }
 
     /// Ends the streams, and returns when the waiters among them have left their queues.
@@ -74,17 +85,6 @@ fn unused_revision() -> i64 {
         .ok()
         .and_then(|time| time.as_micros().try_into().ok())
         .unwrap_or(0)
-}
-
-/// Returns the free space of a stopped store to the file system.
-pub(crate) async fn defragment(config: &Config) -> Result<(), OpenError> {
-    let (path, cache_bytes) = (config.raft.path.clone(), config.raft.cache_bytes);
-    blocking(move || {
-        let store = RedbBackend::open_with_cache(&path, cache_bytes)?;
-        KeyStore::new(with_tables(store).synced_by_host(), Replica::new()).purge()?;
-        lessor_raft::compact(path)
-    })
-    .await
 }
 
 pub(crate) fn open_failure(error: &OpenError) -> String {

@@ -13,6 +13,7 @@ mod compactor;
 mod config;
 mod connection;
 mod data_dir;
+mod defrag;
 #[doc(hidden)]
 pub mod embedded;
 mod engine;
@@ -24,6 +25,7 @@ mod monitor;
 mod native;
 mod program;
 mod prometheus;
+mod renew_deadlines;
 mod rpc;
 mod service;
 mod tls;

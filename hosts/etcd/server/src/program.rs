@@ -4,16 +4,17 @@ use std::pin::{Pin, pin};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use lessor_etcd::Error;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::config::Config;
-use crate::engine::{self, Engine, open_failure};
+use crate::engine::{Engine, open_failure};
 use crate::listener::Listeners;
-use crate::service::{DRAIN_TIMEOUT, Defragmented, FAREWELL, Process, Service};
-use crate::{Failure, data_dir, flags, identity, logging, monitor, native, prometheus, tls};
+use crate::service::{Defragmented, FAREWELL, Process, Service};
+use crate::{
+    Failure, data_dir, defrag, flags, identity, logging, monitor, native, prometheus, tls,
+};
 
 /// Runs the program.
 #[must_use]
@@ -95,8 +96,7 @@ async fn run(mut config: Config) -> Result<(), Failure> {
     stopped.map_err(Failure::from).and(ended)
 }
 
-/// Returns when the server is to exit. redb compacts only a file that nothing else has open, so a defragmentation
-/// restarts the engine, while the listeners stay.
+/// Returns when the server is to exit. A defragmentation restarts the engine, while the listeners stay.
 async fn run_engines(
     service: &Service,
     mut defragmentations: mpsc::UnboundedReceiver<Defragmented>,
@@ -110,21 +110,7 @@ async fn run_engines(
             ended = monitor::run(service, &engine) => return ended,
             Some(reply) = defragmentations.recv() => reply,
         };
-        // New calls queue behind this wait.
-        let Ok(_paused) = timeout(DRAIN_TIMEOUT, service.gate.write()).await else {
-            let _ = reply.send(Err(format!(
-                "calls in flight did not end within {DRAIN_TIMEOUT:?}; try again"
-            )));
-            continue;
-        };
-        info!("defragmenting; this member serves no requests until that is done");
-        service.set_health(Err(Error::Stopped));
-        let _ = timeout(DRAIN_TIMEOUT, engine.drain()).await;
-        engine.stop().await?;
-        let result = engine::defragment(&service.config).await.map_err(|error| error.to_string());
-        service
-            .set_engine(Engine::open(&service.config).await.map_err(|error| open_failure(&error))?);
-        service.set_health(Err(Error::NoLeader));
+        let result = defrag::run(service).await?.inspect_err(|error| warn!("{error}"));
         // The client may have left.
         let _ = reply.send(result);
     }

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, RwLock, Semaphore, mpsc, oneshot};
 use crate::admission::{Admission, Class};
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::renew_deadlines::RenewDeadlines;
 use crate::{blocking, lock};
 
 /// The version whose behaviour is matched. Clients choose paths and features by it.
@@ -37,6 +38,7 @@ pub(crate) struct Service {
     pub(crate) process: Option<Process>,
     /// Calls hold it for reading, and a defragmentation for writing.
     pub(crate) gate: RwLock<()>,
+    pub(crate) renew_deadlines: RenewDeadlines,
     /// Has no permits; closing it wakes all connections.
     pub(crate) shutdown: Semaphore,
     /// This member has had no leader for longer than elections take.
@@ -62,6 +64,7 @@ impl Service {
             config,
             process,
             gate: RwLock::new(()),
+            renew_deadlines: RenewDeadlines::default(),
             shutdown: Semaphore::new(0),
             leader_lost: Notify::new(),
             lagging: Notify::new(),

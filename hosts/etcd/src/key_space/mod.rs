@@ -199,6 +199,11 @@ impl KeySpace {
         self.rows.take(self.history.digest(), usize::MAX).0
     }
 
+    /// The removal of all compacted rows. It is idempotent, and later commits repeat it.
+    pub(crate) fn removals(&self) -> Vec<u8> {
+        self.rows.removals()
+    }
+
     /// Skips to at least this revision, and compacts there.
     pub(crate) fn advance(&mut self, revision: i64) {
         // A watch of the old cluster may be waiting for the very next one.

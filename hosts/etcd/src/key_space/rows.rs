@@ -119,6 +119,12 @@ impl Rows {
         self.garbage.extend(dropped);
     }
 
+    pub(super) fn removals(&self) -> Vec<u8> {
+        let mut removals = Self::default();
+        self.garbage.iter().for_each(|at| removals.push(*at, None));
+        removals.pending
+    }
+
     pub(super) fn take_changed(&mut self) -> Vec<(i64, Key)> {
         self.pending_changes += self.changed.len();
         std::mem::take(&mut self.changed)

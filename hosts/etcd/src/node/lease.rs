@@ -1,7 +1,9 @@
 //! The Lease service.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use lessor::driver::Handle;
 use lessor::{LeaseId, Request, Response, Ttl};
 
 use super::Node;
@@ -24,7 +26,7 @@ impl Node {
         }
         let (id, ttl) =
             (LeaseId::new(request.id), Ttl::from_secs(request.ttl.try_into().unwrap_or(0)));
-        let granted = self.retry_write(|| self.0.handle.grant(id, ttl)).await?;
+        let granted = self.retry_write(|handle| async move { handle.grant(id, ttl).await }).await?;
         let (id, ttl) = (granted.id.get(), seconds(granted.ttl.into()));
         Ok(LeaseGrantResponse { header: self.header(), id, ttl, error: String::new() })
     }
@@ -32,7 +34,7 @@ impl Node {
     /// Ends a lease, and deletes its keys in one revision.
     pub async fn revoke(&self, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, Error> {
         let id = visible(request.id).ok_or(Error::LeaseNotFound)?;
-        let index = self.retry_write(|| self.0.handle.revoke(id)).await?;
+        let index = self.retry_write(|handle| async move { handle.revoke(id).await }).await?;
         // Only the replica knows the revision. If it lags, the revoke has still succeeded.
         if self.0.replica.applied() < index {
             let _ =
@@ -65,9 +67,9 @@ impl Node {
     /// is slow too, its age is deducted.
     async fn renew(&self, id: LeaseId) -> Result<i64, Error> {
         let executor = self.0.handle.executor();
-        let attempt = || async move {
+        let attempt = |handle: Arc<Handle>| async move {
             let sent = executor.now();
-            let ttl = Duration::from(self.0.handle.renew(id).await?);
+            let ttl = Duration::from(handle.renew(id).await?);
             let age = executor.now().saturating_since(sent);
             Ok((ttl, Some(age).filter(|age| *age > self.limits().renew_age)))
         };
@@ -98,8 +100,11 @@ impl Node {
                     })
                     .await?;
             }
-            let found =
-                self.retry_read(|| self.0.handle.request(Request::TimeToLive { id })).await?;
+            let found = self
+                .retry_read(
+                    |handle| async move { handle.request(Request::TimeToLive { id }).await },
+                )
+                .await?;
             if let Response::TimeToLive(Some(found)) = found {
                 (response.ttl, response.granted_ttl) =
                     (seconds(found.remaining), seconds(found.record.ttl.into()));

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use std::time::Duration;
 
 use lessor::driver::{CallError, Executor, Handle, Runtime as _, TokioRuntime};
-use lessor::{HostCommand, LogIndex, MemberId, Term, Ttl};
+use lessor::{HostCommand, LogIndex, MemberId, RequestError, Term, Ttl};
 use prost::Message as _;
 use tokio::sync::Semaphore;
 
 pub use self::cluster::Usage;
+use self::restart::RestartableHandle;
 use crate::key_space::{Budget, KeyRange, KeySpace, READ_INDEX, View};
 use crate::proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use crate::proto::store::command::Kind;
@@ -23,6 +24,7 @@ mod kv;
 mod lease;
 mod lock;
 mod native;
+mod restart;
 mod watch;
 
 /// The settings of a [`Node`].
@@ -65,7 +67,7 @@ impl Default for Settings {
 pub struct Node(Arc<Shared>);
 
 struct Shared {
-    handle: Handle,
+    handle: RestartableHandle,
     /// For the tasks that clean up after a lock or campaign call, whose own runtime may shut down.
     executor: Executor,
     replica: Replica,
@@ -95,7 +97,7 @@ impl Node {
         let (term, has_synced, revealed_index, revealed_revision, waiters) = Default::default();
         Self(Arc::new(Shared {
             executor: handle.executor().pinned(),
-            handle,
+            handle: RestartableHandle::new(handle),
             replica,
             settings,
             term,
@@ -159,8 +161,9 @@ impl Node {
 
     /// Finding a lease is a ReadIndex round whose response has the index, and it is forwarded like any request.
     async fn read_index(&self) -> Result<LogIndex, Error> {
-        let found = self.retry_read(|| self.0.handle.grant_once(READ_INDEX, Ttl::MAX)).await?;
-        Ok(found.index)
+        let find =
+            |handle: Arc<Handle>| async move { handle.grant_once(READ_INDEX, Ttl::MAX).await };
+        Ok(self.retry_read(find).await?.index)
     }
 
     /// Returns once a local read cannot go back behind an earlier response of this member. Normally it cannot,
@@ -175,8 +178,7 @@ impl Node {
     }
 
     async fn wait_for_index(&self, index: LogIndex, timeout: Duration) -> Result<(), Error> {
-        let applied =
-            self.0.handle.executor().timeout(timeout, self.0.replica.wait_for_index(index));
+        let applied = self.0.handle.timeout(timeout, self.0.replica.wait_for_index(index));
         applied.await.unwrap_or(Err(Error::Lagging))?;
         self.0.has_synced.store(true, Ordering::Relaxed);
         Ok(())
@@ -238,7 +240,8 @@ impl Node {
 
     async fn send(&self, command: Command) -> Result<TxnResponse, Error> {
         let command = || HostCommand { payload: command.encode_to_vec(), ..HostCommand::default() };
-        let replied = self.retry_write(|| self.0.handle.host(command())).await?;
+        let replied =
+            self.retry_write(|handle| async move { handle.host(command()).await }).await?;
         // As in etcd, the member has the write when it responds, so it can serve it without the others. One that
         // lags, as with a hung disk, still forwards writes.
         if self.0.replica.applied().0 >= self.0.revealed_index.load(Ordering::Relaxed) {
@@ -256,26 +259,40 @@ impl Node {
 
     async fn retry_write<T, F: Future<Output = Result<T, CallError>>>(
         &self,
-        call: impl Fn() -> F,
+        call: impl Fn(Arc<Handle>) -> F,
     ) -> Result<T, Error> {
         self.retry(call, &[Error::NoLeader]).await
     }
 
     async fn retry_read<T, F: Future<Output = Result<T, CallError>>>(
         &self,
-        call: impl Fn() -> F,
+        call: impl Fn(Arc<Handle>) -> F,
     ) -> Result<T, Error> {
         self.retry(call, &[Error::NoLeader, Error::Timeout]).await
     }
 
-    async fn retry<T, F>(&self, call: impl Fn() -> F, retried: &[Error]) -> Result<T, Error>
+    async fn retry<T, F>(
+        &self,
+        call: impl Fn(Arc<Handle>) -> F,
+        retried: &[Error],
+    ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, CallError>>,
     {
         let executor = self.0.handle.executor();
-        let deadline = executor.now().saturating_add(self.limits().request_timeout);
+        let next_deadline = || executor.now().saturating_add(self.limits().request_timeout);
+        let mut deadline = None;
         loop {
-            match call().await.map_err(|error| Error::of_call(&error)) {
+            let (handle, restarts) = self.0.handle.running().await;
+            // A restarted engine gets the whole time to find its leader.
+            deadline.take_if(|(_, set_at)| *set_at != restarts);
+            let (deadline, _) = *deadline.get_or_insert_with(|| (next_deadline(), restarts));
+            let result = call(handle).await;
+            let was_stopped = matches!(result, Err(CallError::Request(RequestError::Stopped)));
+            match result.map_err(|error| Error::of_call(&error)) {
+                Err(error)
+                    if (was_stopped || retried.contains(&error))
+                        && self.0.handle.has_paused_since(restarts) => {}
                 Err(error) if retried.contains(&error) && executor.now() < deadline => {
                     executor.sleep(BACKOFF).await;
                 }

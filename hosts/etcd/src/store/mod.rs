@@ -61,7 +61,26 @@ impl<B: Backend> KeyStore<B> {
     /// Those of loading the store and committing to it.
     pub fn purge(mut self) -> Result<(), BackendError> {
         let stored = self.load()?;
-        self.rewrite(&stored, |_| {})
+        if !self.replica.is_retained() {
+            return self.rewrite(&stored, |_| {});
+        }
+        // The replica is not changed, so it fits the store whether or not this commit becomes durable.
+        let removals = self.replica.read_blocking(|_, space| space.removals());
+        let Stored { applied, digest, .. } = stored;
+        let changes = vec![rows(applied, removals.map_err(BackendError::other)?)];
+        self.inner.commit(Transaction { after: applied, applied, digest, reset: false, changes })
+    }
+
+    /// Takes over the replica of the last engine on this store.
+    fn adopt(&mut self, stored: LogIndex) -> Result<(), BackendError> {
+        let applied = self.replica.applied();
+        if applied != stored {
+            return Err(BackendError::other(format!(
+                "the store was closed at {applied}, but has reopened at {stored}; check the disk"
+            )));
+        }
+        self.is_loaded = true;
+        Ok(())
     }
 
     /// Changes the key space outside the log.
@@ -196,7 +215,9 @@ impl<B: Backend> Backend for KeyStore<B> {
     fn load(&mut self) -> Result<Stored, BackendError> {
         self.flush()?;
         let stored = self.inner.load()?;
-        if !self.is_loaded {
+        if !self.is_loaded && self.replica.is_retained() {
+            self.adopt(stored.applied)?;
+        } else if !self.is_loaded {
             self.reload(
                 stored.applied,
                 stored.snapshot.leases.iter().map(|record| record.id.get()).collect(),
@@ -283,6 +304,8 @@ impl<B: Backend> Backend for KeyStore<B> {
 
 impl<B> Drop for KeyStore<B> {
     fn drop(&mut self) {
-        self.replica.close();
+        if !self.replica.is_retained() {
+            self.replica.close();
+        }
     }
 }

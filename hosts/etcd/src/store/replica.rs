@@ -23,6 +23,8 @@ struct Shared {
     revision: AtomicI64,
     cluster_id: AtomicU64,
     is_closed: AtomicBool,
+    /// Its engine restarts: it stays open without a store, and the next store takes it over instead of loading a copy.
+    is_retained: AtomicBool,
     /// The last leases that ended, with the revision right after. A lease change has no log index of its own.
     ended: Mutex<VecDeque<(i64, i64)>>,
     /// The lock was released, or `applied` rose.
@@ -51,6 +53,7 @@ impl Replica {
             revision: AtomicI64::new(1),
             cluster_id: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
+            is_retained: AtomicBool::new(false),
             ended: Mutex::default(),
             changed: Notify::new(),
             revised: Notify::new(),
@@ -159,6 +162,14 @@ impl Replica {
 
     fn check_open(&self) -> Result<(), Error> {
         if self.0.is_closed.load(Ordering::Acquire) { Err(Error::Stopped) } else { Ok(()) }
+    }
+
+    pub(crate) fn set_retained(&self, is_retained: bool) {
+        self.0.is_retained.store(is_retained, Ordering::Release);
+    }
+
+    pub(super) fn is_retained(&self) -> bool {
+        self.0.is_retained.load(Ordering::Acquire)
     }
 
     pub(super) fn limits(&self) -> StoreLimits {

@@ -118,9 +118,11 @@ impl Call {
     async fn start(self, requests: Requests) -> Result<Responses, Status> {
         let Self { service, budget, method, requires_leader, permit, .. } = self;
         let gate = match method.class {
-            Class::Admin => None,
             // Its lease must not wait for a defragmentation while other members could renew it.
-            Class::KeepAlive => Some(service.gate.try_read().map_err(|_| status(Error::Stopped))?),
+            Class::KeepAlive if service.renew_deadlines.are_enforced() => {
+                return Err(status(Error::Stopped));
+            }
+            Class::Admin | Class::KeepAlive => None,
             Class::Request | Class::Release | Class::Waiting => Some(service.gate.read().await),
         };
         let context =

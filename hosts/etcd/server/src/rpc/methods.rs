@@ -5,8 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
+use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
-use lessor_etcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
+use lessor_etcd::proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseKeepAliveRequest, PutRequest, TxnRequest,
+};
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -207,8 +210,15 @@ fn watch(context: Context, requests: Requests) -> Running {
 
 fn keep_alive(context: Context, requests: Requests) -> Running {
     let renew = move |request| {
-        let node = context.engine.node.clone();
-        async move { node.keep_alive(decode(request)?).await.map_err(status) }
+        let (node, service) = (context.engine.node.clone(), context.service.clone());
+        async move {
+            let request: LeaseKeepAliveRequest = decode(request)?;
+            tokio::select! {
+                biased;
+                renewed = node.keep_alive(request) => renewed.map_err(status),
+                () = service.renew_deadlines.exceeded(request.id) => Err(status(Error::Stopped)),
+            }
+        }
     };
     ready(Ok(pipeline(requests, renew))).boxed()
 }

@@ -3,6 +3,7 @@
 mod admin;
 mod client;
 mod cluster;
+mod defrag;
 mod flags;
 mod limits;
 mod native;

@@ -71,7 +71,11 @@ impl Server {
     }
 
     pub(crate) fn spawn(&mut self) -> &mut Self {
-        let mut child = command(self.directory.path())
+        self.spawn_with(command(self.directory.path()))
+    }
+
+    pub(crate) fn spawn_with(&mut self, mut command: Command) -> &mut Self {
+        let mut child = command
             .args(&self.arguments)
             .envs(self.variables.clone())
             .stderr(Stdio::piped())
@@ -116,8 +120,12 @@ impl Server {
         self.exit().await
     }
 
+    pub(crate) fn process_id(&self) -> u32 {
+        self.child.as_ref().unwrap().id().unwrap()
+    }
+
     pub(crate) async fn send(&self, name: &str) {
-        let id = self.child.as_ref().unwrap().id().unwrap().to_string();
+        let id = self.process_id().to_string();
         assert!(Command::new("kill").args(["-s", name, &id]).status().await.unwrap().success());
     }
 
