@@ -78,6 +78,13 @@ impl Config {
                 "{directory} has etcd's data files, which cannot be read; use another --data-dir"
             ));
         }
+        // A store knows its members.
+        if joins && args.initial_cluster.is_empty() && !directory.join(STORE).exists() {
+            return Err(format!(
+                "--initial-cluster-state=existing finds no store in {}; list all members in --initial-cluster, or set --data-dir",
+                directory.display()
+            ));
+        }
         let of_etcd = format!("{}.etcd", args.name);
         if args.data_dir.is_none() && Path::new(&of_etcd).exists() {
             warnings.push(format!(
@@ -236,12 +243,6 @@ fn members(args: &Args, warnings: &mut Vec<String>) -> Result<Vec<(String, Url)>
         }
     }
     if members.is_empty() {
-        if args.initial_cluster_state == ClusterState::Existing {
-            return Err(
-                "--initial-cluster-state=existing needs --initial-cluster with all members"
-                    .to_owned(),
-            );
-        }
         let url = advertised.first().or(args.listen_peer_urls.first()).cloned();
         members.push((name.clone(), url.map_or_else(|| "http://127.0.0.1:2380".parse(), Ok)?));
     }

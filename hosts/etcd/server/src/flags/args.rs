@@ -199,3 +199,9 @@ pub(super) fn is_boolean(argument: &Arg) -> bool {
 pub(super) fn is_duration(argument: &Arg) -> bool {
     argument.get_value_names().is_some_and(|names| names == ["TIME"])
 }
+
+/// In a file, a duration is one too.
+pub(super) fn is_number(argument: &Arg) -> bool {
+    let names = argument.get_value_names().unwrap_or_default();
+    names.iter().any(|name| ["BYTES", "MS", "N", "TIME"].contains(&name.as_str()))
+}

@@ -2,65 +2,123 @@
 
 use std::path::Path;
 
-use clap::Command;
-use yaml_rust2::{Yaml, YamlLoader};
+use clap::{Arg, Command};
+use yaml_rust2::Yaml;
 
-use super::{Setting, Settings, args, find};
+use super::yaml::{self, Mapping, Value};
+use super::{Setting, Settings, args, find, unused};
 
-pub(super) fn read(command: &Command, path: &Path) -> Result<Settings, String> {
+pub(super) fn read(
+    command: &Command,
+    path: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Settings, String> {
     let failed = |why: &dyn std::fmt::Display| format!("--config-file {}: {why}", path.display());
     let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-    let documents = YamlLoader::load_from_str(text.trim_start_matches('\u{feff}'));
-    let entries = match documents.map_err(|error| failed(&error))?.into_iter().next() {
-        Some(Yaml::Hash(entries)) => entries,
-        None | Some(Yaml::Null) => return Ok(Settings::new()),
-        Some(_) => {
-            return Err(failed(
-                &"expected lines such as `name: a`; NAME=VALUE belongs in the environment",
-            ));
+    let document = yaml::load(text.trim_start_matches('\u{feff}'), warnings);
+    match document.map_err(|error| failed(&error))? {
+        Value::Mapping(entries) => {
+            to_settings(command, &entries, warnings).map_err(|why| failed(&why))
         }
-    };
+        Value::Null => Ok(Settings::new()),
+        Value::Plain(_) | Value::Quoted(_) | Value::Sequence(_) => {
+            Err(failed(&"expected lines such as `name: a`; NAME=VALUE belongs in the environment"))
+        }
+    }
+}
+
+/// etcd sorts the keys and then matches them in any case, so of two spellings the lower case wins.
+fn to_settings(
+    command: &Command,
+    entries: &Mapping,
+    warnings: &mut Vec<String>,
+) -> Result<Settings, String> {
     let mut settings = Settings::new();
-    let mut add = |name: String, shown: String, value: &Yaml| {
+    let mut add = |name: String, shown: String, value: &Value| {
         let argument = find(command, &name);
-        let mut value = to_text(value);
-        // Go reads a duration in a file as nanoseconds.
-        if argument.is_some_and(args::is_duration) && value.parse::<u64>().is_ok() {
-            value += "ns";
+        let name = argument.and_then(Arg::get_long).map_or(name, str::to_owned);
+        let items = value.items().iter().map(|item| to_text(&name, argument, item));
+        let items = items.collect::<Result<Vec<_>, _>>().map_err(|why| format!("{shown} {why}"))?;
+        if let Some(earlier) = settings.remove(&name) {
+            warnings.push(format!("{shown} replaces {}; set only one", earlier.shown));
         }
+        let value = items.join(",");
         if !value.is_empty() {
-            let name = argument.and_then(clap::Arg::get_long).map_or(name, str::to_owned);
             settings.insert(name, Setting { shown, value: value.into() });
         }
+        Ok::<_, String>(())
     };
-    for (key, value) in &entries {
-        let key = to_text(key);
-        let (Some(side), Yaml::Hash(section)) = (key.strip_suffix("-transport-security"), value)
-        else {
-            add(key.clone(), key, value);
-            continue;
-        };
-        for (inner, value) in section {
-            let inner = to_text(inner);
-            let name = match (side, inner.starts_with("allowed-")) {
-                (_, true) => format!("{side}-cert-{inner}"),
-                ("client", false) if inner != "crl-file" => inner.clone(),
-                (_, false) => format!("{side}-{inner}"),
+    let mut sections = Vec::new();
+    for (name, key, value) in with_values(entries) {
+        match (name.strip_suffix("-transport-security"), value) {
+            (Some(side), Value::Mapping(section)) => sections.push((side.to_owned(), key, section)),
+            (Some("client" | "peer"), _) => {
+                return Err(format!(
+                    "{key} is no mapping; indent lines such as `cert-file: a` below it"
+                ));
+            }
+            _ => add(name, key.clone(), value)?,
+        }
+    }
+    // Last, because etcd reads TLS settings nowhere else.
+    for (side, key, section) in sections {
+        for (name, inner, value) in with_values(section) {
+            let name = match (&*side, name.starts_with("allowed-")) {
+                (_, true) => format!("{side}-cert-{name}"),
+                ("client", false) if name != "crl-file" => name,
+                (_, false) => format!("{side}-{name}"),
             };
-            add(name, format!("{key}.{inner}"), value);
+            add(name, format!("{key}.{inner}"), value)?;
         }
     }
     Ok(settings)
 }
 
-fn to_text(value: &Yaml) -> String {
-    match value {
-        Yaml::String(text) => text.clone(),
-        Yaml::Real(text) => value.as_f64().map_or(text.clone(), |number| number.to_string()),
-        Yaml::Integer(number) => number.to_string(),
-        Yaml::Boolean(flag) => flag.to_string(),
-        Yaml::Array(items) => Vec::from_iter(items.iter().map(to_text)).join(","),
-        Yaml::Hash(entries) => Vec::from_iter(entries.keys().map(to_text)).join(","),
-        Yaml::Null | Yaml::Alias(_) | Yaml::BadValue => String::new(),
+/// The entries that are not null: the key in lower case, the key as written, and the value.
+fn with_values(entries: &Mapping) -> impl Iterator<Item = (String, &String, &Value)> {
+    let entries = entries.iter().filter(|(_, value)| !matches!(value, Value::Null));
+    entries.map(|(key, value)| (key.to_lowercase(), key, value))
+}
+
+/// A value as its flag takes it. The flag decides its type, so that `name: no` is a name.
+fn to_text(name: &str, argument: Option<&Arg>, value: &Value) -> Result<String, &'static str> {
+    let is_boolean = argument.map(args::is_boolean).or_else(|| unused::is_boolean(name));
+    let text = match value {
+        Value::Null => String::new(),
+        Value::Quoted(text) => text.clone(),
+        Value::Plain(text) if is_boolean == Some(true) => boolean(text).to_owned(),
+        Value::Plain(text) if argument.is_some_and(args::is_number) => number(text),
+        Value::Plain(text) => canonical(text),
+        Value::Sequence(_) | Value::Mapping(_) if argument.is_some() => {
+            return Err("has nested values; check the indentation below it");
+        }
+        // It is only reported.
+        Value::Sequence(_) | Value::Mapping(_) => "…".to_owned(),
+    };
+    // Go reads a duration in a file as nanoseconds.
+    let is_nanoseconds = argument.is_some_and(args::is_duration) && text.parse::<u64>().is_ok();
+    Ok(if is_nanoseconds { text + "ns" } else { text })
+}
+
+/// Those of YAML 1.1.
+fn boolean(text: &str) -> &str {
+    match &*text.to_lowercase() {
+        "y" | "yes" | "on" => "true",
+        "n" | "no" | "off" => "false",
+        _ => text,
     }
+}
+
+/// YAML 1.1 has underscores, binary numbers, and octal ones that begin with 0.
+fn number(text: &str) -> String {
+    let text = text.replace('_', "");
+    let parse = |prefix, radix| u64::from_str_radix(text.strip_prefix(prefix)?, radix).ok();
+    parse("0b", 2).or(parse("0", 8)).map_or_else(|| canonical(&text), |number| number.to_string())
+}
+
+fn canonical(text: &str) -> String {
+    let scalar = Yaml::from_str(text);
+    let integer = scalar.as_i64().map(|it| it.to_string());
+    let number = integer.or(scalar.as_f64().map(|it| it.to_string()));
+    number.or(scalar.as_bool().map(|it| it.to_string())).unwrap_or_else(|| text.to_owned())
 }

@@ -14,6 +14,7 @@ mod args;
 mod file;
 mod unused;
 mod values;
+mod yaml;
 
 /// By the name of their flag.
 type Settings = BTreeMap<String, Setting>;
@@ -42,7 +43,7 @@ pub(crate) fn parse(warnings: &mut Vec<String>) -> Result<Args, String> {
                 overridden.join(", ")
             ));
         }
-        for (name, setting) in file::read(&command, path.value.as_ref())? {
+        for (name, setting) in file::read(&command, path.value.as_ref(), warnings)? {
             settings.entry(name).or_insert(setting);
         }
     }

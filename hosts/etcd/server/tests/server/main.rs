@@ -3,6 +3,7 @@
 mod admin;
 mod client;
 mod cluster;
+mod config_file;
 mod defrag;
 mod flags;
 mod limits;
