@@ -12,6 +12,7 @@ use lessor_raft::{ClientListener, Security, Tls, member_id};
 
 use crate::compactor::Retention;
 use crate::flags::{Args, ClusterState, Url};
+use crate::peer_access;
 use crate::tls::ClientTls;
 
 const STORE: &str = "lessor.redb";
@@ -32,6 +33,8 @@ pub(crate) struct Config {
     pub(crate) client_urls: Vec<Url>,
     pub(crate) metrics_urls: Vec<Url>,
     pub(crate) tls: Option<Arc<ClientTls>>,
+    /// Whether a peer's certificate needs an allowed name.
+    pub(crate) restricts_peers: bool,
     /// For lessor's own clients.
     pub(crate) native: Option<ClientListener>,
     pub(crate) max_connections: u32,
@@ -54,6 +57,7 @@ impl Config {
         let advertised = advertised_client_urls(&args, warnings);
         let listen = peer_listener(&args, &peer_url, warnings);
         let security = peer_security(&args, listen, &members, warnings)?;
+        let restricts_peers = peer_access::restrict(&args, &security, warnings)?;
         let native = args
             .listen_native_url
             .as_ref()
@@ -122,6 +126,7 @@ impl Config {
             raft,
             node,
             tls,
+            restricts_peers,
             native,
             max_connections: args.max_connections,
             max_streams: args.max_streams,
@@ -166,6 +171,7 @@ impl Config {
             client_urls: Vec::new(),
             metrics_urls: Vec::new(),
             tls: None,
+            restricts_peers: false,
             native: None,
             max_connections: u32::MAX,
             max_streams: DEFAULT_MAX_STREAMS,

@@ -9,6 +9,7 @@ pub use self::program::main;
 
 mod admission;
 mod budget;
+mod certificate;
 mod compactor;
 mod config;
 mod connection;
@@ -23,6 +24,7 @@ mod listener;
 mod logging;
 mod monitor;
 mod native;
+mod peer_access;
 mod program;
 mod prometheus;
 mod renew_deadlines;

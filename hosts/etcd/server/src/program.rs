@@ -13,7 +13,8 @@ use crate::engine::{Engine, open_failure};
 use crate::listener::Listeners;
 use crate::service::{Defragmented, FAREWELL, Process, Service};
 use crate::{
-    Failure, data_dir, defrag, flags, identity, logging, monitor, native, prometheus, tls,
+    Failure, data_dir, defrag, flags, identity, logging, monitor, native, peer_access, prometheus,
+    tls,
 };
 
 /// Runs the program.
@@ -32,6 +33,7 @@ pub fn main() -> ExitCode {
         }
     };
     warnings.iter().for_each(|warning| warn!("{warning}"));
+    peer_access::check_authorities(&config);
     let runtime = tokio::runtime::Runtime::new().expect("the system provides threads");
     let outcome = runtime.block_on(run(config));
     // A commit may hang on the disk.

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use crate::config::Config;
 use crate::flags::{Args, TlsVersion};
-use crate::{blocking, lock};
+use crate::{blocking, lock, peer_access};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,6 +48,12 @@ impl ClientTls {
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         lock(&self.current).1.clone()
+    }
+
+    /// The files of the authorities and of the certificate, if clients need a certificate.
+    pub(crate) fn certificate_files(&self) -> Option<[PemFile; 2]> {
+        let files = &lock(&self.current).0;
+        Some([files.authorities.clone()?, files.certificate.clone()])
     }
 
     /// As [`lessor_raft::Tls::reload`].
@@ -121,11 +127,13 @@ pub(crate) async fn reload_loop(config: &Config) -> Infallible {
                 native.map(|it| it.reload()),
             ]
         };
-        for ((result, logged), side) in blocking(reload).await.into_iter().zip(&mut errors).zip([
-            "clients",
-            "peers",
-            "lessor's own clients",
-        ]) {
+        let results = blocking(reload).await;
+        if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
+            peer_access::check_authorities(config);
+        }
+        for ((result, logged), side) in
+            results.into_iter().zip(&mut errors).zip(["clients", "peers", "lessor's own clients"])
+        {
             if let Some(Ok(true)) = result {
                 info!("reloaded the certificates for {side}");
             }

@@ -108,7 +108,8 @@ impl PemFile {
         TlsError { path: self.path.clone(), reason: reason.to_string() }
     }
 
-    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    /// Its certificates, of which there is at least one.
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match CertificateDer::pem_slice_iter(&self.bytes).collect::<Result<Vec<_>, _>>() {
             Ok(none) if none.is_empty() => Err(self.unreadable(&pem::Error::NoItemsFound)),
             read => read.map_err(|error| self.unreadable(&error)),

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::pem::{PemFile, TlsError, explain_handshake, provider};
@@ -32,7 +32,11 @@ struct Loaded {
     server: Arc<ServerConfig>,
     /// Why these authorities do not vouch for this certificate.
     distrust: Option<TlsError>,
+    restriction: Option<Restriction>,
 }
+
+/// Says why a certificate of a trusted authority is not that of a member.
+type Restriction = Arc<dyn Fn(&CertificateDer<'_>) -> Result<(), String> + Send + Sync>;
 
 impl Tls {
     /// Reads three PEM files: the certificates of all authorities that the group trusts, the certificate of this
@@ -72,8 +76,30 @@ impl Tls {
         if let Some(error) = new.distrust.take_if(|_| current.distrust.is_none()) {
             return Err(error);
         }
+        new.restriction.clone_from(&current.restriction);
+        if current.check_own().is_ok() {
+            new.check_own()?;
+        }
         *current = new;
         Ok(true)
+    }
+
+    /// Adds a check of the other side's certificate, in both directions. Returns why its own would fail it. Only for
+    /// `lessor-server`; not a stable API.
+    #[doc(hidden)]
+    pub fn restrict(&self, restriction: Restriction) -> Option<TlsError> {
+        let mut loaded = lock(&self.0);
+        loaded.restriction = Some(restriction);
+        loaded.check_own().err()
+    }
+
+    /// The files of the authorities and of the certificate, as they are in use. Only for `lessor-server`; not a stable
+    /// API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certificate_files(&self) -> [PemFile; 2] {
+        let [authorities, certificate, _] = &lock(&self.0).files;
+        [authorities.clone(), certificate.clone()]
     }
 
     pub(crate) fn shares_authority_with(&self, other: &Self) -> bool {
@@ -88,13 +114,26 @@ impl Tls {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         let connector = TlsConnector::from(lock(&self.0).client.clone());
-        Ok(Box::new(connector.connect(name, stream).await.map_err(explain_handshake)?))
+        let stream = connector.connect(name, stream).await.map_err(explain_handshake)?;
+        self.check_peer(stream.get_ref().1)?;
+        Ok(Box::new(stream))
     }
 
     /// Takes a connection of a member.
     pub(crate) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
         let acceptor = TlsAcceptor::from(lock(&self.0).server.clone());
-        Ok(Box::new(acceptor.accept(stream).await.map_err(explain_handshake)?))
+        let stream = acceptor.accept(stream).await.map_err(explain_handshake)?;
+        self.check_peer(stream.get_ref().1)?;
+        Ok(Box::new(stream))
+    }
+
+    fn check_peer(&self, connection: &CommonState) -> io::Result<()> {
+        let Some(restriction) = lock(&self.0).restriction.clone() else { return Ok(()) };
+        let checked = match connection.peer_certificates() {
+            Some([certificate, ..]) => restriction(certificate),
+            _ => Err("the other side has no certificate".to_owned()),
+        };
+        checked.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
     }
 }
 
@@ -123,6 +162,20 @@ impl Loaded {
             .expect("ring has cipher suites for it")
             .with_client_cert_verifier(members)
             .with_cert_resolver(identity);
-        Ok(Self { files, roots, client: Arc::new(client), server: Arc::new(server), distrust })
+        Ok(Self {
+            files,
+            roots,
+            client: Arc::new(client),
+            server: Arc::new(server),
+            distrust,
+            restriction: None,
+        })
+    }
+
+    fn check_own(&self) -> Result<(), TlsError> {
+        let (Some(restriction), [_, file, _]) = (&self.restriction, &self.files) else {
+            return Ok(());
+        };
+        restriction(&file.certificates()?[0]).map_err(|why| file.error(why))
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use clap::ArgAction::Set;
 use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
 use clap::{Arg, Parser, ValueEnum};
+use tokio_rustls::rustls::pki_types::ServerName;
 use tracing::Level;
 
-use super::values::{Url, duration, level, member, number, quota};
+use super::values::{Url, duration, host, level, member, number, quota};
 use crate::config::DEFAULT_MAX_STREAMS;
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.
@@ -146,6 +147,12 @@ pub(crate) struct Args {
     /// Refuses to start without --peer-trusted-ca-file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) peer_client_cert_auth: bool,
+    /// Accepts only peer certificates with one of these common names
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) peer_cert_allowed_cn: Vec<String>,
+    /// Accepts only peer certificates that are valid for one of these host names or IP addresses
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',', value_parser = host)]
+    pub(crate) peer_cert_allowed_hostname: Vec<ServerName<'static>>,
     /// Allows listeners beyond loopback without client certificates: any host that reaches them has full access
     #[arg(long, env = "LESSOR_ALLOW_INSECURE", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) allow_insecure: bool,
@@ -194,6 +201,10 @@ pub(crate) enum TlsVersion {
 
 pub(super) fn is_boolean(argument: &Arg) -> bool {
     argument.get_value_names().is_some_and(|names| names == ["BOOL"])
+}
+
+pub(super) fn is_allowlist(argument: &Arg) -> bool {
+    argument.get_long().is_some_and(|name| name.contains("-allowed-"))
 }
 
 pub(super) fn is_duration(argument: &Arg) -> bool {

@@ -39,6 +39,15 @@ fn to_settings(
         let name = argument.and_then(Arg::get_long).map_or(name, str::to_owned);
         let items = value.items().iter().map(|item| to_text(&name, argument, item));
         let items = items.collect::<Result<Vec<_>, _>>().map_err(|why| format!("{shown} {why}"))?;
+        // As a flag's value, such a list would allow other names, or all.
+        if argument.is_some_and(args::is_allowlist)
+            && matches!(value, Value::Sequence(_))
+            && let Some(item) = items.iter().find(|it| it.trim().is_empty() || it.contains(','))
+        {
+            return Err(format!(
+                "{shown} lists {item:?}; use names that are not empty and have no comma"
+            ));
+        }
         if let Some(earlier) = settings.remove(&name) {
             warnings.push(format!("{shown} replaces {}; set only one", earlier.shown));
         }

@@ -92,7 +92,9 @@ fn from_arguments(
             continue;
         };
         let long = argument.and_then(Arg::get_long).unwrap_or(name);
-        if let Some(earlier) = settings.get(long).filter(|_| argument.is_some_and(is_list)) {
+        // As in etcd, a repeated allowlist replaces the earlier one.
+        let appends = argument.is_some_and(|it| is_list(it) && !args::is_allowlist(it));
+        if let Some(earlier) = settings.get(long).filter(|_| appends) {
             value = [earlier.value.clone(), value].join(",".as_ref());
         }
         settings.insert(long.to_owned(), Setting { shown: format!("--{name}"), value });

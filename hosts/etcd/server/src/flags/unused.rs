@@ -44,8 +44,6 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("discovery-srv", "", NO_DISCOVERY),
     ("host-whitelist", "*", "the Host header is not checked; use client certificates"),
     ("peer-auto-tls", "false", OWN_CERTIFICATES),
-    ("peer-cert-allowed-cn", "", ANY_OF_THE_AUTHORITY),
-    ("peer-cert-allowed-hostname", "", ANY_OF_THE_AUTHORITY),
     ("peer-client-cert-file", "", ONE_CERTIFICATE),
     ("peer-client-key-file", "", ONE_CERTIFICATE),
     ("peer-crl-file", "", NO_REVOCATION),

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use tokio_rustls::rustls::pki_types::ServerName;
 use tracing::Level;
 
 /// `http://host:port` or `https://host:port`.
@@ -75,6 +76,12 @@ impl fmt::Display for Url {
 pub(super) fn member(text: &str) -> Result<(String, Url), &'static str> {
     let (name, url) = text.split_once('=').ok_or("expected NAME=URL")?;
     Ok((name.trim().to_owned(), url.parse()?))
+}
+
+pub(super) fn host(text: &str) -> Result<ServerName<'static>, &'static str> {
+    let host = text.trim_matches(['[', ']']).to_owned();
+    host.try_into()
+        .map_err(|_| "expected a host name or an IP address, without a port or a wildcard")
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {

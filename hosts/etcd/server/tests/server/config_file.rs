@@ -46,6 +46,7 @@ async fn settings_are_not_dropped() {
             "client-transport-security:\n  cert-file:\n    client-cert-auth: true",
             "has nested values",
         ),
+        ("peer-transport-security: {allowed-cn: ['a,b']}", "have no comma"),
         ("<<: 3", "needs a mapping"),
         ("a: &a [*a]", "its own alias"),
         ("election-timeout: 01_44", "--election-timeout is 100"),

@@ -22,7 +22,10 @@ async fn invalid_settings_create_nothing() {
         ("--auto-tls false", "'false'"),
         ("--data-dir", "--data-dir"),
         ("--config-file missing.yml", "missing.yml"),
-        ("--config-file old/tls.yml", "peer-transport-security.allowed-cn"),
+        ("--config-file old/tls.yml", "-hostname needs https peer URLs"),
+        ("--peer-cert-allowed-cn a --peer-cert-allowed-hostname b", "not both"),
+        ("--peer-cert-allowed-hostname a:1", "without a port"),
+        ("--client-cert-allowed-hostname a", "an authority of its own"),
         ("ETCD_ALLOW_INSECURE=true --listen-client-urls http://0.0.0.0:1", "--allow-insecure"),
         (
             "--listen-client-urls http://0.0.0.0:1 --advertise-client-urls http://a:1",

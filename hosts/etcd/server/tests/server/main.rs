@@ -9,6 +9,7 @@ mod flags;
 mod limits;
 mod native;
 mod operation;
+mod peer_access;
 mod process;
 mod protocol;
 mod released;

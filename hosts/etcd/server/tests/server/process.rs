@@ -109,6 +109,10 @@ impl Server {
         timing::eventually(text, async || find()).await
     }
 
+    pub(crate) fn times_logged(&self, text: &str) -> usize {
+        self.log.lock().unwrap().matches(text).count()
+    }
+
     /// Starts again with other flags, apart from the client URL.
     pub(crate) fn respawn(&mut self, flags: &str) -> &mut Self {
         self.arguments.splice(2.., flags.split_whitespace().map(Into::into));
