@@ -67,8 +67,10 @@ pub(crate) async fn render(service: &Service) -> String {
         gauge!("lessor_server_keys").set(usage.keys as f64);
         gauge!("lessor_server_used_bytes").set(usage.bytes as f64);
         gauge!("lessor_server_compacted_revision").set(usage.compacted as f64);
-        // etcd's alerts compare it with the quota, which here counts memory.
-        gauge!("etcd_mvcc_db_total_size_in_bytes").set(usage.bytes.max(file_bytes) as f64);
+        // etcd's alerts compare it with the quota, which here counts memory. It must reach the quota as writes are refused.
+        let needed = if usage.is_full { service.config.node.quota } else { usage.needed_quota };
+        gauge!("etcd_mvcc_db_total_size_in_bytes")
+            .set(needed.max(usage.bytes).max(file_bytes) as f64);
         gauge!(LEASES).set(usage.leases as f64);
         counter!(GRANTED).absolute(usage.granted);
     }

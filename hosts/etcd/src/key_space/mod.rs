@@ -110,6 +110,11 @@ impl KeySpace {
         self.history.live_bytes() + self.leases.len() as u64 * LEASE_BYTES + self.item_bytes
     }
 
+    /// The live bytes, and the share that is set aside for their history.
+    pub(crate) fn needed_quota(&self) -> u64 {
+        self.live_bytes() + self.live_bytes() / (HISTORY_SHARE - 1)
+    }
+
     pub(crate) fn has_room_for_lease(&self, quota: u64) -> bool {
         self.live_bytes() + LEASE_BYTES <= live_limit(quota)
     }

@@ -23,6 +23,9 @@ pub struct Usage {
     pub compacted: i64,
     /// Whether the quota refuses writes.
     pub is_full: bool,
+    /// The least quota that has room for the keys, leases and items. Only for `lessor-server`; not a stable API.
+    #[doc(hidden)]
+    pub needed_quota: u64,
 }
 
 impl Node {
@@ -58,6 +61,7 @@ impl Node {
             granted: self.0.replica.granted(),
             bytes: space.live_bytes() + history.dead_bytes(),
             compacted: history.compacted().max(0),
+            needed_quota: space.needed_quota(),
             is_full: space.has_refused() || !space.has_room_for_lease(self.0.settings.quota),
         })
         .await

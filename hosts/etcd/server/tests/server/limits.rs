@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt as _};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
+use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
 use lessor_etcd::proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, WatchCreateRequest,
@@ -186,6 +187,52 @@ async fn renew_and_delete_over_quota() {
         assert!(server.post("maintenance/alarm", "{}").await.1["alarms"].is_null());
     })
     .await;
+}
+
+#[tokio::test]
+async fn quota_alert_fires() {
+    const QUOTA: u32 = 32 << 20;
+    let server = Server::start(&format!("--quota-backend-bytes {QUOTA} --max-txn-ops 1000")).await;
+    // The expression of `etcdDatabaseQuotaLowSpace`.
+    let fires = async || {
+        let text = server.http("GET /metrics", "").await.1;
+        let value =
+            |name| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
+        Some(
+            value("etcd_mvcc_db_total_size_in_bytes ")?
+                / value("etcd_server_quota_backend_bytes ")?
+                > 0.95,
+        )
+    };
+    // Small keys take more memory than disk, so the file stays below the quota.
+    let fill = async |batch: u32| {
+        let put =
+            |key| PutRequest { key: format!("{batch:03}{key:03}").into(), ..Default::default() };
+        let success = (0..1_000).map(|key| Operation::RequestPut(put(key)).into()).collect();
+        let txn = TxnRequest { success, ..Default::default() };
+        served(async || server.client.call::<_, ()>("etcdserverpb.KV/Txn", txn.clone()).await)
+            .await
+            .unwrap();
+    };
+    let expect = async |expected| {
+        let found = fires().await;
+        crate::timing::assert_timely(
+            found == Some(expected),
+            format_args!("the alert is {found:?}"),
+        );
+    };
+    // There is room for 120 batches.
+    for batch in 0..110 {
+        fill(batch).await;
+    }
+    expect(false).await;
+    for batch in 110..116 {
+        fill(batch).await;
+    }
+    expect(true).await;
+    let refused = served(async || server.client.put("a", vec![0; 1_500_000], 0).await).await;
+    assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
+    expect(true).await;
 }
 
 #[tokio::test]
