@@ -84,7 +84,7 @@ pub(crate) enum MemberCommand {
     },
     /// Removes a member for good; if it leads, it hands over first
     Remove {
-        /// Its name or ID
+        /// Its name or ID; a name that the group never had is an error
         member: String,
         #[command(flatten)]
         leader: LeaderArgs,

@@ -52,10 +52,14 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             let id = group.names.id(&member);
             if within(leader.timeout, SEE_STATUS, group.remove(id)).await? {
                 println!("member {id} is removed; stop it and delete its store");
-            } else {
+            } else if member.parse::<u64>().is_ok() {
+                // As with `Group::remove`, any ID will do, and scripts may rely on that.
                 println!(
                     "member {id} was not in the group; check the ID with `lessor-raft status`"
                 );
+            } else {
+                group.names.check_removed(&member).map_err(Failure::input)?;
+                println!("member {id} was removed already");
             }
         }
         Command::Transfer { to, leader } => {

@@ -28,20 +28,37 @@ impl Names {
         self.listed.iter().map(|(_, id)| *id)
     }
 
-    /// Takes a name, a decimal ID, or the ID of a current member in hexadecimal, as `etcdctl` shows it.
+    /// Takes a name, a decimal ID, or the ID of a current or removed member in hexadecimal, as `etcdctl` shows it.
     pub(crate) fn id(&self, member: &str) -> MemberId {
         if let Some((_, id)) = self.listed.iter().find(|(name, _)| name == member) {
             return *id;
         }
-        let is_current =
-            |id: &MemberId| self.newest.as_ref().is_some_and(|it| it.get(*id).is_some());
+        let is_known = |id: &MemberId| {
+            self.newest.as_ref().is_some_and(|it| it.get(*id).is_some() || it.retired.contains(id))
+        };
         let hexadecimal = u64::from_str_radix(member.trim_start_matches("0x"), 16).map(MemberId);
         // A short number is decimal even if it is no member: `remove 10` must not hit member 16.
         let is_decimal = member.len() < 7 && member.parse::<u64>().is_ok();
         let id = member_id(member);
-        hexadecimal
-            .ok()
-            .filter(|it| !is_decimal && !is_current(&id) && is_current(it))
-            .unwrap_or(id)
+        hexadecimal.ok().filter(|it| !is_decimal && !is_known(&id) && is_known(it)).unwrap_or(id)
+    }
+
+    /// For a member whose ID is not in the group: fails unless it was there once, and no replacement may have its name.
+    pub(crate) fn check_removed(&self, member: &str) -> Result<(), String> {
+        let (id, is_listed) = (self.id(member), self.listed.iter().any(|(name, _)| name == member));
+        // Members of 0.1.1 have no roster.
+        if !self.newest.as_ref().map_or(is_listed, |roster| roster.retired.contains(&id)) {
+            return Err(format!(
+                "the group knows no member {member:?}; check its name or ID with `lessor-raft status`"
+            ));
+        }
+        let mut current = self.newest.iter().flat_map(|roster| &roster.members).map(|it| it.member);
+        match current.find(|it| is_replacement_id(*it) && self.listed().all(|listed| listed != *it))
+        {
+            Some(unnamed) if !is_listed && id == member_id(member) => Err(format!(
+                "the first ID of {member:?} is removed, but member {unnamed} may have that name now; add {member}=ADDRESS"
+            )),
+            _ => Ok(()),
+        }
     }
 }

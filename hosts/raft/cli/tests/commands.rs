@@ -160,7 +160,11 @@ async fn replacement_keeps_member_name() {
     grant(&first).await;
     let (second, _) = open(member_id("b"), &b, true).await;
     site.run_timely(&format!("member add b {named}")).await;
-    site.run_timely(&format!("member remove {:x} {named}", member_id("b").0)).await;
+    assert!(site.run(&format!("member remove typo {named}"), 2).await.contains("knows no member"));
+    let hexadecimal = format!("{:x}", member_id("b").0);
+    for member in [&hexadecimal, &hexadecimal, "b"] {
+        site.run_timely(&format!("member remove {member} {named}")).await;
+    }
     second.stop().await.unwrap();
 
     let replacement = group.roster().await.unwrap().replacement_id(&b);
@@ -170,7 +174,10 @@ async fn replacement_keeps_member_name() {
     assert!(added.starts_with(&format!("member {replacement} votes\n")), "{added}");
     eventually("its address", async || group.roster().await.ok()?.at(&b).cloned()).await;
     site.run_timely(&format!("status {named}")).await;
-    site.run_timely(&format!("member remove b {named}")).await;
+    assert!(site.run(&format!("member remove b a={a}"), 2).await.contains("add b=ADDRESS"));
+    for _ in 0..2 {
+        site.run_timely(&format!("member remove b {named}")).await;
+    }
     assert_eq!(group.roster().await.unwrap().members.len(), 1);
     third.stop().await.unwrap();
 }
