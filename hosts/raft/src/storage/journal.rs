@@ -116,36 +116,45 @@ impl Journal {
     }
 }
 
-/// The records since the checkpoint that stored `label`, without a torn last one.
+/// The records since the checkpoint that stored `label`, without a torn last one. Damage behind them is ignored.
 pub(crate) fn read(storage: &dyn StorageBackend, label: Label) -> Result<Vec<Vec<u8>>, ReadError> {
     let (found, len) = (storage.len()?, label.sectors as usize * SECTOR_BYTES);
-    if found != len as u64 {
-        return Err(ReadError::Length { found, expected: len as u64 });
-    }
-    let mut bytes = vec![0; len];
+    let mut bytes = vec![0; usize::try_from(found).map_or(len, |found| found.min(len))];
     storage.read(0, &mut bytes)?;
+    let mut damage =
+        (bytes.len() < len).then_some(ReadError::Length { found, expected: len as u64 });
+    // `None` for a corrupt one.
     let mut sectors = Vec::new();
     for (sector, number) in bytes.as_chunks().0.iter().zip(0..) {
-        let (header, data) = Header::decode(number, sector).ok_or(ReadError::Checksum(number))?;
-        if header.id != label.id {
-            return Err(ReadError::Foreign);
-        } else if header.generation > label.generation {
-            return Err(ReadError::Newer);
+        let sector = Header::decode(number, sector);
+        match sector {
+            None => damage = damage.or(Some(ReadError::Checksum(number))),
+            Some((header, _)) if header.id != label.id => return Err(ReadError::Foreign),
+            Some((header, _)) if header.generation > label.generation => {
+                return Err(ReadError::Newer);
+            }
+            Some(_) => {}
         }
-        sectors.push((header, data));
+        sectors.push(sector);
     }
     let is_current = |header: &Header| header.generation == label.generation;
     let (mut records, mut rest, mut end) = (Vec::new(), &sectors[..], 0);
-    while let Some((head, _)) = rest.first().filter(|(head, _)| is_current(head))
+    while let Some(Some((head, _))) = rest.first()
+        && is_current(head)
         && let Some((record, later)) = rest.split_at_checked(sectors_for(head.len) as usize)
-        && record.iter().all(|(header, _)| header == head)
+        && record.iter().all(|sector| sector.is_some_and(|(header, _)| header == *head))
     {
-        let data = record.iter().flat_map(|(_, data)| *data);
+        let data = record.iter().flatten().flat_map(|(_, data)| *data);
         records.push(data.take(head.len as usize).copied().collect());
         (rest, end) = (later, end + sectors_for(head.len));
     }
+    // An acknowledged record would fill the next block, so one older sector there proves that none follows.
+    let mut next_block = rest.iter().take(BLOCK_SECTORS as usize).flatten();
+    if let Some(damage) = damage.filter(|_| next_block.all(|(header, _)| is_current(header))) {
+        return Err(damage);
+    }
     // One record is in flight at a time, so one that has a successor was acknowledged.
-    if rest.iter().any(|(header, _)| is_current(header) && header.first != end) {
+    if rest.iter().flatten().any(|(header, _)| is_current(header) && header.first != end) {
         return Err(ReadError::Gap(end));
     }
     Ok(records)

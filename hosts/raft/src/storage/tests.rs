@@ -322,6 +322,27 @@ fn flipped_bit_in_the_last_record() {
 }
 
 #[test]
+fn damage_is_harmless_only_behind_the_records() {
+    let member = Member::with_records(3, 1);
+    let open = |damage: &dyn Fn(&mut Vec<u8>)| {
+        let mut disk = member.disk();
+        damage(&mut disk.files[JOURNAL].bytes);
+        Member::open(disk, 2).ok().map(|opened| opened.log)
+    };
+    let whole_if = |is_harmless: bool| is_harmless.then(|| member.log.clone());
+    for at in (0..JOURNAL_BLOCKS * BLOCK).step_by(SECTOR) {
+        assert_eq!(open(&|bytes| bytes[at] ^= 1), whole_if(at >= 3 * BLOCK), "flip at {at}");
+        assert_eq!(open(&|bytes| bytes.truncate(at)), whole_if(at > 3 * BLOCK), "cut at {at}");
+    }
+    assert_eq!(open(&|bytes| bytes.extend(b"extra")), whole_if(true));
+    assert_eq!(
+        open(&|bytes| bytes[3 * BLOCK..4 * BLOCK].fill(0)),
+        None,
+        "it may have held a record"
+    );
+}
+
+#[test]
 fn misdirected_write() {
     let mut disk = Member::with_records(3, 1).disk();
     disk.files[JOURNAL].bytes.copy_within(3 * BLOCK..4 * BLOCK, 2 * BLOCK);
