@@ -135,6 +135,14 @@ pub enum RaftError {
     /// A newer release wrote this.
     #[error("this version cannot read {0}; use a newer lessor-raft")]
     Unsupported(String),
+    /// The store of a crashed member is gone, but its journal is there.
+    #[error(
+        "the store is missing, but its journal {journal} is there; put the store back. If it is lost, move the journal away; then the only member needs `lessor-raft restore BACKUP STORE`, and one of several a replacement"
+    )]
+    StoreMissing {
+        /// The journal's path.
+        journal: String,
+    },
 }
 
 /// With an empty store under its old ID, a member could vote twice in a term.
@@ -190,6 +198,7 @@ impl RaftError {
             Self::Storage(_) => Remedy::Restart,
             Self::Corrupt(_)
             | Self::Journal { .. }
+            | Self::StoreMissing { .. }
             | Self::Truncated { .. }
             | Self::StoreMismatch { .. }
             | Self::GroupMismatch(_)

@@ -93,6 +93,12 @@ pub mod serving {
     pub use crate::remote::server::{ClientServer, Engine, Outcome};
 }
 
+/// What `lessor-server` does to a store before it opens it. Not a stable API.
+#[doc(hidden)]
+pub mod offline {
+    pub use crate::storage::journal_file::reject_orphaned_journal;
+}
+
 /// What `lessor-server` shares with this crate. Not a stable API.
 #[cfg(feature = "tls")]
 #[doc(hidden)]

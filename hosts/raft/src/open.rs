@@ -10,7 +10,7 @@ use tracing::{Instrument as _, info_span};
 use crate::remote::listener::ClientPort;
 use crate::startup::Startup;
 use crate::storage::backend::StreamingBackend;
-use crate::storage::journal_file::BesideStore;
+use crate::storage::journal_file::{BesideStore, reject_orphaned_journal};
 use crate::storage::spool::directory_of;
 use crate::transport::platform::TokioPlatform;
 use crate::{Config, Group, OpenError};
@@ -103,7 +103,10 @@ pub async fn open_with<B: Backend>(
         (clients, client_guard) = (Some((port, listener.allow_host_commands)), Some(guard));
     }
 
-    let open_store = move || RedbBackend::open_with_cache(config.path, config.cache_bytes);
+    let open_store = move || {
+        reject_orphaned_journal(&config.path)?;
+        RedbBackend::open_with_cache(config.path, config.cache_bytes).map_err(OpenError::from)
+    };
     let store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
     let database = store.database();
     // Custom storage may be encrypted or in memory, so no entry must bypass it.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use lessor_etcd::{KeyStore, Replica, with_tables};
+use lessor_raft::offline::reject_orphaned_journal;
 use tracing::warn;
 
 use crate::config::{Config, FORCED};
@@ -17,6 +18,8 @@ pub(crate) fn prepare(config: &Config) -> Result<(), String> {
     create(directory).map_err(|error| {
         format!("cannot create {}: {error}; set --data-dir", directory.display())
     })?;
+    // Before the ID is resolved, which would take the directory for a new one.
+    reject_orphaned_journal(&config.raft.path).map_err(|error| error.to_string())?;
     for entry in directory.read_dir().into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with(SNAPSHOT_PREFIX) {
             // A crash has left it, and it only takes space.

@@ -3,14 +3,16 @@
 use std::fmt::{self, Display};
 use std::fs::{self, File};
 use std::io;
-use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+use std::io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
+use lessor::backend::{IsAt, OpenFile};
 use redb::StorageBackend;
-use redb::backends::FileBackend;
 use tracing::warn;
 
 use super::spool::directory_of;
+use crate::{OpenError, RaftError, lock};
 
 /// Room for 1,024 small records, so that checkpoints stay out of the 99th percentile.
 const JOURNAL_BYTES: u64 = 4 << 20;
@@ -24,6 +26,10 @@ pub trait JournalFile: Display + Send + Sync {
     fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>>;
     /// Deletes it.
     fn remove(&self) -> io::Result<()>;
+    /// Whether the created file was deleted, renamed or replaced, so that a restart would not find it.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
 }
 
 /// Wraps the storage of a journal, to inject faults.
@@ -35,19 +41,21 @@ pub(crate) struct BesideStore {
     path: PathBuf,
     /// `None` if it is only read.
     wrap: Option<WrapJournal>,
+    /// Identifies the created file.
+    is_at: Mutex<Option<Box<IsAt>>>,
 }
 
 impl BesideStore {
     pub(crate) fn new(store: &Path, wrap: Option<WrapJournal>) -> Self {
         // The same place, whichever symlink or working directory the store is opened through.
         let store = store.canonicalize().unwrap_or_else(|_| store.to_owned());
-        Self { path: store.with_added_extension("journal"), store, wrap }
+        Self { path: store.with_added_extension("journal"), store, wrap, is_at: Mutex::default() }
     }
 }
 
 impl JournalFile for BesideStore {
     fn open(&self) -> io::Result<Box<dyn StorageBackend>> {
-        storage(File::open(&self.path)?)
+        Ok(OpenFile::of(File::open(&self.path)?)?.content)
     }
 
     fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>> {
@@ -77,7 +85,16 @@ impl JournalFile for BesideStore {
         if cfg!(unix) {
             File::open(directory_of(&self.store))?.sync_all()?;
         }
-        storage(file).map(wrap).map(Some)
+        let OpenFile { content, is_at } = OpenFile::of(file)?;
+        *lock(&self.is_at) = Some(is_at);
+        Ok(Some(wrap(content)))
+    }
+
+    fn is_unlinked(&self) -> bool {
+        lock(&self.is_at).as_ref().is_some_and(|is_at| match is_at(&self.path) {
+            Ok(is_there) => !is_there,
+            Err(error) => matches!(error.kind(), NotFound | NotADirectory),
+        })
     }
 
     fn remove(&self) -> io::Result<()> {
@@ -91,6 +108,13 @@ impl Display for BesideStore {
     }
 }
 
-fn storage(file: File) -> io::Result<Box<dyn StorageBackend>> {
-    Ok(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+/// Fails if the store is missing and its journal is not. A new store would serve empty, and overwrite the journal.
+/// This blocks.
+pub fn reject_orphaned_journal(store: &Path) -> Result<(), OpenError> {
+    let journal = BesideStore::new(store, None);
+    if matches!(store.try_exists(), Ok(false)) && journal.path.exists() {
+        let error = RaftError::StoreMissing { journal: journal.to_string() };
+        return Err(OpenError::Log { path: store.to_owned(), error: error.into() });
+    }
+    Ok(())
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use lessor::MemberId;
 use redb::Database;
+use tracing::warn;
 
 use super::disk::{self, Batch, Saved};
 use super::journal::{Journal, Label};
@@ -65,6 +66,24 @@ impl Store {
 
     /// Returns when the batch is durable.
     pub(crate) fn save(&self, batch: Batch) -> Result<(), RaftError> {
+        self.write(batch)?;
+        // After the write, so that none is acknowledged from an unlinked file.
+        let mut state = lock(&self.state);
+        if matches!(*state, State::Journalling { .. })
+            && let Some(file) = self.file.as_ref().filter(|file| file.is_unlinked())
+            && let State::Journalling { journalled, .. } =
+                std::mem::replace(&mut *state, State::Closed)
+        {
+            self.checkpoint(&journalled, None)?;
+            *state = State::WithoutJournal;
+            warn!(
+                "{file} was removed or replaced; the store has its entries now, and writes are slower until a restart"
+            );
+        }
+        Ok(())
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), RaftError> {
         let mut state = lock(&self.state);
         let (mut journal, journalled) = match std::mem::replace(&mut *state, State::Closed) {
             State::Opened { journal_id, journalled } => {

@@ -116,6 +116,14 @@ fn lock_file(path: &Path) -> io::Result<File> {
     }
 }
 
+impl OpenFile {
+    /// For the journal of `lessor-raft`. Not a stable API.
+    #[doc(hidden)]
+    pub fn of(file: File) -> io::Result<Self> {
+        open_file(file)
+    }
+}
+
 fn open_file(file: File) -> io::Result<OpenFile> {
     let identity = Identity::of_file(&file)?;
     Ok(OpenFile {
