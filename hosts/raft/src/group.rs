@@ -22,11 +22,19 @@ pub struct Group {
 #[derive(Debug)]
 pub(crate) enum Ask {
     Change(Change),
-    Flushed(oneshot::Sender<Result<(), GroupError>>),
+    Flushed(oneshot::Sender<Result<Flush, GroupError>>),
     Inspect(oneshot::Sender<Result<(Stats, Status), GroupError>>),
     Members(oneshot::Sender<Result<Vec<GroupMember>, GroupError>>),
     Roster(oneshot::Sender<Result<Roster, GroupError>>),
     Status(oneshot::Sender<Result<Status, GroupError>>),
+}
+
+/// Whether the store can stand for its member.
+#[derive(Debug)]
+pub(crate) enum Flush {
+    Done,
+    /// So many entries of the log are not applied, and there is no leader to say which of them were acknowledged.
+    UndecidedTail(u64),
 }
 
 /// A membership change. The reply comes when its goal is reached.
@@ -210,7 +218,7 @@ impl Group {
     }
 
     /// Returns when the store has every entry that was applied before the call.
-    pub(crate) async fn flushed(&self) -> Result<(), GroupError> {
+    pub(crate) async fn flushed(&self) -> Result<Flush, GroupError> {
         self.ask(Ask::Flushed).await
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
 
 use crate::config::Limits;
-use crate::group::{Ask, Change, Goal, Group, GroupError};
+use crate::group::{Ask, Change, Flush, Goal, Group, GroupError};
 use crate::peer::{Output, Peer, Tick};
 use crate::storage::disk::Saved;
 use crate::storage::journal_file::JournalFile;
@@ -48,7 +48,7 @@ pub struct RaftLog<R, T> {
     changes: Vec<(Tick, Change)>,
     /// Whether the engine has applied entries that its store lacks, and who waits for their flush.
     is_deferring: bool,
-    flushes: Vec<oneshot::Sender<Result<(), GroupError>>>,
+    flushes: Vec<oneshot::Sender<Result<Flush, GroupError>>>,
     group: Group,
     #[cfg(feature = "metrics")]
     metrics: crate::metrics::Metrics,
@@ -231,8 +231,11 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                     let since = peer.now();
                     self.changes.extend(poll_change(peer, since, change));
                 }
-                Ask::Flushed(reply) if self.is_deferring => self.flushes.push(reply),
-                Ask::Flushed(reply) => drop(reply.send(Ok(()))),
+                Ask::Flushed(reply) => match peer.undecided_tail() {
+                    0 if self.is_deferring => self.flushes.push(reply),
+                    0 => drop(reply.send(Ok(Flush::Done))),
+                    entries => drop(reply.send(Ok(Flush::UndecidedTail(entries)))),
+                },
                 Ask::Members(reply) => drop(reply.send(peer.members())),
                 Ask::Roster(reply) => drop(reply.send(Ok(peer.roster()))),
                 Ask::Inspect(reply) => {
@@ -308,7 +311,7 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
         self.with_peer(|peer| peer.handle_applied(applied));
         self.is_deferring = false;
         for reply in self.flushes.drain(..) {
-            let _ = reply.send(Ok(()));
+            let _ = reply.send(Ok(Flush::Done));
         }
     }
 

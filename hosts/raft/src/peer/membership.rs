@@ -129,6 +129,12 @@ impl Peer {
         }
     }
 
+    /// How many entries are not applied, if no leader is known; otherwise 0.
+    pub(crate) fn undecided_tail(&self) -> u64 {
+        let unapplied = self.node.store().last().saturating_sub(self.applied.0);
+        if self.known_leader().is_some() { 0 } else { unapplied }
+    }
+
     /// The leader promotes a learner that has caught up, and commits an address that has changed.
     pub(super) fn maintain_members(&mut self) {
         let Ok(leader) = self.serving_leader() else { return };
