@@ -96,6 +96,7 @@ pub mod serving {
 /// What `lessor-server` does to a store before it opens it. Not a stable API.
 #[doc(hidden)]
 pub mod offline {
+    pub use crate::recovery::leave_group_at;
     pub use crate::storage::journal_file::reject_orphaned_journal;
 }
 

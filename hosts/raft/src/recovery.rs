@@ -45,11 +45,20 @@ pub fn leave_group_with_backend<B: Backend>(
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
     wrap: impl FnOnce(Box<dyn Backend>) -> B,
 ) -> Result<(), OpenError> {
-    let path = path.as_ref();
+    leave_group_at(path.as_ref(), LogIndex(0), prepare, wrap)
+}
+
+/// Does the same as [`leave_group_with_backend`], and advances the index as [`restore`] does.
+pub fn leave_group_at<B: Backend>(
+    path: &Path,
+    min_index: LogIndex,
+    prepare: impl FnOnce(RedbBackend) -> RedbBackend,
+    wrap: impl FnOnce(Box<dyn Backend>) -> B,
+) -> Result<(), OpenError> {
     let store = prepare(open_existing(path)?).synced_by_host();
     let database = store.database();
     let (mut leases, journal) = (wrap(Box::new(store)), BesideStore::new(path, None));
-    detach_backend(&database, &journal, &mut leases, LogIndex(0)).map_err(failed(path))?;
+    detach_backend(&database, &journal, &mut leases, min_index).map_err(failed(path))?;
     // It exists only after a crash, and means nothing now.
     let _ = journal.remove();
     Ok(())

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::{fs, io};
 
+use lessor::LogIndex;
 use lessor_etcd::{KeyStore, Replica, with_tables};
-use lessor_raft::offline::reject_orphaned_journal;
+use lessor_raft::offline::{leave_group_at, reject_orphaned_journal};
 use tracing::warn;
 
 use crate::config::{Config, FORCED};
-use crate::engine::open_failure;
+use crate::engine::{open_failure, unused_revision};
 
 /// The beginning of the names of the directories in which snapshots are made.
 pub(crate) const SNAPSHOT_PREFIX: &str = "snapshot-in-progress-";
@@ -33,7 +34,9 @@ pub(crate) fn prepare(config: &Config) -> Result<(), String> {
         return Ok(());
     }
     warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
-    lessor_raft::leave_group_with_backend(&config.raft.path, with_tables, |store| {
+    // Log indexes are the native clients' fencing tokens, and the lost members may have got further.
+    let min_index = if config.keeps_revision { 0 } else { unused_revision().unsigned_abs() };
+    leave_group_at(&config.raft.path, LogIndex(min_index), with_tables, |store| {
         KeyStore::new(store, Replica::new())
     })
     .map_err(|error| open_failure(&error))?;

@@ -79,7 +79,7 @@ impl Engine {
 
 /// Microseconds since 1970. No cluster makes a million revisions a second, so this is above the old one's, even if
 /// the same backup is restored twice. It stays exact in a JavaScript number.
-fn unused_revision() -> i64 {
+pub(crate) fn unused_revision() -> i64 {
     SystemTime::UNIX_EPOCH
         .elapsed()
         .ok()
