@@ -36,7 +36,7 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     if id != first {
         let address = config.raft.members.remove(&first).expect("the list has this member");
         config.raft.members.insert(id, address);
-        config.raft.joins = config.raft.members.len() > 1;
+        config.raft.joins |= config.raft.members.len() > 1;
         (config.raft.member, config.node.member, config.own.id) = (id, id, id.0);
     }
     Ok(())

@@ -88,7 +88,7 @@ impl Context {
         let failed =
             |error: io::Error| Status::internal(format!("cannot take a snapshot: {error}"));
         let (_gate, roster) = (self.service.gate.read().await, self.roster().await?);
-        // Without a quorum, what this member has is the best that there is.
+        // Without a leader, the backup is refused unless the whole log is applied.
         if roster.leader.is_some() {
             self.engine.node.sync().await.map_err(status)?;
         }

@@ -12,6 +12,7 @@ mod operation;
 mod peer_access;
 mod process;
 mod protocol;
+mod recovery;
 mod released;
 #[path = "../../../../raft/tests/it/timing.rs"]
 mod timing;
