@@ -112,6 +112,9 @@ async fn wiped_and_lagging_members_lack_quorum() {
     group.kill(loses).await;
     group.kill(leader).await;
     std::fs::remove_file(group.store(loses)).unwrap();
+    let orphaned = group.open(loses).await.unwrap_err().to_string();
+    assert!(orphaned.contains("the store is missing"), "{orphaned}");
+    std::fs::remove_file(group.store(loses).with_added_extension("journal")).unwrap();
     group.open(loses).await.unwrap();
     group.open(away).await.unwrap();
     let why = group.exit_reason(loses).await;
