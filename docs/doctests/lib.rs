@@ -16,6 +16,9 @@ use lessor_raft::{Config, Group, GroupError, OpenError, Security, TlsError};
 #[doc = include_str!("../../README.md")]
 mod readme {}
 
+#[doc = include_str!("../LOCKS.md")]
+mod locks {}
+
 #[doc = include_str!("../APPLICATIONS.md")]
 mod applications {}
 
