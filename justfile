@@ -123,7 +123,7 @@ torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
 # `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.2.
-# runs the operational fault trials at full size, and reports times and memory (docs/RAFT.md)
+# runs the operational fault trials at full size, and reports times and memory (docs/BENCHMARKS.md)
 trials name="":
     STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
@@ -141,11 +141,11 @@ bench *ARGS:
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.2 (docs/RAFT.md)
+# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.2 (docs/BENCHMARKS.md)
 bench-cluster:
     released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
-# runs etcd's clients and their test suites against lessor-server; `bench` and `memory` compare it with etcd (docs/ETCD.md)
+# runs etcd's clients and their test suites against lessor-server; `bench` and `memory` compare it with etcd (docs/BENCHMARKS.md)
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
 
