@@ -84,7 +84,7 @@ coverage seeds="600":
     echo "line by line: $directory/html/index.html"
 
 # The test is instrumented too, since the crate's generic and async functions are compiled into it.
-# measures the simulation's region coverage of lessor-etcd, without generated code (docs/ETCD.md)
+# measures the simulation's region coverage of lessor-etcd, without generated code (docs/TESTING.md)
 coverage-etcd seeds="100":
     #!/usr/bin/env bash
     set -euo pipefail
