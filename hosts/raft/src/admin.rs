@@ -5,14 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lessor::driver::{LogError, Runtime, TokioRuntime};
+use lessor::driver::LogError;
 use lessor::{LogIndex, MemberId, Request, RequestError};
 
 use crate::codec::{NEWEST_PROTOCOL, OLDEST_PROTOCOL, PROTOCOL};
-use crate::recovery::strip_log;
 use crate::storage::backup::NewFile;
 use crate::transport::handshake::{Endpoint, Hello};
-use crate::transport::platform::{Platform, TokioPlatform};
+use crate::transport::platform::{Platform, TokioPlatform, run_blocking};
 use crate::transport::rpc::client::{Client, RpcError};
 use crate::transport::rpc::{Call, Reply};
 use crate::{GroupError, Roster, Security, Status};
@@ -162,12 +161,12 @@ impl Admin {
     ///
     /// [`AdminError::Backup`], also if the file exists, or [`AdminError::Connection`].
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<LogIndex, AdminError> {
-        let (runtime, client, path) = (TokioRuntime::new(), self.connect(PROTOCOL), path.as_ref());
+        let (platform, client, path) = (self.platform(), self.connect(PROTOCOL), path.as_ref());
         let failed =
             |error: LogError| AdminError::Backup(format!("{}: {error}", path.display()).into());
-        let name = path.to_owned();
-        let mut copy =
-            runtime.run_blocking(move || Ok(NewFile::create(&name)?)).await.map_err(failed)?;
+        let (files, name) = (platform.files(), path.to_owned());
+        let create = move || Ok(NewFile::create(files, &name)?);
+        let mut copy = run_blocking(&*platform, create).await.map_err(failed)?;
         let mut offset = 0;
         loop {
             let data = self.backup_chunk(&client, offset).await?;
@@ -175,10 +174,10 @@ impl Admin {
                 break;
             }
             offset += data.len() as u64;
-            let append = move || Ok(copy.file().write_all(&data).map(|()| copy)?);
-            copy = runtime.run_blocking(append).await.map_err(failed)?;
+            let append = move || Ok(copy.write_all(&data).map(|()| copy)?);
+            copy = run_blocking(&*platform, append).await.map_err(failed)?;
         }
-        runtime.run_blocking(move || finish_backup(copy)).await.map_err(failed)
+        run_blocking(&*platform, move || copy.finish_backup()).await.map_err(failed)
     }
 
     #[doc(hidden)]
@@ -223,19 +222,17 @@ impl Admin {
         Ok(result.map(drop)?)
     }
 
+    fn platform(&self) -> Arc<dyn Platform> {
+        self.platform.clone().unwrap_or_else(|| Arc::new(TokioPlatform::current()))
+    }
+
     fn connect(&self, protocol: u16) -> Client {
-        let platform = self.platform.clone().unwrap_or_else(|| Arc::new(TokioPlatform::current()));
+        let platform = self.platform();
         let endpoint = Endpoint { platform: platform.clone(), security: self.security.clone() };
         let (hello, address) =
             (Hello::of_admin(protocol, &self.group, self.member), self.address.clone());
         Client::new(&*platform, async move { endpoint.connect(&address, &hello).await })
     }
-}
-
-fn finish_backup(copy: NewFile) -> Result<LogIndex, LogError> {
-    let applied = strip_log(copy.open()?)?;
-    copy.persist()?;
-    Ok(applied)
 }
 
 async fn call(client: &Client, call: Call) -> io::Result<Reply> {

@@ -1,16 +1,17 @@
 //! The settings of a member.
 
 use std::collections::BTreeMap;
-use std::hash::Hasher as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
-use siphasher::sip::SipHasher13;
 
 use crate::storage::journal_file::WrapJournal;
+use crate::storage::origin::hash;
 use crate::{ClientListener, OpenError, Security};
+
+pub(crate) const DEFAULT_CACHE_BYTES: usize = 32 << 20;
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
@@ -35,6 +36,9 @@ pub struct Config {
     /// Whether it joins a group that exists, with an empty store. It waits for [`add`](crate::Group::add). Default:
     /// it founds the group with the others of the list. Once it has a store, this has no effect.
     pub joins: bool,
+    /// Whether the group's first election waits for every founder; set it at all of them. Otherwise a founder that has
+    /// never run and one that has lost its store can be a majority, and serve an empty group. Default: a majority will do.
+    pub requires_all_founders: bool,
     /// The settings of the lease engine.
     pub leases: lessor::Config,
     /// Whether a member that does not lead takes requests to the one that does. If not, it refuses them and names that
@@ -84,13 +88,14 @@ impl Config {
             tick: Duration::from_millis(100),
             election_ticks: 10,
             joins: false,
+            requires_all_founders: false,
             leases: lessor::Config::default(),
             forwards: true,
             store: |store| store,
             security: Security::default(),
             max_request_bytes: 8 << 20,
             max_log_bytes: Limits::DEFAULT.log,
-            cache_bytes: 32 << 20,
+            cache_bytes: DEFAULT_CACHE_BYTES,
             clients: None,
             wrap_journal: None,
             twice,
@@ -120,9 +125,7 @@ impl Config {
     /// A number that only members have whose group was founded with the same name and the same list.
     pub(crate) fn group_id(&self) -> u64 {
         let founders: Vec<MemberId> = self.members.keys().copied().collect();
-        let mut hasher = SipHasher13::new();
-        hasher.write(&postcard::to_stdvec(&(&self.group, founders)).expect("it is data"));
-        hasher.finish().max(1)
+        hash(&(&self.group, founders)).max(1)
     }
 }
 

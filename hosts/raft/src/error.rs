@@ -72,7 +72,7 @@ pub enum RaftError {
     Corrupt(String),
     /// The member did not stop cleanly, and the journal with its last entries is missing, corrupt or not its own.
     #[error(
-        "the store's last writes are in {file}, which {why}; put the right file there, or {REPLACE}"
+        "the store's last writes are in {file}, which {why}; put the right file there. If it is lost and a majority runs, {REPLACE}. Otherwise keep what is left with `lessor-raft leave --salvage STORE`, or start a lessor-server alone with `--force-new-cluster --salvage`"
     )]
     Journal {
         /// The journal's path.
@@ -107,7 +107,7 @@ pub enum RaftError {
     },
     /// This member was bootstrapped with a different list of members than the named peer.
     #[error(
-        "member {0} was bootstrapped with a different list of members; start this member with an empty store and the same list, or let it join"
+        "member {0} was bootstrapped with a different list of members, or from a different backup; start this member with an empty store and the same list, or let it join"
     )]
     GroupMismatch(MemberId),
     /// An earlier run barred the store from its group, for this reason.
@@ -129,7 +129,7 @@ pub enum RaftError {
     ElectionTicks(u32),
     /// A store with leases was to join a group, or to bootstrap one with other members.
     #[error(
-        "this store has leases that the other members lack; start with an empty store, or bootstrap the group with this member alone"
+        "this store has leases that the other members lack; start with an empty store, bootstrap the group with this member alone, or restore one backup at every member"
     )]
     NotEmpty,
     /// A newer release wrote this.
@@ -143,6 +143,16 @@ pub enum RaftError {
         /// The journal's path.
         journal: String,
     },
+    /// The named peer has recovered the group without this member.
+    #[error(
+        "this member was removed: member {0} has replaced its group by a recovered one; move its store away, and add it to that group with an empty one"
+    )]
+    Superseded(MemberId),
+    /// A store was to leave its group without the tables that apply so many commands at the end of its log.
+    #[error(
+        "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy; any other program must call this operation with its host tables"
+    )]
+    HostCommands(usize),
 }
 
 /// With an empty store under its old ID, a member could vote twice in a term.
@@ -202,9 +212,11 @@ impl RaftError {
             | Self::Truncated { .. }
             | Self::StoreMismatch { .. }
             | Self::GroupMismatch(_)
+            | Self::Superseded(_)
             | Self::Barred(_) => Remedy::Replace,
             Self::JournalNotRead
             | Self::WrongMember { .. }
+            | Self::HostCommands(_)
             | Self::ZeroId
             | Self::ElectionTicks(_)
             | Self::NotEmpty => Remedy::Reconfigure,

@@ -13,6 +13,7 @@ use lessor::{LogIndex, MemberId};
 
 use crate::codec::{self, to_postcard, to_protobuf};
 use crate::storage::disk as store;
+use crate::storage::files::SystemFiles;
 use crate::storage::journal_file::BesideStore;
 use crate::transport::handshake::Hello;
 use crate::transport::rpc::{Call, Reply};
@@ -153,7 +154,7 @@ fn a_log_of_format_3_loads_whole() {
         tempfile::TempPath::try_from_path(file.path().with_added_extension("journal")).unwrap();
     let mut packed = GzDecoder::new(File::open(fixture("log-3.redb.journal.gz")).unwrap());
     std::io::copy(&mut packed, &mut File::create(&path).unwrap()).unwrap();
-    let journal = BesideStore::new(file.path(), None);
+    let journal = BesideStore::new(std::sync::Arc::new(SystemFiles), file.path(), None);
     let mut saved = store::load(&backend.database(), Some(&journal)).unwrap().unwrap();
     assert_eq!(saved.entries.pop().unwrap().data, vec![7; 5_000]);
     assert_eq!(describe(saved), fs::read_to_string(fixture("log-3.txt")).unwrap());

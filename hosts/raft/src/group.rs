@@ -217,7 +217,7 @@ impl Group {
         }
     }
 
-    /// Returns when the store has every entry that was applied before the call.
+    /// Returns when the store has every entry that the log had at the call, unless a leader has dropped it.
     pub(crate) async fn flushed(&self) -> Result<Flush, GroupError> {
         self.ask(Ask::Flushed).await
     }

@@ -54,7 +54,9 @@ pub use self::error::{OpenError, RaftError, Remedy};
 pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
 pub use self::log::RaftLog;
 pub use self::open::{StoreInfo, open, open_with, open_with_backend, open_with_group};
-pub use self::recovery::{compact, leave_group, leave_group_with_backend, restore};
+pub use self::recovery::{
+    Salvaged, compact, leave_group, leave_group_with_backend, restore, salvage,
+};
 pub use self::remote::client::{ClientConfig, ConnectError, connect, connect_with};
 pub use self::remote::listener::ClientListener;
 pub use self::roster::{Roster, RosterEntry, is_replacement_id, member_id};
@@ -74,11 +76,13 @@ pub use redb;
 pub mod simulation {
     pub use crate::codec::to_oldest_protocol;
     pub use crate::peer::Stats;
-    pub use crate::recovery::{detach, strip_log};
+    pub use crate::recovery::detach;
     pub use crate::remote::client::start_client;
     pub use crate::startup::{Server, Startup};
     pub use crate::storage::backend::StreamingBackend;
+    pub use crate::storage::backup::strip_log;
     pub use crate::storage::disk::saved_starts;
+    pub use crate::storage::files::FileSystem;
     pub use crate::storage::journal_file::JournalFile;
     pub use crate::storage::snapshot::Spools;
     pub use crate::transport::activity::Activity;
@@ -93,11 +97,14 @@ pub mod serving {
     pub use crate::remote::server::{ClientServer, Engine, Outcome};
 }
 
-/// What `lessor-server` does to a store before it opens it. Not a stable API.
+/// How our programs open and recover a member, on the real machine or a simulated one. Not a stable API.
 #[doc(hidden)]
-pub mod offline {
-    pub use crate::recovery::leave_group_at;
+pub mod machine {
+    pub use crate::open::open_on;
+    pub use crate::recovery::Recovery;
+    pub use crate::storage::backup::BackupSource;
     pub use crate::storage::journal_file::reject_orphaned_journal;
+    pub use crate::transport::platform::TokioPlatform;
 }
 
 /// What `lessor-server` shares with this crate. Not a stable API.

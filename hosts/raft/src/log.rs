@@ -14,9 +14,10 @@ use tracing::warn;
 
 use crate::config::Limits;
 use crate::group::{Ask, Change, Flush, Goal, Group, GroupError};
-use crate::peer::{Output, Peer, Tick};
+use crate::peer::{Founding, Output, Peer, Tick};
 use crate::storage::disk::Saved;
 use crate::storage::journal_file::JournalFile;
+use crate::storage::origin::Origin;
 use crate::storage::snapshot::{Job, JobResult, Spools};
 use crate::storage::store::Store;
 use crate::{RaftError, Settings, Transport};
@@ -36,6 +37,7 @@ pub struct RaftLog<R, T> {
     handover_timeout: Duration,
     /// Until it starts.
     saved: Option<Saved>,
+    pub(crate) founding: Founding,
     /// From its start until it fails.
     peer: Option<Peer>,
     saving: Option<Saving>,
@@ -46,9 +48,8 @@ pub struct RaftLog<R, T> {
     asks: mpsc::UnboundedReceiver<Ask>,
     /// Membership changes in progress, with their arrival.
     changes: Vec<(Tick, Change)>,
-    /// Whether the engine has applied entries that its store lacks, and who waits for their flush.
-    is_deferring: bool,
-    flushes: Vec<oneshot::Sender<Result<Flush, GroupError>>>,
+    /// Callers that wait until the store has the log up to an index.
+    flushes: Vec<(u64, oneshot::Sender<Result<Flush, GroupError>>)>,
     group: Group,
     #[cfg(feature = "metrics")]
     metrics: crate::metrics::Metrics,
@@ -90,6 +91,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         if settings.election_ticks < 2 {
             return Err(RaftError::ElectionTicks(settings.election_ticks).into());
         }
+        let mut founding = Founding::default();
+        founding.origin = Origin::load(&database)?;
         let (store, saved) = Store::open(database, settings.member, journal, settings.seed)?;
         let next_tick = runtime.now() + tick;
         let (sender, asks) = mpsc::unbounded_channel();
@@ -104,6 +107,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             next_tick,
             handover_timeout: Duration::ZERO,
             saved,
+            founding,
             peer: None,
             saving: None,
             barring: None,
@@ -111,7 +115,6 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             job: None,
             asks,
             changes: Vec::new(),
-            is_deferring: false,
             flushes: Vec::new(),
             group: Group { asks: sender, role_changed: Arc::default() },
             #[cfg(feature = "metrics")]
@@ -193,6 +196,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             }
             Output::Send(to, message) => self.transport.send(to, message),
             Output::SendBulk(to, message) => self.transport.send_bulk(to, message),
+            Output::Reply(to, message) => self.transport.reply_to_last_sender(to, message),
             Output::Address(member, address) => self.transport.set_address(member, address),
             Output::Disconnect(member) => self.transport.disconnect(member),
             Output::Job(job) => self.jobs.push_back(*job),
@@ -231,11 +235,10 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                     let since = peer.now();
                     self.changes.extend(poll_change(peer, since, change));
                 }
-                Ask::Flushed(reply) => match peer.undecided_tail() {
-                    0 if self.is_deferring => self.flushes.push(reply),
-                    0 => drop(reply.send(Ok(Flush::Done))),
-                    entries => drop(reply.send(Ok(Flush::UndecidedTail(entries)))),
-                },
+                Ask::Flushed(reply) => {
+                    self.flushes.push((peer.last_index(), reply));
+                    self.poll_flushes();
+                }
                 Ask::Members(reply) => drop(reply.send(peer.members())),
                 Ask::Roster(reply) => drop(reply.send(Ok(peer.roster()))),
                 Ask::Inspect(reply) => {
@@ -271,6 +274,18 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             changes.filter_map(|(since, change)| poll_change(peer, since, change)).collect();
         #[cfg(feature = "metrics")]
         self.metrics.show(&peer.status(), peer.stats());
+        self.poll_flushes();
+    }
+
+    fn poll_flushes(&mut self) {
+        let Some(peer) = &self.peer else { return };
+        for (index, reply) in std::mem::take(&mut self.flushes) {
+            match peer.poll_flush(index) {
+                Some(flush) => drop(reply.send(Ok(flush))),
+                None if reply.is_closed() => {}
+                None => self.flushes.push((index, reply)),
+            }
+        }
     }
 
     /// Hands the leadership over, within an election timeout. It saves nothing, since the store may have failed. So it
@@ -293,7 +308,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
 impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
         let (settings, spools) = (self.settings.clone(), self.spools.clone());
-        let mut peer = Peer::new(settings, self.limits, spools, self.saved.take(), applied)?;
+        let (founding, saved) = (std::mem::take(&mut self.founding), self.saved.take());
+        let mut peer = Peer::new(settings, founding, self.limits, spools, saved, applied)?;
         peer.set_address(self.transport.advertised_address());
         self.peer = Some(peer);
         Ok(())
@@ -309,15 +325,11 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
 
     fn applied(&mut self, applied: LogIndex) {
         self.with_peer(|peer| peer.handle_applied(applied));
-        self.is_deferring = false;
-        for reply in self.flushes.drain(..) {
-            let _ = reply.send(Ok(Flush::Done));
-        }
+        self.poll_flushes();
     }
 
     fn deferred(&mut self, applied: LogIndex) {
         self.with_peer(|peer| peer.handle_deferred(applied));
-        self.is_deferring = true;
     }
 
     fn campaign(&mut self) {

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use lessor::backend::{Backend, RedbBackend};
+use lessor::backend::Backend;
 use lessor::driver::{Driver, Handle, Runtime, TokioRuntime};
 use tokio::sync::Semaphore;
 use tracing::{Instrument as _, info_span};
 
+use crate::recovery::claim_unique_index;
 use crate::remote::listener::ClientPort;
 use crate::startup::Startup;
 use crate::storage::backend::StreamingBackend;
+use crate::storage::backup::BackupSource;
 use crate::storage::journal_file::{BesideStore, reject_orphaned_journal};
-use crate::storage::spool::directory_of;
-use crate::transport::platform::TokioPlatform;
+use crate::transport::platform::{Platform, PlatformRuntime, TokioPlatform};
 use crate::{Config, Group, OpenError};
 
 /// Opens a member of a group, and runs it on the current tokio runtime until it is [stopped](Handle::stop) or its last
@@ -90,11 +91,22 @@ pub async fn open_with<B: Backend>(
     config: Config,
     wrap: impl FnOnce(Box<dyn Backend>, StoreInfo) -> B,
 ) -> Result<(Handle, Group), OpenError> {
+    let (handle, group, _) = open_on(Arc::new(TokioPlatform::current()), config, wrap).await?;
+    Ok((handle, group))
+}
+
+/// Does the same as [`open_with`], on any platform.
+pub async fn open_on<B: Backend>(
+    platform: Arc<dyn Platform>,
+    config: Config,
+    wrap: impl FnOnce(Box<dyn Backend>, StoreInfo) -> B,
+) -> Result<(Handle, Group, BackupSource), OpenError> {
     // Not the salt of the leases, which a program may have fixed.
-    let seed = lessor::Config::default().with_drawn_keys().id_salt.unwrap_or(config.member.0);
-    let startup = Startup::new(config.clone(), Arc::new(TokioPlatform::current()), seed)?;
+    let seed = platform.draw_keys(lessor::Config::default()).id_salt.unwrap_or(config.member.0);
+    let startup = Startup::new(config.clone(), platform.clone(), seed)?;
     let span = info_span!("member", group = config.group, member = config.member.0);
-    let (runtime, absolute) = (TokioRuntime::new(), config.absolute_path());
+    let runtime = PlatformRuntime(TokioRuntime::new(), platform.clone());
+    let absolute = config.absolute_path();
     let (mut clients, mut client_guard) = (None, None);
     if let Some(listener) = &config.clients {
         let connections =
@@ -103,34 +115,43 @@ pub async fn open_with<B: Backend>(
         (clients, client_guard) = (Some((port, listener.allow_host_commands)), Some(guard));
     }
 
+    let (files, path) = (platform.files(), config.path.clone());
     let open_store = move || {
-        reject_orphaned_journal(&config.path)?;
-        RedbBackend::open_with_cache(config.path, config.cache_bytes).map_err(OpenError::from)
+        reject_orphaned_journal(&files, &path)?;
+        files.open_store(&path, config.cache_bytes).map_err(OpenError::from)
     };
-    let store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
+    let mut store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
+    let settings = startup.settings.clone();
+    let claim = move || (claim_unique_index(&mut store, &settings), store);
+    let (claimed, store) = runtime.run_blocking(claim).await;
+    let has_unique_index = claimed.map_err(|error| OpenError::Log { path: config.path, error })?;
     let database = store.database();
     // Custom storage may be encrypted or in memory, so no entry must bypass it.
     let wrap_journal = config.wrap_journal.or(store.has_file().then_some(|storage| storage));
-    let (backend, spools) = StreamingBackend::new(store, Some(directory_of(&absolute)));
+    let files = platform.files();
+    let (backend, spools) = StreamingBackend::new(store, files.spool_directory(&absolute));
 
     let mut transport = startup.bind().instrument(span.clone()).await?;
     transport.ports.extend(client_guard);
     let of_log = runtime.clone();
     let open_log = move || {
-        let journal = Box::new(BesideStore::new(&absolute, wrap_journal));
+        let journal = Box::new(BesideStore::new(files, &absolute, wrap_journal));
         startup.open_log(of_log, transport, database, journal, spools)
     };
-    let (log, server) = runtime.run_blocking(open_log).await?;
-    let (group, leases) = (log.group(), config.leases.with_drawn_keys());
+    let (mut log, server) = runtime.run_blocking(open_log).await?;
+    log.founding.has_unique_index = has_unique_index;
+    let (group, backups) = (log.group(), server.store.clone());
+    let leases = platform.draw_keys(config.leases);
     let backend = wrap(Box::new(backend), StoreInfo { has_log: log.was_saved() });
 
     let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
     // The handles report how it ends.
-    drop(tokio::spawn(driver.run().instrument(span.clone())));
+    let running = driver.run().instrument(span.clone());
+    platform.spawn_detached(Box::pin(async move { drop(running.await) }));
     let handle = server.serve(handle);
     if let Some((port, allow_host_commands)) = clients {
         let serving = port.serve_member(handle.downgrade(), group.clone(), allow_host_commands);
         drop(tokio::spawn(serving.instrument(span)));
     }
-    Ok((handle, group))
+    Ok((handle, group, backups))
 }

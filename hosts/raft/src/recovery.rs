@@ -1,20 +1,22 @@
 //! Operations on the store of a stopped member. All of them block.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use lessor::backend::{Backend, RedbBackend, Stored};
 use lessor::driver::{LogError, LogEvent};
-use lessor::{Instant, LogIndex, Member, MemberInput, Output, StateAt, Transaction};
+use lessor::{Command, Instant, LogIndex, Member, MemberInput, Output, StateAt, Transaction};
 use redb::Database;
 
-use crate::storage::backup::NewFile;
-use crate::storage::disk::{self, Saved};
+use crate::config::DEFAULT_CACHE_BYTES;
+use crate::storage::backup::{self, NewFile, last_group};
+use crate::storage::disk;
+use crate::storage::files::{FileSystem, SystemFiles};
 use crate::storage::journal_file::{BesideStore, JournalFile};
-use crate::{OpenError, peer};
+use crate::storage::origin::{Origin, hash};
+use crate::{OpenError, RaftError, Settings, peer};
 
 /// Leaves the indexes and terms of a restored group space to grow.
 const MAX_MIN_INDEX: u64 = 1 << 62;
@@ -32,7 +34,7 @@ pub fn leave_group(
     path: impl AsRef<Path>,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
 ) -> Result<(), OpenError> {
-    leave_group_with_backend(path, prepare, |store| store)
+    Recovery::new(LogIndex(0)).leave(path.as_ref(), prepare).map(drop)
 }
 
 /// Does the same as [`leave_group`], for a member that is opened by [`open_with_backend`](crate::open_with_backend).
@@ -45,27 +47,54 @@ pub fn leave_group_with_backend<B: Backend>(
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
     wrap: impl FnOnce(Box<dyn Backend>) -> B,
 ) -> Result<(), OpenError> {
-    leave_group_at(path.as_ref(), LogIndex(0), prepare, wrap)
+    Recovery::new(LogIndex(0)).leave_with_backend(path.as_ref(), prepare, wrap).map(drop)
 }
 
-/// Does the same as [`leave_group_with_backend`], and advances the index as [`restore`] does.
-pub fn leave_group_at<B: Backend>(
-    path: &Path,
+/// Takes a store out of its group even if its journal is missing or damaged, and advances its index as [`restore`] does.
+/// It keeps the store and the journal's entries before the damage, so **acknowledged writes may be lost**. A damaged
+/// journal is renamed to `<path>.journal.damaged`.
+///
+/// # Errors
+///
+/// Those of [`leave_group`], or `min_index` exceeds 2⁶².
+pub fn salvage(
+    path: impl AsRef<Path>,
     min_index: LogIndex,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
-    wrap: impl FnOnce(Box<dyn Backend>) -> B,
-) -> Result<(), OpenError> {
-    let store = prepare(open_existing(path)?).synced_by_host();
-    let database = store.database();
-    let (mut leases, journal) = (wrap(Box::new(store)), BesideStore::new(path, None));
-    detach_backend(&database, &journal, &mut leases, min_index).map_err(failed(path))?;
-    // It exists only after a crash, and means nothing now.
-    let _ = journal.remove();
-    Ok(())
+) -> Result<Salvaged, OpenError> {
+    Recovery { salvages: true, ..Recovery::new(min_index) }.leave(path.as_ref(), prepare)
+}
+
+/// What [`salvage`] has kept. It displays as a sentence for the operator.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Salvaged {
+    /// The last index of the old group that the store has.
+    pub kept: LogIndex,
+    /// The index of the store now.
+    pub index: LogIndex,
+    /// What was wrong with the journal. `None` if no entry of this member is lost.
+    pub damage: Option<String>,
+}
+
+impl fmt::Display for Salvaged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kept = self.kept.0;
+        match &self.damage {
+            Some(damage) => write!(
+                f,
+                "{damage}; kept the log up to index {kept}, and any later write is lost, even if it was acknowledged"
+            ),
+            None => write!(f, "kept the whole log, up to index {kept}"),
+        }
+    }
 }
 
 /// Creates `store` from a [backup](crate::Admin::backup), or from the store of a stopped member, which is not changed.
 /// If that member crashed, its journal must be beside it. The result is as after [`leave_group`], with its index advanced to at least `min_index`. Returns that index.
+///
+/// The store can bootstrap a group alone, or with others that were restored from the same backup. Their first election
+/// then waits for all of them.
 ///
 /// Log indexes are fencing tokens, so choose one that the lost group never reached. Microseconds since 1970 do, even if
 /// the same backup is restored twice, while the group makes under a million changes a second.
@@ -79,22 +108,7 @@ pub fn restore(
     min_index: LogIndex,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
 ) -> Result<LogIndex, OpenError> {
-    let (backup, store) = (backup.as_ref(), store.as_ref());
-    if min_index.0 > MAX_MIN_INDEX {
-        return Err(failed(store)(format!(
-            "index {} exceeds the limit of {MAX_MIN_INDEX}; choose a lower one",
-            min_index.0
-        )));
-    }
-    let mut source = File::open(backup).map_err(failed(backup))?;
-    let copy = NewFile::create(store).map_err(failed(store))?;
-    io::copy(&mut source, &mut copy.file()).map_err(failed(backup))?;
-    strip_trailer(copy.file()).map_err(failed(store))?;
-    let leases = copy.open().map_err(failed(backup))?;
-    let index = detach(prepare(leases), &BesideStore::new(backup, None), min_index)
-        .map_err(failed(backup))?;
-    copy.persist().map_err(failed(store))?;
-    Ok(index)
+    Recovery::new(min_index).restore(backup.as_ref(), store.as_ref(), prepare)
 }
 
 /// Returns the free space in a store to the file system. Its leases and its log stay as they are.
@@ -104,67 +118,200 @@ pub fn restore(
 /// The store is missing, corrupt, or open elsewhere.
 pub fn compact(path: impl AsRef<Path>) -> Result<(), OpenError> {
     let path = path.as_ref();
-    let database = open_existing(path)?.database();
+    let database = open_existing(&SystemFiles, path)?.database();
     let mut database = Arc::into_inner(database).expect("the backend is dropped");
     database.compact().map(drop).map_err(failed(path))
 }
 
-/// `etcdctl snapshot save` keeps a SHA-256 after the last page. Opening the store verifies every page anyway.
-fn strip_trailer(file: &File) -> io::Result<()> {
-    let len = file.metadata()?.len();
-    if len % 512 == 32 { file.set_len(len - 32) } else { Ok(()) }
+/// The operations of this module, on any file system.
+pub struct Recovery {
+    /// Where the stores are.
+    pub files: Arc<dyn FileSystem>,
+    /// See [`restore`].
+    pub min_index: LogIndex,
+    /// See [`salvage`].
+    pub salvages: bool,
 }
 
-fn open_existing(path: &Path) -> Result<RedbBackend, OpenError> {
+/// A store that is about to leave its group.
+struct Leaving<'a> {
+    database: Arc<Database>,
+    leases: Box<dyn Backend>,
+    journal: &'a dyn JournalFile,
+    applies_host_commands: bool,
+    is_restored: bool,
+}
+
+impl<'a> Leaving<'a> {
+    fn new(store: RedbBackend, journal: &'a dyn JournalFile) -> Self {
+        let (database, applies_host_commands) = (store.database(), store.has_host_tables());
+        let leases = Box::new(store.synced_by_host());
+        Self { database, leases, journal, applies_host_commands, is_restored: false }
+    }
+}
+
+impl Recovery {
+    /// On the machine's files.
+    #[must_use]
+    pub fn new(min_index: LogIndex) -> Self {
+        Self { files: Arc::new(SystemFiles), min_index, salvages: false }
+    }
+
+    /// See [`leave_group`].
+    pub fn leave(
+        &self,
+        path: &Path,
+        prepare: impl FnOnce(RedbBackend) -> RedbBackend,
+    ) -> Result<Salvaged, OpenError> {
+        self.leave_as(path, |store, journal| Leaving::new(prepare(store), journal))
+    }
+
+    /// See [`leave_group_with_backend`].
+    pub fn leave_with_backend<B: Backend>(
+        &self,
+        path: &Path,
+        prepare: impl FnOnce(RedbBackend) -> RedbBackend,
+        wrap: impl FnOnce(Box<dyn Backend>) -> B,
+    ) -> Result<Salvaged, OpenError> {
+        self.leave_as(path, |store, journal| {
+            let plain = Leaving::new(prepare(store), journal);
+            Leaving { leases: Box::new(wrap(plain.leases)), applies_host_commands: true, ..plain }
+        })
+    }
+
+    /// See [`restore`].
+    pub fn restore(
+        &self,
+        backup: &Path,
+        store: &Path,
+        prepare: impl FnOnce(RedbBackend) -> RedbBackend,
+    ) -> Result<LogIndex, OpenError> {
+        self.check_index().map_err(failed(store))?;
+        let source = self.files.read(backup).map_err(failed(backup))?;
+        let mut copy = NewFile::create(self.files.clone(), store).map_err(failed(store))?;
+        backup::copy(source, &mut copy).map_err(failed(backup))?;
+        let journal = BesideStore::new(self.files.clone(), backup, None);
+        let leaving = Leaving::new(prepare(copy.open().map_err(failed(backup))?), &journal);
+        let left = self.detach(Leaving { is_restored: true, ..leaving }).map_err(failed(backup))?;
+        copy.persist().map_err(failed(store))?;
+        Ok(left.index)
+    }
+
+    fn leave_as(
+        &self,
+        path: &Path,
+        leaving: impl FnOnce(RedbBackend, &dyn JournalFile) -> Leaving<'_>,
+    ) -> Result<Salvaged, OpenError> {
+        self.check_index().map_err(failed(path))?;
+        let journal = BesideStore::new(self.files.clone(), path, None);
+        let leaving = leaving(open_existing(&*self.files, path)?, &journal);
+        // No member may start and write a new journal before the old one is gone.
+        let _lock = leaving.database.clone();
+        let left = self.detach(leaving).map_err(failed(path))?;
+        // It exists only after a crash, and means nothing to the store now.
+        let _ = if left.damage.is_some() { journal.set_aside() } else { journal.remove() };
+        Ok(left)
+    }
+
+    fn check_index(&self) -> Result<(), String> {
+        match self.min_index.0 {
+            ..=MAX_MIN_INDEX => Ok(()),
+            index => Err(format!(
+                "index {index} exceeds the limit of {MAX_MIN_INDEX}; choose a lower one"
+            )),
+        }
+    }
+
+    /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
+    fn detach(&self, mut store: Leaving<'_>) -> Result<Salvaged, LogError> {
+        let (parent, mut damage) = (last_group(&store.database)?, None);
+        let mut on_damage = |error| {
+            let (RaftError::Journal { file, why }, true) = (&error, self.salvages) else {
+                return Err(error);
+            };
+            damage = Some(format!("{file} {why}"));
+            Ok(())
+        };
+        if let Some(saved) = disk::load_with(&store.database, Some(store.journal), &mut on_damage)?
+        {
+            let state = StateAt::from(store.leases.load()?);
+            let events = peer::unapplied(saved, state.applied)?;
+            // Before the first commit: a store that stays in its group must not have applied uncommitted entries.
+            if let (commands @ 1.., false) = (host_commands(&events), store.applies_host_commands) {
+                return Err(RaftError::HostCommands(commands).into());
+            }
+            apply(&mut *store.leases, &state, events)?;
+        }
+        let stored = store.leases.load()?;
+        let (kept, index) = (stored.applied, stored.applied.max(self.min_index));
+        advance(&mut *store.leases, &stored, index)?;
+        let backup = store.is_restored.then(|| hash(&(kept, stored.digest)));
+        disk::delete(&store.database, &Origin { parent, index: index.0, backup })?;
+        Ok(Salvaged { kept, index, damage })
+    }
+}
+
+/// [`leave_group`] for a store that is open, with the index advanced.
+pub fn detach(
+    leases: RedbBackend,
+    journal: &dyn JournalFile,
+    min_index: LogIndex,
+) -> Result<LogIndex, LogError> {
+    Ok(Recovery::new(min_index).detach(Leaving::new(leases, journal))?.index)
+}
+
+/// Advances a restored store that has other founders to an index that none of those has. Otherwise Raft would take two
+/// stores for equal, although a host may have changed each since the restore. Returns whether it is such a store.
+pub(crate) fn claim_unique_index(
+    store: &mut RedbBackend,
+    settings: &Settings,
+) -> Result<bool, LogError> {
+    let (database, founders) = (store.database(), settings.founders.len() as u64);
+    let is_founding = founders > 1 && disk::saved_stores(&database).is_none();
+    let Some(origin) = Origin::load(&database)?.filter(|it| is_founding && it.backup.is_some())
+    else {
+        return Ok(false);
+    };
+    let stored = store.load()?;
+    // A single engine may have run on it since.
+    if stored.applied.0 != origin.index {
+        return Ok(false);
+    }
+    let rank = settings.founders.iter().filter(|id| **id < settings.member).count() as u64;
+    let index = (origin.index + 1).next_multiple_of(founders) + rank;
+    advance(store, &stored, LogIndex(index))?;
+    disk::commit(&database, |write| Origin { index, ..origin }.save(write))?;
+    Ok(true)
+}
+
+fn advance(leases: &mut dyn Backend, stored: &Stored, applied: LogIndex) -> Result<(), LogError> {
+    let Stored { applied: after, digest, .. } = *stored;
+    Ok(leases.commit(Transaction { after, applied, digest, reset: false, changes: Vec::new() })?)
+}
+
+fn open_existing(files: &dyn FileSystem, path: &Path) -> Result<RedbBackend, OpenError> {
     // Opening would create it.
-    std::fs::metadata(path).map_err(failed(path))?;
-    Ok(RedbBackend::open(path)?)
+    if !files.exists(path).map_err(failed(path))? {
+        let missing = io::Error::new(io::ErrorKind::NotFound, "no such file; check the path");
+        return Err(failed(path)(missing));
+    }
+    Ok(files.open_store(path, DEFAULT_CACHE_BYTES)?)
 }
 
 fn failed<E: Into<LogError>>(path: &Path) -> impl FnOnce(E) -> OpenError {
     |error| OpenError::Log { path: path.to_owned(), error: error.into() }
 }
 
-/// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
-pub fn detach(
-    leases: RedbBackend,
-    journal: &dyn JournalFile,
-    min_index: LogIndex,
-) -> Result<LogIndex, LogError> {
-    detach_backend(&leases.database(), journal, &mut leases.synced_by_host(), min_index)
-}
-
-fn detach_backend(
-    database: &Database,
-    journal: &dyn JournalFile,
-    leases: &mut dyn Backend,
-    min_index: LogIndex,
-) -> Result<LogIndex, LogError> {
-    if let Some(saved) = disk::load(database, Some(journal))? {
-        apply(leases, saved)?;
-    }
-    let Stored { applied: after, digest, .. } = leases.load()?;
-    let applied = after.max(min_index);
-    leases.commit(Transaction { after, applied, digest, reset: false, changes: Vec::new() })?;
-    disk::delete(database)?;
-    Ok(applied)
-}
-
-/// Turns a copy of a store into a backup, and returns its index. Without its log, it has no uncommitted entry and
-/// cannot pass for the member.
-pub fn strip_log(mut store: RedbBackend) -> Result<LogIndex, LogError> {
-    disk::delete(&store.database())?;
-    Ok(store.load()?.applied)
+fn host_commands(events: &[LogEvent]) -> usize {
+    let Some(LogEvent::Committed(entries)) = events.last() else { return 0 };
+    let proposals = entries.iter().filter_map(|entry| entry.proposal.as_ref());
+    proposals.filter(|proposal| matches!(proposal.command, Command::Host(_))).count()
 }
 
 /// Brings leases to the end of their log.
-fn apply(leases: &mut dyn Backend, saved: Saved) -> Result<(), LogError> {
-    let state = StateAt::from(leases.load()?);
-    let mut member = Member::new(&lessor::Config::default(), &state)?;
-    let mut inputs: VecDeque<MemberInput> = peer::unapplied(saved, state.applied)?
-        .into_iter()
-        .filter_map(LogEvent::into_input)
-        .collect();
+fn apply(leases: &mut dyn Backend, state: &StateAt, events: Vec<LogEvent>) -> Result<(), LogError> {
+    let mut member = Member::new(&lessor::Config::default(), state)?;
+    let mut inputs = VecDeque::from_iter(events.into_iter().filter_map(LogEvent::into_input));
     while let Some(input) = inputs.pop_front() {
         member.handle_input(Instant::ZERO, input)?;
         while let Some(output) = member.poll_output() {

@@ -69,12 +69,8 @@ impl Startup {
         let request_timeout = config.leases.request_timeout;
         let forwarder = Forwarder { route: Arc::downgrade(&transport.route), request_timeout };
         let service = transport.service.clone();
-        let store = BackupSource {
-            database: Arc::downgrade(&database),
-            path: config.absolute_path(),
-            spools: spools.clone(),
-        };
-        let log = RaftLog::open_with_journal(
+        let weak = Arc::downgrade(&database);
+        let mut log = RaftLog::open_with_journal(
             runtime,
             transport,
             database,
@@ -85,7 +81,15 @@ impl Startup {
         .map_err(|error| OpenError::Log { path: config.path.clone(), error })?
         .with_max_log_bytes(config.max_log_bytes)
         .with_request_timeout(request_timeout)
-        .with_spools(spools);
+        .with_spools(spools.clone());
+        log.founding.requires_all = config.requires_all_founders;
+        let store = BackupSource {
+            database: weak,
+            path: config.absolute_path(),
+            spools,
+            group: log.group(),
+            platform: platform.clone(),
+        };
         let server = Server { group: log.group(), config, platform, forwarder, service, store };
         Ok((log, server))
     }
@@ -97,7 +101,7 @@ pub struct Server {
     platform: Arc<dyn Platform>,
     forwarder: Forwarder,
     service: Arc<OnceLock<Service>>,
-    store: BackupSource,
+    pub(crate) store: BackupSource,
     group: Group,
 }
 

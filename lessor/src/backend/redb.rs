@@ -258,6 +258,13 @@ impl RedbBackend {
         self.file.is_some()
     }
 
+    /// Whether it can apply host commands. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_host_tables(&self) -> bool {
+        self.host.is_some()
+    }
+
     /// Writes [`host_state`](Backend::host_state) to a stream, through [`HostTables::save_to`].
     ///
     /// # Errors

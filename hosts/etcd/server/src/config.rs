@@ -1,23 +1,23 @@
 //! The flags, checked against each other.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::MemberId;
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
+use lessor_raft::machine::TokioPlatform;
 use lessor_raft::pem::PemFile;
+use lessor_raft::simulation::Platform;
 use lessor_raft::{ClientListener, Security, Tls, member_id};
 
 use crate::compactor::Retention;
+use crate::data_dir::{DataDir, FORCED, STORE};
 use crate::flags::{Args, ClusterState, Url};
 use crate::peer_access;
 use crate::tls::ClientTls;
 
-const STORE: &str = "lessor.redb";
-/// Exists from a start with `--force-new-cluster` until one without.
-pub(crate) const FORCED: &str = "forced";
 const MIN_QUOTA: u64 = 1 << 20;
 /// The log keeps 32 MiB, and every member holds a write in memory several times.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
@@ -26,6 +26,8 @@ const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Config {
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) data_dir: DataDir,
     pub(crate) raft: lessor_raft::Config,
     pub(crate) node: Settings,
     /// This member's entry in the member list.
@@ -46,11 +48,16 @@ pub(crate) struct Config {
     pub(crate) serves_json: bool,
     pub(crate) serves_admin: bool,
     pub(crate) forces_new_cluster: bool,
+    pub(crate) salvages: bool,
     pub(crate) keeps_revision: bool,
 }
 
 impl Config {
-    pub(crate) fn new(mut args: Args, warnings: &mut Vec<String>) -> Result<Self, String> {
+    pub(crate) fn new(
+        mut args: Args,
+        platform: Arc<dyn Platform>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, String> {
         args.listen_client_urls.append(&mut args.listen_client_http_urls);
         let members = members(&args, warnings)?;
         let (id, peer_url) = (member_id(&args.name), members[0].1.clone());
@@ -73,46 +80,20 @@ impl Config {
                     .to_owned(),
             );
         }
+        if args.salvage && !forces_new_cluster {
+            return Err("--salvage takes the member out of its cluster; add --force-new-cluster, or remove it".to_owned());
+        }
 
-        let directory =
-            args.data_dir.clone().unwrap_or_else(|| format!("{}.lessor", args.name).into());
-        if directory.join("member/snap").exists() {
-            let directory = directory.display();
-            return Err(format!(
-                "{directory} has etcd's data files, which cannot be read; use another --data-dir"
-            ));
-        }
-        // A store knows its members.
-        if joins && args.initial_cluster.is_empty() && !directory.join(STORE).exists() {
-            return Err(format!(
-                "--initial-cluster-state=existing finds no store in {}; list all members in --initial-cluster, or set --data-dir",
-                directory.display()
-            ));
-        }
-        let of_etcd = format!("{}.etcd", args.name);
-        if args.data_dir.is_none() && Path::new(&of_etcd).exists() {
-            warnings.push(format!(
-                "etcd's data in {of_etcd} cannot be read; using {}",
-                directory.display()
-            ));
-        }
+        let data_dir = data_dir(&args, &*platform, warnings)?;
         for path in [&args.cert_file, &args.peer_cert_file].into_iter().flatten() {
             let checked = PemFile::read(path).and_then(|file| file.check_validity());
             warnings.extend(checked.err().map(|error| error.to_string()));
         }
-        if forces_new_cluster && !directory.join(STORE).exists() {
-            return Err(format!(
-                "--force-new-cluster finds no store in {}; set --data-dir",
-                directory.display()
-            ));
-        }
-        if forces_new_cluster && directory.join(FORCED).exists() {
-            return Err("the last start had --force-new-cluster too, and another would drop the members added since; remove the flag".to_owned());
-        }
         let addresses = members.iter().map(|(name, url)| (member_id(name), url.address.clone()));
-        let mut raft = lessor_raft::Config::new(id, directory.join(STORE), addresses);
+        let mut raft = lessor_raft::Config::new(id, data_dir.path.join(STORE), addresses);
         (raft.listen, raft.security, raft.joins) = (Some(listen.address.clone()), security, joins);
-        (raft.group, raft.store) = (args.initial_cluster_token.clone(), with_tables);
+        raft.group = args.initial_cluster_token.clone().map_or_else(|| data_dir.token(), Ok)?;
+        (raft.requires_all_founders, raft.store) = (args.require_all_founders, with_tables);
         // Reads are served from memory.
         raft.cache_bytes = 4 << 20;
         set_timing(&mut raft, &args)?;
@@ -123,6 +104,8 @@ impl Config {
         raft.max_request_bytes = raft.max_request_bytes.max(node.limits.request_bytes + 1_024);
         let pings = (args.grpc_keepalive_interval, args.grpc_keepalive_timeout);
         Ok(Self {
+            platform,
+            data_dir,
             raft,
             node,
             tls,
@@ -142,6 +125,7 @@ impl Config {
             serves_json: args.enable_grpc_gateway,
             serves_admin: args.enable_admin_api,
             forces_new_cluster,
+            salvages: args.salvage,
             keeps_revision: args.keep_revision,
             client_urls: args.listen_client_urls,
             metrics_urls: args.listen_metrics_urls,
@@ -159,7 +143,10 @@ impl Config {
     pub(crate) fn embedded(id: MemberId, client_url: String) -> Self {
         let mut node = Settings::default();
         node.member = id;
+        let platform = Arc::new(TokioPlatform::current());
         Self {
+            data_dir: DataDir { files: platform.files(), path: PathBuf::new() },
+            platform,
             raft: lessor_raft::Config::new(id, STORE, []),
             node,
             own: Member {
@@ -181,12 +168,13 @@ impl Config {
             serves_json: false,
             serves_admin: false,
             forces_new_cluster: false,
+            salvages: false,
             keeps_revision: false,
         }
     }
 
     pub(crate) fn directory(&self) -> &Path {
-        self.raft.path.parent().expect("the store is in the data directory")
+        &self.data_dir.path
     }
 
     /// The shortest one.
@@ -203,6 +191,42 @@ impl Config {
         Vec::from_iter(self.raft.members.iter().map(|(id, address)| format!("{id}={address}")))
             .join(" ")
     }
+}
+
+fn data_dir(
+    args: &Args,
+    platform: &dyn Platform,
+    warnings: &mut Vec<String>,
+) -> Result<DataDir, String> {
+    let path = args.data_dir.clone().unwrap_or_else(|| format!("{}.lessor", args.name).into());
+    let directory = DataDir { files: platform.files(), path };
+    let (shown, has_store) = (directory.path.display(), directory.has(STORE));
+    if directory.has("member/snap") {
+        return Err(format!(
+            "{shown} has etcd's data files, which cannot be read; use another --data-dir"
+        ));
+    }
+    // A store knows its members.
+    let joins = args.initial_cluster_state == ClusterState::Existing;
+    if joins && args.initial_cluster.is_empty() && !has_store {
+        return Err(format!(
+            "--initial-cluster-state=existing finds no store in {shown}; list all members in --initial-cluster, or set --data-dir"
+        ));
+    }
+    let of_etcd = format!("{}.etcd", args.name);
+    if args.data_dir.is_none() && Path::new(&of_etcd).exists() {
+        warnings.push(format!("etcd's data in {of_etcd} cannot be read; using {shown}"));
+    }
+    if args.force_new_cluster && !has_store {
+        return Err(format!("--force-new-cluster finds no store in {shown}; set --data-dir"));
+    }
+    if args.force_new_cluster && directory.has(FORCED) {
+        return Err(format!(
+            "the last start had --force-new-cluster too, and another would drop the members added since; remove the \
+            flag, or to recover once more delete {shown}/{FORCED}"
+        ));
+    }
+    Ok(directory)
 }
 
 fn node_settings(args: &Args, warnings: &mut Vec<String>) -> Result<Settings, String> {

@@ -1,59 +1,101 @@
-//! Prepares the data directory before the store is opened.
+//! The data directory, and the small files beside the store. Its methods block.
 
-use std::path::Path;
-use std::{fs, io};
+use std::io::{self, Read as _};
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use lessor::LogIndex;
-use lessor_etcd::{KeyStore, Replica, with_tables};
-use lessor_raft::offline::{leave_group_at, reject_orphaned_journal};
-use tracing::warn;
+use lessor_raft::simulation::FileSystem;
 
-use crate::config::{Config, FORCED};
-use crate::engine::{open_failure, unused_revision};
-
+pub(crate) const STORE: &str = "lessor.redb";
+pub(crate) const JOURNAL: &str = "lessor.redb.journal";
+/// Exists from a start with `--force-new-cluster` until one without.
+pub(crate) const FORCED: &str = "forced";
+/// Exists after an exit as a removed member. It tells a service manager not to restart it; the server never reads it.
+pub(crate) const REMOVED: &str = "removed";
+/// Format 1 is `1`, a space, the token and a newline. The default token has no file.
+const TOKEN: &str = "cluster-token";
+const DEFAULT_TOKEN: &str = "leases";
 /// The beginning of the names of the directories in which snapshots are made.
 pub(crate) const SNAPSHOT_PREFIX: &str = "snapshot-in-progress-";
 
-pub(crate) fn prepare(config: &Config) -> Result<(), String> {
-    let directory = config.directory();
-    create(directory).map_err(|error| {
-        format!("cannot create {}: {error}; set --data-dir", directory.display())
-    })?;
-    // Before the ID is resolved, which would take the directory for a new one.
-    reject_orphaned_journal(&config.raft.path).map_err(|error| error.to_string())?;
-    for entry in directory.read_dir().into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(SNAPSHOT_PREFIX) {
-            // A crash has left it, and it only takes space.
-            let _ = fs::remove_dir_all(entry.path());
+#[derive(Clone)]
+pub(crate) struct DataDir {
+    pub(crate) files: Arc<dyn FileSystem>,
+    pub(crate) path: PathBuf,
+}
+
+impl DataDir {
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.files.exists(&self.path.join(name)).unwrap_or(false)
+    }
+
+    pub(crate) fn read(&self, name: &str) -> Result<Option<String>, String> {
+        let (path, mut bytes) = (self.path.join(name), Vec::new());
+        match self.files.read(&path).and_then(|mut file| file.read_to_end(&mut bytes)) {
+            Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("cannot read {}: {error}", path.display())),
         }
     }
-    let marker = directory.join(FORCED);
-    if !config.forces_new_cluster {
-        // It is usually absent.
-        let _ = fs::remove_file(marker);
-        return Ok(());
+
+    /// Replaces or removes a file, atomically and durably.
+    pub(crate) fn set(&self, name: &str, text: Option<&str>) -> Result<(), String> {
+        let path = self.path.join(name);
+        let change = || {
+            if let Some(text) = text {
+                let new = path.with_added_extension("new");
+                let file = self.files.create(&new, None)?.content;
+                file.set_len(0)?;
+                file.write(0, text.as_bytes())?;
+                file.sync_data()?;
+                self.files.rename(&new, &path)?;
+            } else if self.files.exists(&path)? {
+                self.files.remove(&path)?;
+            } else {
+                return Ok(());
+            }
+            self.files.sync_directory(&self.path)
+        };
+        change()
+            .map_err(|error| format!("cannot write {}: {error}; check the disk", path.display()))
     }
-    warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
-    // Log indexes are the native clients' fencing tokens, and the lost members may have got further.
-    let min_index = if config.keeps_revision { 0 } else { unused_revision().unsigned_abs() };
-    leave_group_at(&config.raft.path, LogIndex(min_index), with_tables, |store| {
-        KeyStore::new(store, Replica::new())
-    })
-    .map_err(|error| open_failure(&error))?;
-    fs::write(&marker, "").map_err(|error| format!("cannot write {}: {error}", marker.display()))
+
+    /// The token of a start without `--initial-cluster-token`.
+    pub(crate) fn token(&self) -> Result<String, String> {
+        let stored = if self.has(STORE) { self.read(TOKEN)? } else { None };
+        let token = stored.as_deref().map_or(Some(DEFAULT_TOKEN), parse_token);
+        token.map(str::to_owned).ok_or_else(|| {
+            let path = self.path.join(TOKEN);
+            format!("{}: expected `1 TOKEN`; pass --initial-cluster-token", path.display())
+        })
+    }
+
+    pub(crate) fn save_token(&self, token: &str) -> Result<(), String> {
+        let text = (token != DEFAULT_TOKEN).then(|| format!("1 {token}\n"));
+        if self.read(TOKEN)? == text { Ok(()) } else { self.set(TOKEN, text.as_deref()) }
+    }
+
+    /// A crash has left them, and they only take space.
+    pub(crate) fn remove_unfinished_snapshots(&self) {
+        for entry in self.path.read_dir().into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().starts_with(SNAPSHOT_PREFIX) {
+                let _ = std::fs::remove_dir_all(entry.path());
+            }
+        }
+    }
 }
 
-/// Syncs the parent of each new directory, or a power loss could take the whole store.
-fn create(directory: &Path) -> io::Result<()> {
-    let directory = std::path::absolute(directory)?;
-    let missing = directory.ancestors().take_while(|path| !path.exists()).count();
-    let mut builder = fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(&directory)?;
-    directory.ancestors().skip(1).take(missing).try_for_each(sync)
+fn parse_token(text: &str) -> Option<&str> {
+    text.strip_prefix("1 ")?.strip_suffix('\n')
 }
 
-pub(crate) fn sync(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) { fs::File::open(directory)?.sync_all() } else { Ok(()) }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_of_format_1() {
+        assert_eq!(parse_token(include_str!("../tests/fixtures/cluster-token-1")), Some("west 2"));
+        assert_eq!(parse_token("2 west\n"), None);
+    }
 }

@@ -3,15 +3,20 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use clap::Parser as _;
 use futures_util::{Stream, StreamExt as _};
 use lessor::MemberId;
 use lessor::driver::Handle;
-use lessor_etcd::Replica;
+use lessor_etcd::{Node, Replica};
 use lessor_raft::Group;
+use lessor_raft::machine::BackupSource;
+use lessor_raft::simulation::Platform;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::flags::Args;
+use crate::lifecycle::{self, Running};
 use crate::service::{FAREWELL, Service};
 use crate::{connection, monitor};
 
@@ -55,4 +60,51 @@ pub async fn serve(
     }
     let _ = service.stop().await;
     tokio::time::sleep(FAREWELL).await;
+}
+
+/// What serves the calls of a member that [`run`] has started.
+#[derive(Clone)]
+pub struct Started {
+    /// For etcd's calls.
+    pub node: Node,
+    /// For lessor's own.
+    pub handle: Handle,
+    /// Its view of the group.
+    pub group: Group,
+    /// For `snapshot save`.
+    pub backups: BackupSource,
+}
+
+/// Runs the program with these flags on a simulated machine, without its client ports. The error is its last message.
+pub async fn run(
+    platform: Arc<dyn Platform>,
+    flags: &str,
+    on_start: impl FnOnce(Started),
+    terminated: impl Future<Output = ()>,
+) -> Result<(), String> {
+    let args = Args::try_parse_from(["lessor-server"].into_iter().chain(flags.split_whitespace()));
+    let mut config =
+        Config::new(args.map_err(|error| error.to_string())?, platform, &mut Vec::new())?;
+    // They need threads.
+    config.node.blocking_reads = 0;
+    let mut terminated = pin!(terminated);
+    tokio::select! {
+        biased;
+        () = &mut terminated => return Ok(()),
+        prepared = lifecycle::prepare(&mut config) => prepared.map_err(|failure| failure.message)?,
+    }
+    let running = Running::open(config, None).await.map_err(|failure| failure.message)?;
+    let engine = running.service.engine();
+    on_start(Started {
+        node: engine.node.clone(),
+        handle: engine.handle.clone(),
+        group: engine.group.clone(),
+        backups: engine.backups.clone().expect("it has opened the store"),
+    });
+    let ended = tokio::select! {
+        biased;
+        () = terminated => Ok(()),
+        ended = monitor::run(&running.service, &engine) => ended,
+    };
+    running.stop(ended).await.map_err(|failure| failure.message)
 }

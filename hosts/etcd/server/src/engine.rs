@@ -1,15 +1,17 @@
 //! The running member behind the service. A defragmentation stops it, and opens another for the same node.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use lessor::driver::{DriverError, Handle};
 use lessor_etcd::{KeyStore, Node, Replica};
+use lessor_raft::machine::{BackupSource, open_on};
 use lessor_raft::{Group, OpenError, RaftError, Remedy};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
+use crate::revision;
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -19,21 +21,36 @@ pub(crate) struct Engine {
     /// Has no permits; closing it ends the streams that wait for this replica.
     pub(crate) closing: Arc<Semaphore>,
     pub(crate) handle: Handle,
+    /// `None` if the member has no data directory, because another program has opened it.
+    pub(crate) backups: Option<BackupSource>,
+}
+
+/// Why the cluster does not accept a member's store.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Rejected {
+    /// It knows another store under that ID, or was bootstrapped differently.
+    Mismatch,
+    /// It was recovered without it.
+    Superseded,
 }
 
 impl Engine {
     pub(crate) async fn open(config: &Config) -> Result<Self, OpenError> {
         let replica = Replica::new();
-        let opened = lessor_raft::open_with(config.raft.clone(), |store, info| {
+        let opened = open_on(config.platform.clone(), config.raft.clone(), |store, info| {
             let store = KeyStore::new(store, replica.clone()).deferring();
             if info.has_log || config.keeps_revision {
                 store
             } else {
-                store.advancing_to(unused_revision())
+                let (now, is_alone) =
+                    (config.platform.unix_micros(), config.raft.members.len() == 1);
+                store.advancing_with(Box::new(move |stored, index| {
+                    revision::after_recovery(stored, index.0, now, is_alone)
+                }))
             }
         });
-        let (handle, group) = opened.await?;
-        Ok(Self::new(handle, group, replica, config))
+        let (handle, group, backups) = opened.await?;
+        Ok(Self { backups: Some(backups), ..Self::new(handle, group, replica, config) })
     }
 
     /// Opens the successor of a stopped engine, and resumes the paused node on it.
@@ -42,15 +59,17 @@ impl Engine {
         config: &Config,
         replica: &Replica,
     ) -> Result<Self, OpenError> {
-        let wrap = |store| KeyStore::new(store, replica.clone()).deferring();
-        let (handle, group) = lessor_raft::open_with_backend(config.raft.clone(), wrap).await?;
+        let wrap = |store, _| KeyStore::new(store, replica.clone()).deferring();
+        let (handle, group, backups) =
+            open_on(config.platform.clone(), config.raft.clone(), wrap).await?;
         self.node.resume(handle.clone());
-        Ok(Self { node: self.node.clone(), group, closing: self.closing.clone(), handle })
+        let (node, closing) = (self.node.clone(), self.closing.clone());
+        Ok(Self { node, group, closing, handle, backups: Some(backups) })
     }
 
     pub(crate) fn new(handle: Handle, group: Group, replica: Replica, config: &Config) -> Self {
         let node = Node::new(handle.clone(), replica, config.node.clone());
-        Self { node, group, closing: Semaphore::new(0).into(), handle }
+        Self { node, group, closing: Semaphore::new(0).into(), handle, backups: None }
     }
 
     /// Ends the streams, and returns when the waiters among them have left their queues.
@@ -61,11 +80,18 @@ impl Engine {
         }
     }
 
-    /// Whether the engine has ended because the cluster knows another store under its ID.
-    pub(crate) async fn is_rejected(&self) -> bool {
-        let Ok(Err(error)) = timeout(STOP_TIMEOUT, self.handle.stop()).await else { return false };
-        let DriverError::Log(error) = &*error else { return false };
-        matches!(error.downcast_ref(), Some(RaftError::StoreMismatch { .. }))
+    /// Stops the engine, and tells whether it had ended because the cluster has rejected it.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
+    pub(crate) async fn rejected(&self) -> Option<Rejected> {
+        let error = timeout(STOP_TIMEOUT, self.handle.stop()).await.ok()?.err()?;
+        let DriverError::Log(error) = &*error else { return None };
+        match error.downcast_ref()? {
+            RaftError::StoreMismatch { .. } | RaftError::GroupMismatch(_) => {
+                Some(Rejected::Mismatch)
+            }
+            RaftError::Superseded(_) => Some(Rejected::Superseded),
+            _ => None,
+        }
     }
 
     /// A leader hands over first.
@@ -77,16 +103,6 @@ impl Engine {
     }
 }
 
-/// Microseconds since 1970. No cluster makes a million revisions a second, so this is above the old one's, even if
-/// the same backup is restored twice. It stays exact in a JavaScript number.
-pub(crate) fn unused_revision() -> i64 {
-    SystemTime::UNIX_EPOCH
-        .elapsed()
-        .ok()
-        .and_then(|time| time.as_micros().try_into().ok())
-        .unwrap_or(0)
-}
-
 pub(crate) fn open_failure(error: &OpenError) -> String {
     format!("{error} ({})", advice(error.remedy()))
 }
@@ -95,7 +111,7 @@ pub(crate) fn open_failure(error: &OpenError) -> String {
 fn advice(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::Replace => {
-            "replace this member: remove it from the cluster, start it with an empty --data-dir, and add it again"
+            "if a majority runs, replace this member: remove it from the cluster, start it with an empty --data-dir, and add it again; otherwise see docs/RECOVERY.md"
         }
         Remedy::Reconfigure => "check --name, --data-dir and --initial-cluster",
         Remedy::Upgrade => "run a newer release",

@@ -1,16 +1,17 @@
 //! Which ID this member has. A name has its [first ID](lessor_raft::member_id) until that is retired. A later one
 //! is kept in a file.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
-use lessor_raft::{Admin, Refusal, Roster, is_replacement_id};
+use lessor_raft::{Admin, OpenError, RaftError, Refusal, Roster, is_replacement_id};
 use tracing::{info, warn};
 
 use crate::Failure;
 use crate::config::Config;
+use crate::data_dir::STORE;
 
 /// Format 1 is one line: `1`, the ID and the name, with spaces between them.
 const FILE: &str = "member-id";
@@ -20,17 +21,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Replaces the IDs in the configuration, which come from names, by the actual ones.
 pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     let (first, path) = (config.raft.member, config.directory().join(FILE));
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
-    let id = if config.raft.path.exists() {
-        match std::fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => first,
-            text => parse(&text.map_err(failed)?, &config.own.name)
-                .map_err(io::Error::other)
-                .map_err(failed)?,
-        }
+    let id = if config.data_dir.has(STORE) {
+        let text = config.data_dir.read(FILE)?;
+        let id = text.map_or(Ok(first), |text| parse(&text, &config.own.name));
+        id.map_err(|error| format!("{}: {error}", path.display()))?
     } else {
         let id = discover(config).await?;
-        save(config, Some(id).filter(|id| *id != first)).map_err(failed)?;
+        // It is durable before the store exists, and without a store it does not count.
+        let text = (id != first).then(|| format!("1 {id} {}\n", config.own.name));
+        config.data_dir.set(FILE, text.as_deref())?;
         id
     };
     if id != first {
@@ -40,6 +39,19 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
         (config.raft.member, config.node.member, config.own.id) = (id, id, id.0);
     }
     Ok(())
+}
+
+/// The remedy, if the store does not open because the file with its ID is lost or corrupt.
+pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
+    let OpenError::Log { error: cause, .. } = error else { return None };
+    let RaftError::WrongMember { stored, .. } = cause.downcast_ref()? else { return None };
+    let (name, path) = (&config.own.name, config.directory().join(FILE));
+    is_replacement_id(*stored).then(|| {
+        format!(
+            "{error}: if it is that of {name:?}, write the line `1 {stored} {name}` to {}",
+            path.display()
+        )
+    })
 }
 
 /// Fails if a majority of the members have another token.
@@ -52,7 +64,7 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
         addresses.extend(raft.members.values().map(Some));
     }
     // The token is checked before the ID, also by earlier releases.
-    let ask = |address| lessor_raft::status(&raft.security, &raft.group, MemberId(0), address);
+    let ask = async |address: &String| any_member(config, address).status().await;
     let asked = join_all(addresses.iter().flatten().map(|address| ask(address))).await;
     let refusals =
         Vec::from_iter(asked.iter().filter_map(|result| other_token(result.as_ref().err()?)));
@@ -61,14 +73,13 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
 
 /// Asks the other members what they know of this one, whose data directory is empty.
 async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
-    let raft = &mut config.raft;
+    let raft = &config.raft;
     let (first, mut others) = (raft.member, raft.members.clone());
     let address = others.remove(&first).expect("the list has this member");
     let mut has_warned = false;
     let roster = loop {
         let ask = async |address: &String| {
-            let roster = Admin::roster_at(&raft.security, &raft.group, address);
-            tokio::time::timeout(ASK_TIMEOUT, roster).await?
+            tokio::time::timeout(ASK_TIMEOUT, any_member(config, address).roster()).await?
         };
         let results = join_all(others.values().map(ask)).await;
         let rosters = results.iter().flatten().filter(|roster| !roster.members.is_empty());
@@ -123,6 +134,11 @@ fn choose(roster: &Roster, first: MemberId, address: &str) -> Result<MemberId, M
     }
 }
 
+fn any_member(config: &Config, address: &str) -> Admin {
+    Admin::new(&config.raft.security, &config.raft.group, MemberId(0), address)
+        .with_platform(config.platform.clone())
+}
+
 fn other_token(error: &io::Error) -> Option<&Refusal> {
     Refusal::of(error).filter(|refusal| refusal.is_other_group())
 }
@@ -137,24 +153,9 @@ fn parse(text: &str, name: &str) -> Result<MemberId, String> {
     let fields = text.strip_prefix("1 ").and_then(|rest| rest.strip_suffix('\n')?.split_once(' '));
     match fields.and_then(|(id, stored)| Some((id.parse().ok()?, stored))) {
         Some((id, stored)) if stored == name => Ok(MemberId(id)),
-        Some((_, stored)) => Err(format!("the store is that of {stored:?}, not {name:?}; check --name and --data-dir")),
-        None => Err("expected `1 ID NAME`; write that with the ID from the member list, or run a newer release".to_owned()),
+        Some((_, stored)) => Err(format!("the store is that of {stored:?}, not {name:?}; check --name and --data-dir; if they are right, delete it")),
+        None => Err("expected `1 ID NAME`; run a newer release if one has written it, or else delete it, and the next start gives its content".to_owned()),
     }
-}
-
-/// It is durable before the store exists, and without a store it does not count.
-fn save(config: &Config, id: Option<MemberId>) -> io::Result<()> {
-    let path = config.directory().join(FILE);
-    match id {
-        Some(id) => {
-            let mut file = std::fs::File::create(path)?;
-            writeln!(file, "1 {id} {}", config.own.name)?;
-            file.sync_all()?;
-        }
-        None if path.exists() => std::fs::remove_file(path)?,
-        None => return Ok(()),
-    }
-    crate::data_dir::sync(config.directory())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::compactor::Compactor;
+use crate::config::Config;
 use crate::engine::Engine;
 use crate::service::Service;
 use crate::{Failure, identity};
@@ -29,7 +30,7 @@ pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failur
     tokio::select! {
         biased;
         ended = follow_status(service, engine) => ended,
-        failure = check_token(service, engine), if service.process.is_some() => Err(failure),
+        failure = check_token(service, engine), if engine.backups.is_some() => Err(failure),
         never = probe(service, engine) => match never {},
         never = compact(service, engine) => match never {},
     }
@@ -46,11 +47,12 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
         if leaderless > election * LEADER_GRACE {
             service.leader_lost.notify_waiters();
         }
-        if status.state == Some(MemberState::Removed) {
+        let is_removed = status.state == Some(MemberState::Removed);
+        service.set_status(status);
+        if is_removed {
             let message = "this member was removed from the cluster; delete its data directory";
             return Err(message.to_owned().into());
         }
-        service.set_status(status);
         if has_leader {
             let _ = timeout(PROBE_INTERVAL, changed).await;
         } else {
@@ -90,6 +92,9 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             // Clients that follow the list could not find a member that was never in it.
             health = service.health();
         }
+        if health.is_ok() && !service.was_healthy() && engine.backups.is_some() {
+            save_token(&service.config).await;
+        }
         match health {
             _ if health == service.health() => {}
             Ok(()) => report_ready(service),
@@ -99,6 +104,13 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
         service.process.iter().for_each(|process| process.metrics.run_upkeep());
         sleep(PROBE_INTERVAL).await;
     }
+}
+
+/// The cluster has accepted it, so later starts need no flag.
+async fn save_token(config: &Config) {
+    let (directory, token) = (config.data_dir.clone(), config.raft.group.clone());
+    let save = move || directory.save_token(&token).unwrap_or_else(|error| warn!("{error}"));
+    config.platform.run_blocking(Box::new(save)).await;
 }
 
 fn report_ready(service: &Service) {

@@ -4,26 +4,26 @@ use std::pin::{Pin, pin};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use lessor_raft::machine::TokioPlatform;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::config::Config;
-use crate::engine::{Engine, open_failure};
+use crate::lifecycle::{self, Running};
 use crate::listener::Listeners;
 use crate::service::{Defragmented, FAREWELL, Process, Service};
-use crate::{
-    Failure, data_dir, defrag, flags, identity, logging, monitor, native, peer_access, prometheus,
-    tls,
-};
+use crate::{Failure, defrag, flags, logging, monitor, native, peer_access, prometheus, tls};
 
 /// Runs the program.
 #[must_use]
 pub fn main() -> ExitCode {
+    let runtime = tokio::runtime::Runtime::new().expect("the system provides threads");
+    let platform = Arc::new(runtime.block_on(async { TokioPlatform::current() }));
     let mut warnings = Vec::new();
     let config = flags::parse(&mut warnings).and_then(|args| {
         logging::install(args.log_level, &args.log_outputs)?;
-        Config::new(args, &mut warnings)
+        Config::new(args, platform, &mut warnings)
     });
     let config = match config {
         Ok(config) => config,
@@ -34,7 +34,6 @@ pub fn main() -> ExitCode {
     };
     warnings.iter().for_each(|warning| warn!("{warning}"));
     peer_access::check_authorities(&config);
-    let runtime = tokio::runtime::Runtime::new().expect("the system provides threads");
     let outcome = runtime.block_on(run(config));
     // A commit may hang on the disk.
     runtime.shutdown_background();
@@ -52,32 +51,17 @@ async fn run(mut config: Config) -> Result<(), Failure> {
         pin!(termination().map_err(|error| format!("cannot handle signals: {error}"))?);
     let metrics = prometheus::install()?;
     let listeners = Listeners::bind(&config).await?;
-    data_dir::prepare(&config)?;
+    config.data_dir.remove_unfinished_snapshots();
     tokio::select! {
         biased;
         () = &mut terminated => return Ok(()),
-        resolved = identity::resolve(&mut config) => resolved?,
+        prepared = lifecycle::prepare(&mut config) => prepared?,
     }
     let native_port = native::bind(&config, listeners.client_permits()).await?;
-    let is_new = !config.raft.path.exists();
-    let engine = Engine::open(&config).await.map_err(|error| open_failure(&error))?;
-    let status = match engine.group.status().await {
-        Ok(status) => status,
-        Err(error) => return Err(engine.stop().await.err().unwrap_or(error.to_string()).into()),
-    };
-    info!(
-        id = config.own.id,
-        name = config.own.name,
-        members = config.member_list(),
-        "member started"
-    );
     let (sender, defragmentations) = mpsc::unbounded_channel();
-    let service = Arc::new(Service::new(
-        config,
-        engine,
-        status,
-        Some(Process { metrics, defragmentations: sender }),
-    ));
+    let running =
+        Running::open(config, Some(Process { metrics, defragmentations: sender })).await?;
+    let service = running.service.clone();
     // Its clients stay until the leadership is handed over.
     native_port
         .into_iter()
@@ -88,14 +72,9 @@ async fn run(mut config: Config) -> Result<(), Failure> {
         never = listeners.serve(&service) => match never {},
         never = tls::reload_loop(&service.config) => match never {},
     };
-    let stopped = service.stop().await;
-    // No peer responded at the start, and the ID turns out to be taken or retired. With the store gone, the next start
-    // asks again.
-    if is_new && !service.was_healthy() && service.engine().is_rejected().await {
-        let _ = std::fs::remove_file(&service.config.raft.path);
-    }
+    let stopped = running.stop(ended).await;
     sleep(FAREWELL).await;
-    stopped.map_err(Failure::from).and(ended)
+    stopped
 }
 
 /// Returns when the server is to exit. A defragmentation restarts the engine, while the listeners stay.

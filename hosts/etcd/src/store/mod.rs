@@ -1,6 +1,7 @@
 //! The backend that runs the key space in the transactions of the leases.
 
 use std::collections::BTreeSet;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use lessor::backend::{Backend, BackendError, Stored, Undeleted};
 use lessor::{Change, HostCommand, Item, LogIndex, StateAt, Transaction, Write};
@@ -22,13 +23,15 @@ pub struct KeyStore<B> {
     inner: B,
     replica: Replica,
     is_loaded: bool,
-    /// The revision to skip to when it is loaded.
-    advance_to: Option<i64>,
+    /// Chooses the revision to skip to when it is loaded.
+    advance_to: Option<Box<ChooseRevision>>,
     replies: Vec<(LogIndex, Vec<u8>)>,
     defers: bool,
     /// The commits that the replica has and `inner` lacks. Their rows wait in the key space.
     unstored: Option<Transaction>,
 }
+
+type ChooseRevision = dyn Fn(i64, LogIndex) -> i64 + Send + Sync + UnwindSafe + RefUnwindSafe;
 
 impl<B: Backend> KeyStore<B> {
     /// Fills `replica` when the engine loads the store, and closes it when dropped.
@@ -49,8 +52,16 @@ impl<B: Backend> KeyStore<B> {
     /// and compacts there. Choose one that the old cluster never reached. Revisions then keep rising, and the watches
     /// of the old cluster are told `compacted`. A new store is left as it is.
     #[must_use]
-    pub fn advancing_to(mut self, revision: i64) -> Self {
-        self.advance_to = Some(revision);
+    pub fn advancing_to(self, revision: i64) -> Self {
+        // A restore has raised the index above all of the old cluster's, and so above its revisions.
+        self.advancing_with(Box::new(move |_, index| revision.max(index.0.try_into().unwrap_or(0))))
+    }
+
+    /// Like [`advancing_to`](Self::advancing_to), with a function of the stored revision and index. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn advancing_with(mut self, choose: Box<ChooseRevision>) -> Self {
+        self.advance_to = Some(choose);
         self
     }
 
@@ -224,10 +235,10 @@ impl<B: Backend> Backend for KeyStore<B> {
                 stored.snapshot.items.iter().map(|(item, _)| item.clone()),
             )?;
             self.is_loaded = true;
-            if let Some(revision) = self.advance_to.filter(|_| stored.applied > LogIndex(0)) {
-                // A restore has raised the index above all of the old cluster's, and so above its revisions.
-                let index = i64::try_from(stored.applied.0).unwrap_or(0);
-                self.rewrite(&stored, |space| space.advance(revision.max(index)))?;
+            if let Some(choose) = self.advance_to.take().filter(|_| stored.applied > LogIndex(0)) {
+                self.rewrite(&stored, |space| {
+                    space.advance(choose(space.history().revision(), stored.applied))
+                })?;
             }
         }
         Ok(stored)

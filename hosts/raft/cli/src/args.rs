@@ -48,7 +48,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         leader: LeaderArgs,
     },
-    /// Creates the store for the first member of a new group, with fencing tokens above those of the old one
+    /// Creates the store for a founder of a new group, with fencing tokens above those of the old one
     Restore {
         /// A backup, or the store of a stopped member; it is not changed
         backup: PathBuf,
@@ -63,10 +63,16 @@ pub(crate) enum Command {
         /// The store; no process may have it open
         store: PathBuf,
     },
-    /// Takes a store out of its group in place; unlike `restore`, this may repeat fencing tokens
+    /// Takes a store out of its group in place, with fencing tokens above those of that group
     Leave {
         /// The store; no process may have it open
         store: PathBuf,
+        /// A log index that the old group never reached; 0 keeps the store's [default: microseconds since 1970]
+        #[arg(long, value_name = "INDEX")]
+        min_index: Option<u64>,
+        /// Accepts a missing or damaged journal, and loses the writes from the damage on
+        #[arg(long)]
+        salvage: bool,
     },
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use clap::Parser;
 use lessor::LogIndex;
 use lessor_raft::AdminError;
+use lessor_raft::machine::Recovery;
 
 use self::args::{Cli, Command, MemberCommand};
 use self::group::Group;
@@ -84,14 +85,10 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             println!("{}: backup of member {from} at index {}", file.display(), index.0);
         }
         Command::Restore { backup, store, min_index } => {
-            let now = || SystemTime::UNIX_EPOCH.elapsed().ok()?.as_micros().try_into().ok();
-            let min_index = min_index
-                .or_else(now)
-                .ok_or_else(|| Failure::input("the system clock is wrong; give --min-index"))?;
-            let index = lessor_raft::restore(backup, &store, LogIndex(min_index), |store| store)
+            let index = lessor_raft::restore(backup, &store, or_now(min_index)?, |store| store)
                 .map_err(Failure::input)?;
             println!(
-                "{}: restored at index {}; start one member alone on it, then add the others",
+                "{}: restored at index {}; restore the same backup at every member, or start one alone and add the others",
                 store.display(),
                 index.0
             );
@@ -102,11 +99,21 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             lessor_raft::compact(&store).map_err(Failure::input)?;
             println!("{}: {before} bytes before, {} now", store.display(), bytes());
         }
-        Command::Leave { store } => {
-            lessor_raft::leave_group(store, |store| store).map_err(Failure::input)?;
+        Command::Leave { store, min_index, salvage } => {
+            let recovery = Recovery { salvages: salvage, ..Recovery::new(or_now(min_index)?) };
+            let left = recovery.leave(&store, |store| store).map_err(Failure::input)?;
+            if salvage {
+                println!("{}: {left}", store.display());
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn or_now(min_index: Option<u64>) -> Result<LogIndex, Failure> {
+    let now = || SystemTime::UNIX_EPOCH.elapsed().ok()?.as_micros().try_into().ok();
+    let index = min_index.or_else(now).map(LogIndex);
+    index.ok_or_else(|| Failure::input("the system clock is wrong; give --min-index"))
 }
 
 const SEE_STATUS: &str = "see `lessor-raft status`, then repeat this";

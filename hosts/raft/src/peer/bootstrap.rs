@@ -4,6 +4,7 @@ use lessor::driver::LogEvent;
 use lessor::{Entry, LogIndex, Term};
 use raft::eraftpb::{ConfState, HardState};
 
+use super::Founding;
 use crate::codec::decode_entry;
 use crate::directory::Directory;
 use crate::identity::Stores;
@@ -17,14 +18,19 @@ pub(super) const INITIAL_BASE: (u64, u64) = (1, 1);
 
 pub(super) fn bootstrap(
     settings: &Settings,
+    founding: &Founding,
     applied: LogIndex,
     batch: &mut Batch,
 ) -> Result<Saved, RaftError> {
+    let recovered = |is_alone| {
+        founding.origin.map_or(settings.group, |it| it.group_id(settings.group, is_alone))
+    };
     let (base, group) = match (settings.founders.len(), applied.0) {
         (0, 0) => ((0, 0), 0),
         (_, 0) => (INITIAL_BASE, settings.group),
         // Above the terms of `LocalLog`, none of which exceeds its index.
-        (1, applied) => ((applied, applied), settings.group),
+        (1, applied) => ((applied, applied), recovered(true)),
+        (2.., applied) if founding.has_unique_index => ((applied, applied), recovered(false)),
         _ => return Err(RaftError::NotEmpty),
     };
     let hard_state = HardState { term: base.1, commit: base.0, ..HardState::default() };

@@ -13,6 +13,7 @@ use super::replication::matched;
 use super::{Output, Peer, Tick};
 use crate::codec::{self, Control};
 use crate::directory::Record;
+use crate::group::Flush;
 use crate::storage::disk::Voters;
 use crate::{GroupError, GroupMember, MemberState, RaftError, Roster, RosterEntry, Status};
 
@@ -129,10 +130,18 @@ impl Peer {
         }
     }
 
-    /// How many entries are not applied, if no leader is known; otherwise 0.
-    pub(crate) fn undecided_tail(&self) -> u64 {
-        let unapplied = self.node.store().last().saturating_sub(self.applied.0);
-        if self.known_leader().is_some() { 0 } else { unapplied }
+    pub(crate) fn last_index(&self) -> u64 {
+        self.node.store().last()
+    }
+
+    /// Whether the lease store has what is left of the log up to `index`. `None` while it is getting there.
+    pub(crate) fn poll_flush(&self, index: u64) -> Option<Flush> {
+        let index = index.min(self.last_index());
+        let undecided = index.saturating_sub(self.node.raft.raft_log.committed);
+        if undecided > 0 && self.node.raft.leader_id == INVALID_ID {
+            return Some(Flush::UndecidedTail(undecided));
+        }
+        (self.stored.0 >= index).then_some(Flush::Done)
     }
 
     /// The leader promotes a learner that has caught up, and commits an address that has changed.

@@ -13,6 +13,7 @@ pub(crate) use self::bootstrap::unapplied;
 use self::bootstrap::{INITIAL_BASE, bootstrap, reconcile};
 use self::contacts::Contacts;
 use self::election::ElectionTimer;
+pub(crate) use self::founding::Founding;
 pub use self::inspection::Stats;
 use self::leadership::{Leader, RoleTracker};
 use self::outbox::Outbox;
@@ -32,6 +33,7 @@ use crate::{RaftError, Settings};
 mod bootstrap;
 mod contacts;
 mod election;
+mod founding;
 mod inspection;
 mod leadership;
 mod membership;
@@ -46,17 +48,23 @@ mod tests;
 /// A time since the start of the peer, or a duration, in ticks.
 pub(crate) type Tick = u64;
 
+/// After so long without a change, the lease store is made durable, and a restart needs no leader to apply the log.
+const IDLE_CHECKPOINT_TICKS: Tick = 30;
+
 type Node = RawNode<Cache>;
 
 pub(crate) struct Peer {
     node: Node,
     settings: Settings,
+    founding: Founding,
     limits: Limits,
     now: Tick,
     /// The last entry that the engine has applied.
     applied: LogIndex,
     /// The last of those that the lease store has. Only they may be compacted.
     stored: LogIndex,
+    /// When that has changed, if no idle checkpoint has followed.
+    stored_at: Option<Tick>,
     /// When it last responded to a heartbeat.
     responded: Option<Tick>,
     persistence: Persistence,
@@ -80,13 +88,15 @@ impl Peer {
     /// A member whose lease store has applied up to `applied`, with the log that it had saved.
     pub(crate) fn new(
         settings: Settings,
+        founding: Founding,
         limits: Limits,
         spools: Spools,
         saved: Option<Saved>,
         applied: LogIndex,
     ) -> Result<Self, RaftError> {
         let (mut batch, is_new) = (Batch::default(), saved.is_none());
-        let mut saved = saved.map_or_else(|| bootstrap(&settings, applied, &mut batch), Ok)?;
+        let mut saved =
+            saved.map_or_else(|| bootstrap(&settings, &founding, applied, &mut batch), Ok)?;
         let first_event = reconcile(&mut saved, applied, &mut batch)?;
         let Saved { base, entries, mut hard_state, voters, mut stores, directory, .. } = saved;
         let last = base.0 + entries.len() as u64;
@@ -119,10 +129,12 @@ impl Peer {
         let mut peer = Self {
             node: node.map_err(|error| RaftError::Corrupt(error.to_string()))?,
             settings,
+            founding,
             limits,
             now: 0,
             applied,
             stored: applied,
+            stored_at: None,
             responded: None,
             persistence,
             outbox: Outbox::new(stores),
@@ -175,6 +187,11 @@ impl Peer {
         }
         if now.is_multiple_of(10 * timeout) {
             self.disconnect_removed();
+            self.warn_of_absent_founders();
+        }
+        if self.stored_at.take_if(|at| now - *at >= IDLE_CHECKPOINT_TICKS).is_some() {
+            // A batch without entries is a checkpoint.
+            self.persistence.write();
         }
         self.receiver.handle_tick(&self.node);
         if self.leads() {
@@ -230,6 +247,9 @@ impl Peer {
             debug!(member = from.0, "dropped a malformed message");
             return Ok(());
         };
+        if self.handle_fencing(from, &stores, control.as_ref())? {
+            return Ok(());
+        }
         let (own, known) = (self.settings.member, &mut self.outbox.stores);
         match known.learn(own.0, from.0, &stores) {
             Ok(true) => self.persistence.write().stores = Some(known.clone()),
@@ -279,6 +299,9 @@ impl Peer {
 
     /// The lease store has everything up to here, durably with the next batch.
     pub(crate) fn handle_applied(&mut self, applied: LogIndex) {
+        if applied > self.stored {
+            self.stored_at = Some(self.now);
+        }
         (self.applied, self.stored) = (applied, applied);
         if self.inline_snapshot.take_if(|index| *index <= applied.0).is_some() {
             self.persistence.lazy().drops_inline_snapshot = true;
@@ -406,7 +429,7 @@ impl Peer {
     fn step(&mut self, message: Message) -> Result<(), RaftError> {
         use MessageType as Type;
         let last = self.node.raft.raft_log.last_index();
-        let is_restoring = self.is_restoring();
+        let (is_restoring, needs_all) = (self.is_restoring(), self.needs_all_founders());
         let leader = self.leader.as_mut().filter(|leader| leader.term == message.term);
         match (message.msg_type, leader) {
             // A heartbeat commits only what its receiver has acknowledged. raft-rs would panic.
@@ -437,6 +460,9 @@ impl Peer {
                     self.election.handle_pre_vote(self.node.raft.term);
                 }
                 let _ = self.node.step(message);
+            }
+            (Type::MsgRequestPreVoteResponse, _) if needs_all && !message.reject => {
+                self.handle_founder_grant(message);
             }
             (Type::MsgRequestVoteResponse, _)
                 if message.reject && message.term == self.node.raft.term =>

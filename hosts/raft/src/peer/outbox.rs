@@ -16,6 +16,8 @@ pub(crate) enum Output {
     Send(MemberId, Vec<u8>),
     /// Entries or snapshot data, behind which a heartbeat must not wait.
     SendBulk(MemberId, Vec<u8>),
+    /// For the sender of the last message, which is not of this group.
+    Reply(MemberId, Vec<u8>),
     /// One at a time; call `handle_saved` when it is durable.
     Save(Box<Batch>),
     /// Run it and call `handle_job`.

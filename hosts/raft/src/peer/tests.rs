@@ -22,7 +22,15 @@ use crate::{GroupError, MemberState, Settings};
 /// With limits so low that windows fill, and a snapshot has several chunks.
 fn open(settings: &Settings, saved: Option<Saved>, applied: u64) -> Peer {
     let limits = Limits { log: 4 << 10 };
-    Peer::new(settings.clone(), limits, Spools::default(), saved, LogIndex(applied)).unwrap()
+    Peer::new(
+        settings.clone(),
+        Founding::default(),
+        limits,
+        Spools::default(),
+        saved,
+        LogIndex(applied),
+    )
+    .unwrap()
 }
 
 fn snapshot_at(applied: LogIndex) -> StateAt {

@@ -1,67 +1,118 @@
 //! Copies of a store. They are physical, so they include the host's tables, and no host code is needed to restore one.
 
-use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use lessor::backend::{BackendError, RedbBackend};
+use lessor::LogIndex;
+use lessor::backend::{Backend as _, BackendError, RedbBackend};
 use lessor::driver::LogError;
-use redb::Database;
-use tempfile::NamedTempFile;
+use redb::{Database, StorageBackend};
 
 use super::disk;
+use super::files::FileSystem;
+use super::origin::Origin;
 use super::snapshot::Spools;
 use super::spool::{BUFFER_BYTES, Spool, directory_of};
-use crate::transport::platform::Platform;
+use crate::Group;
+use crate::config::DEFAULT_CACHE_BYTES;
+use crate::group::Flush;
+use crate::transport::platform::{Platform, run_blocking};
 
 /// The store of a running member.
 #[derive(Clone)]
-pub(crate) struct BackupSource {
+pub struct BackupSource {
     pub(crate) database: Weak<Database>,
     pub(crate) path: PathBuf,
     pub(crate) spools: Spools,
+    pub(crate) group: Group,
+    pub(crate) platform: Arc<dyn Platform>,
 }
 
 impl BackupSource {
-    /// Copies the file with everything applied so far. Writes wait for this local copy, but not for the download.
-    pub(crate) fn capture(&self, platform: &dyn Platform) -> Result<Spool, LogError> {
+    /// Does what [`Admin::backup`](crate::Admin::backup) does, on the member's machine and with a single copy.
+    pub async fn save(&self, path: PathBuf) -> Result<LogIndex, LogError> {
+        let files = self.platform.files();
+        let copy = run_blocking(&*self.platform, move || NewFile::create(files, &path)).await?;
+        let copy = self.capture(copy).await?;
+        run_blocking(&*self.platform, move || copy.finish_backup()).await
+    }
+
+    /// Writes wait for this local copy, but not for its download.
+    pub(crate) async fn spool(&self) -> Result<Spool, LogError> {
+        self.capture(self.spools.create()).await
+    }
+
+    async fn capture<W: Write + Send + 'static>(&self, mut out: W) -> Result<W, LogError> {
+        // A backup has no log, so the store must have what the log may have acknowledged.
+        if let Flush::UndecidedTail(entries) = self.group.flushed().await? {
+            return Err(format!(
+                "it has no leader, and a backup would lack the last {entries} entries of its log; start a majority and \
+                repeat this. If they are lost for good, first start this lessor-server alone with --force-new-cluster; \
+                for any other program, stop it and run `lessor-raft restore` on its store"
+            ).into());
+        }
+        let source = self.clone();
+        run_blocking(&*self.platform, move || source.copy_to(&mut out).map(|()| out)).await
+    }
+
+    fn copy_to(&self, out: &mut dyn Write) -> Result<(), LogError> {
         let database = self.database.upgrade().ok_or("the member has stopped")?;
         // Applied entries reach the file with the next durable commit.
         disk::commit(&database, |_| Ok(()))?;
         let _write_lock = database.begin_write()?;
-        let (file, mut spool) = (platform.open_file(&self.path)?, self.spools.create());
-        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut spool)?;
-        Ok(spool)
+        Ok(copy(self.platform.open_file(&self.path)?, out)?)
     }
 }
 
-/// A store that gets its name only when it is complete, and never replaces a file.
+pub(crate) fn copy(from: impl Read, to: &mut dyn Write) -> io::Result<()> {
+    io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, from), to).map(drop)
+}
+
+/// Turns a copy of a store into a backup, and returns its index. Without its log, it has no uncommitted entry and
+/// cannot pass for the member.
+pub fn strip_log(store: RedbBackend) -> Result<LogIndex, LogError> {
+    let (database, applied) = (store.database(), store.synced_by_host().load()?.applied);
+    let origin = Origin { parent: last_group(&database)?, index: applied.0, backup: None };
+    disk::delete(&database, &origin)?;
+    Ok(applied)
+}
+
+/// The ID of the group that a store is in, or has left; 0 if there is none.
+pub(crate) fn last_group(database: &Database) -> Result<u64, LogError> {
+    let left = Origin::load(database)?.map_or(0, |origin| origin.parent);
+    Ok(disk::saved_stores(database).map_or(left, |stores| stores.group))
+}
+
+/// A store that gets its name only when it is complete, and never replaces a file. Writes append.
 pub(crate) struct NewFile {
-    temporary: NamedTempFile,
+    files: Arc<dyn FileSystem>,
+    content: Box<dyn StorageBackend>,
+    len: u64,
+    temporary: PathBuf,
     path: PathBuf,
 }
 
 impl NewFile {
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
-        if path.symlink_metadata().is_ok() {
+    pub(crate) fn create(files: Arc<dyn FileSystem>, path: &Path) -> io::Result<Self> {
+        if files.exists(path)? {
             return Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
                 "the file exists; move it away, or name a new one",
             ));
         }
-        std::fs::metadata(directory_of(path))?;
-        Ok(Self { temporary: NamedTempFile::new_in(directory_of(path))?, path: path.to_owned() })
-    }
-
-    pub(crate) fn file(&self) -> &File {
-        self.temporary.as_file()
+        let (temporary, content) = files.create_temporary(directory_of(path))?;
+        Ok(Self { files, content, len: 0, temporary, path: path.to_owned() })
     }
 
     /// Verifies every page, and the digest of the leases.
     pub(crate) fn open(&self) -> Result<RedbBackend, LogError> {
+        // `etcdctl snapshot save` keeps a SHA-256 after the last page.
+        if self.len % 512 == 32 {
+            self.content.set_len(self.len - 32)?;
+        }
         // These would name the temporary file, and give the remedy for a live store.
-        RedbBackend::open(self.temporary.path()).map_err(|error| {
+        self.files.open_store(&self.temporary, DEFAULT_CACHE_BYTES).map_err(|error| {
             if let BackendError::Foreign { found: why, .. }
             | BackendError::Damaged { what: why, .. } = &error
             {
@@ -71,9 +122,34 @@ impl NewFile {
         })
     }
 
+    pub(crate) fn finish_backup(self) -> Result<LogIndex, LogError> {
+        let applied = strip_log(self.open()?)?;
+        self.persist()?;
+        Ok(applied)
+    }
+
     pub(crate) fn persist(self) -> io::Result<()> {
-        self.file().sync_all()?;
-        self.temporary.persist_noclobber(&self.path)?;
-        if cfg!(unix) { File::open(directory_of(&self.path))?.sync_all() } else { Ok(()) }
+        self.content.sync_data()?;
+        self.files.persist(&self.temporary, &self.path)?;
+        self.files.sync_directory(directory_of(&self.path))
+    }
+}
+
+impl Write for NewFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.content.write(self.len, bytes)?;
+        self.len += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        // It is gone if it has got its name.
+        let _ = self.files.remove(&self.temporary);
     }
 }

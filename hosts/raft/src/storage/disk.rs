@@ -26,6 +26,7 @@ use redb::{
 
 use super::journal::{self, Label, ReadError};
 use super::journal_file::JournalFile;
+use super::origin::Origin;
 use crate::RaftError;
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
@@ -140,7 +141,7 @@ impl Batch {
             }
             encode(entry, &mut record);
         }
-        Some(record)
+        Some(record).filter(|record| !record.is_empty())
     }
 
     /// Restarts the log after a snapshot that the leases have.
@@ -270,6 +271,15 @@ pub(crate) fn load(
     database: &Database,
     journal: Option<&dyn JournalFile>,
 ) -> Result<Option<Saved>, RaftError> {
+    load_with(database, journal, &mut Err)
+}
+
+/// Like [`load`]. If `on_damage` accepts a [`RaftError::Journal`], the log ends before the damage.
+pub(crate) fn load_with(
+    database: &Database,
+    journal: Option<&dyn JournalFile>,
+    on_damage: &mut dyn FnMut(RaftError) -> Result<(), RaftError>,
+) -> Result<Option<Saved>, RaftError> {
     let read = database.begin_read().map_err(failed)?;
     let meta = match read.open_table(META) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
@@ -287,7 +297,7 @@ pub(crate) fn load(
     })?;
     let mut entries = read_rows(&read.open_table(ENTRIES).map_err(failed)?, base.0)?;
     let label = optional(&meta, "journal", record)?;
-    let journalled = label.map(|label| read_journal(journal, label)).transpose()?;
+    let journalled = label.map(|label| read_journal(journal, label, on_damage)).transpose()?;
     if let Some(journalled) = &journalled {
         extend(&mut entries, base.0, journalled.entries.clone())?;
     }
@@ -311,9 +321,13 @@ pub(crate) fn load(
 
 /// How many starts of `member` a store has saved, or `None` if it has no readable log.
 pub fn saved_starts(database: &Database, member: MemberId) -> Option<u32> {
+    Some(saved_stores(database)?.starts_of(member.0))
+}
+
+/// `None` if it has no readable log.
+pub(crate) fn saved_stores(database: &Database) -> Option<Stores> {
     let meta = database.begin_read().ok()?.open_table(META).ok()?;
-    let stores: Stores = required(&meta, "stores", record).ok()?;
-    Some(stores.starts_of(member.0))
+    required(&meta, "stores", record).ok()
 }
 
 fn read_rows(table: &redb::ReadOnlyTable<u64, &[u8]>, base: u64) -> Result<Vec<Entry>, RaftError> {
@@ -327,18 +341,23 @@ fn read_rows(table: &redb::ReadOnlyTable<u64, &[u8]>, base: u64) -> Result<Vec<E
     Ok(entries)
 }
 
-fn read_journal(file: Option<&dyn JournalFile>, label: Label) -> Result<Batch, RaftError> {
+fn read_journal(
+    file: Option<&dyn JournalFile>,
+    label: Label,
+    on_damage: &mut dyn FnMut(RaftError) -> Result<(), RaftError>,
+) -> Result<Batch, RaftError> {
     let file = file.ok_or(RaftError::JournalNotRead)?;
     let unusable = |why: String| RaftError::Journal { file: file.to_string(), why };
-    let records = match file.open().map_err(ReadError::Io).and_then(|it| journal::read(&*it, label))
+    let mut records = Vec::new();
+    match file.open().map_err(ReadError::Io).and_then(|it| journal::read(&*it, label, &mut records))
     {
-        Ok(records) => records,
+        Ok(()) => {}
         Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(unusable("is missing".into()));
+            on_damage(unusable("is missing".into()))?;
         }
         Err(ReadError::Io(error)) => return Err(journal_failed(file, &error)),
-        Err(error) => return Err(unusable(error.to_string())),
-    };
+        Err(error) => on_damage(unusable(error.to_string()))?,
+    }
     let mut batch = Batch::default();
     for record in records {
         batch.append(decode(&record).map_err(|error| unusable(format!("is malformed: {error}")))?);
@@ -372,12 +391,12 @@ fn extend(entries: &mut Vec<Entry>, base: u64, run: Vec<Entry>) -> Result<(), Ra
     Ok(())
 }
 
-/// Deletes the log of any member.
-pub(crate) fn delete(database: &Database) -> Result<(), RaftError> {
+/// Replaces the log of any member by a note of its origin.
+pub(crate) fn delete(database: &Database, origin: &Origin) -> Result<(), RaftError> {
     commit(database, |write| {
         write.delete_table(META)?;
         write.delete_table(ENTRIES)?;
-        Ok(())
+        origin.save(write)
     })
 }
 

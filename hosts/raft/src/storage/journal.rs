@@ -41,6 +41,8 @@ pub(crate) struct Journal {
     label: Label,
     /// The first free sector.
     end: u32,
+    /// That of the last write.
+    written: Header,
 }
 
 /// Why the records cannot be read.
@@ -60,7 +62,7 @@ pub(crate) enum ReadError {
     Gap(u32),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
 struct Header {
     id: u64,
     generation: u64,
@@ -74,7 +76,8 @@ impl Journal {
     pub(crate) fn create(storage: Box<dyn StorageBackend>, id: u64) -> io::Result<Self> {
         let sectors =
             u32::try_from(storage.len()? / SECTOR_BYTES as u64).map_err(io::Error::other)?;
-        let journal = Self { storage, label: Label { id, generation: 0, sectors }, end: sectors };
+        let label = Label { id, generation: 0, sectors };
+        let mut journal = Self { storage, label, end: sectors, written: Header::default() };
         for first in (0..sectors).step_by(BLOCK_SECTORS as usize) {
             journal.write(first, 0, &[])?;
         }
@@ -104,41 +107,55 @@ impl Journal {
         self.label
     }
 
-    fn write(&self, first: u32, len: u32, record: &[u8]) -> io::Result<()> {
+    /// Whether the file lacks the last write, because it was truncated or a copy was written over it.
+    pub(crate) fn is_overwritten(&self) -> bool {
+        let (number, mut sector) = (self.written.first, [0; SECTOR_BYTES]);
+        self.storage.read(u64::from(number) * SECTOR_BYTES as u64, &mut sector).is_err()
+            || Header::decode(number, &sector).is_none_or(|(header, _)| header != self.written)
+    }
+
+    fn write(&mut self, first: u32, len: u32, record: &[u8]) -> io::Result<()> {
         let Label { id, generation, .. } = self.label;
+        self.written = Header { id, generation, first, len };
         let mut bytes = vec![0; sectors_for(len) as usize * SECTOR_BYTES];
         let mut chunks = record.chunks(DATA_BYTES);
         for (sector, number) in bytes.as_chunks_mut().0.iter_mut().zip(first..) {
             let data = chunks.next().unwrap_or_default();
-            Header { id, generation, first, len }.encode(number, data, sector);
+            self.written.encode(number, data, sector);
         }
         self.storage.write(u64::from(first) * SECTOR_BYTES as u64, &bytes)
     }
 }
 
-/// The records since the checkpoint that stored `label`, without a torn last one. Damage behind them is ignored.
-pub(crate) fn read(storage: &dyn StorageBackend, label: Label) -> Result<Vec<Vec<u8>>, ReadError> {
+/// Collects the records since the checkpoint that stored `label`, without a torn last one. Damage behind them is
+/// ignored. After an error, `records` has those before the damage.
+pub(crate) fn read(
+    storage: &dyn StorageBackend,
+    label: Label,
+    records: &mut Vec<Vec<u8>>,
+) -> Result<(), ReadError> {
     let (found, len) = (storage.len()?, label.sectors as usize * SECTOR_BYTES);
     let mut bytes = vec![0; usize::try_from(found).map_or(len, |found| found.min(len))];
     storage.read(0, &mut bytes)?;
     let mut damage =
         (bytes.len() < len).then_some(ReadError::Length { found, expected: len as u64 });
     // `None` for a corrupt one.
-    let mut sectors = Vec::new();
+    let (mut sectors, mut mismatch) = (Vec::new(), None);
     for (sector, number) in bytes.as_chunks().0.iter().zip(0..) {
         let sector = Header::decode(number, sector);
         match sector {
             None => damage = damage.or(Some(ReadError::Checksum(number))),
-            Some((header, _)) if header.id != label.id => return Err(ReadError::Foreign),
+            Some((header, _)) if header.id != label.id => mismatch = Some(ReadError::Foreign),
             Some((header, _)) if header.generation > label.generation => {
-                return Err(ReadError::Newer);
+                mismatch = Some(ReadError::Newer);
             }
             Some(_) => {}
         }
         sectors.push(sector);
     }
-    let is_current = |header: &Header| header.generation == label.generation;
-    let (mut records, mut rest, mut end) = (Vec::new(), &sectors[..], 0);
+    let is_current =
+        |header: &Header| (header.id, header.generation) == (label.id, label.generation);
+    let (mut rest, mut end) = (&sectors[..], 0);
     while let Some(Some((head, _))) = rest.first()
         && is_current(head)
         && let Some((record, later)) = rest.split_at_checked(sectors_for(head.len) as usize)
@@ -148,6 +165,7 @@ pub(crate) fn read(storage: &dyn StorageBackend, label: Label) -> Result<Vec<Vec
         records.push(data.take(head.len as usize).copied().collect());
         (rest, end) = (later, end + sectors_for(head.len));
     }
+    mismatch.map_or(Ok(()), Err)?;
     // An acknowledged record would fill the next block, so one older sector there proves that none follows.
     let mut next_block = rest.iter().take(BLOCK_SECTORS as usize).flatten();
     if let Some(damage) = damage.filter(|_| next_block.all(|(header, _)| is_current(header))) {
@@ -157,7 +175,7 @@ pub(crate) fn read(storage: &dyn StorageBackend, label: Label) -> Result<Vec<Vec
     if rest.iter().flatten().any(|(header, _)| is_current(header) && header.first != end) {
         return Err(ReadError::Gap(end));
     }
-    Ok(records)
+    Ok(())
 }
 
 /// Whole blocks, and at least one.

@@ -1,21 +1,18 @@
 //! Where a store's journal is: a file beside it, or one on a simulated disk.
 
 use std::fmt::{self, Display};
-use std::fs::{self, File};
 use std::io;
 use std::io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use lessor::backend::{IsAt, OpenFile};
 use redb::StorageBackend;
 use tracing::warn;
 
+use super::files::FileSystem;
 use super::spool::directory_of;
 use crate::{OpenError, RaftError, lock};
-
-/// Room for 1,024 small records, so that checkpoints stay out of the 99th percentile.
-const JOURNAL_BYTES: u64 = 4 << 20;
 
 /// The file of a journal, which displays as its name. Its methods block.
 pub trait JournalFile: Display + Send + Sync {
@@ -37,6 +34,7 @@ pub(crate) type WrapJournal = fn(Box<dyn StorageBackend>) -> Box<dyn StorageBack
 
 /// `<store>.journal`.
 pub(crate) struct BesideStore {
+    files: Arc<dyn FileSystem>,
     store: PathBuf,
     path: PathBuf,
     /// `None` if it is only read.
@@ -46,34 +44,28 @@ pub(crate) struct BesideStore {
 }
 
 impl BesideStore {
-    pub(crate) fn new(store: &Path, wrap: Option<WrapJournal>) -> Self {
+    pub(crate) fn new(files: Arc<dyn FileSystem>, store: &Path, wrap: Option<WrapJournal>) -> Self {
         // The same place, whichever symlink or working directory the store is opened through.
-        let store = store.canonicalize().unwrap_or_else(|_| store.to_owned());
-        Self { path: store.with_added_extension("journal"), store, wrap, is_at: Mutex::default() }
+        let store = files.resolve(store);
+        let path = store.with_added_extension("journal");
+        Self { files, store, path, wrap, is_at: Mutex::default() }
+    }
+
+    /// Renames it to `<store>.journal.damaged`.
+    pub(crate) fn set_aside(&self) -> io::Result<()> {
+        self.files.rename(&self.path, &self.path.with_added_extension("damaged"))
     }
 }
 
 impl JournalFile for BesideStore {
     fn open(&self) -> io::Result<Box<dyn StorageBackend>> {
-        Ok(OpenFile::of(File::open(&self.path)?)?.content)
+        self.files.open(&self.path)
     }
 
     fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>> {
         let Some(wrap) = self.wrap else { return Ok(None) };
-        let mut options = File::options();
         // It holds the same data as the store.
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(
-            &mut options,
-            std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&self.store)?.permissions()),
-        );
-        let file = match options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&self.path)
-        {
+        let OpenFile { content, is_at } = match self.files.create(&self.path, Some(&self.store)) {
             // Only the store itself needs to be writable.
             Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) => {
                 warn!(%error, "cannot create {self}, so writes are slower; make its directory writable");
@@ -81,11 +73,8 @@ impl JournalFile for BesideStore {
             }
             file => file?,
         };
-        file.set_len(JOURNAL_BYTES)?;
-        if cfg!(unix) {
-            File::open(directory_of(&self.store))?.sync_all()?;
-        }
-        let OpenFile { content, is_at } = OpenFile::of(file)?;
+        content.set_len(self.files.journal_bytes())?;
+        self.files.sync_directory(directory_of(&self.store))?;
         *lock(&self.is_at) = Some(is_at);
         Ok(Some(wrap(content)))
     }
@@ -98,7 +87,7 @@ impl JournalFile for BesideStore {
     }
 
     fn remove(&self) -> io::Result<()> {
-        fs::remove_file(&self.path)
+        self.files.remove(&self.path)
     }
 }
 
@@ -110,9 +99,9 @@ impl Display for BesideStore {
 
 /// Fails if the store is missing and its journal is not. A new store would serve empty, and overwrite the journal.
 /// This blocks.
-pub fn reject_orphaned_journal(store: &Path) -> Result<(), OpenError> {
-    let journal = BesideStore::new(store, None);
-    if matches!(store.try_exists(), Ok(false)) && journal.path.exists() {
+pub fn reject_orphaned_journal(files: &Arc<dyn FileSystem>, store: &Path) -> Result<(), OpenError> {
+    let journal = BesideStore::new(files.clone(), store, None);
+    if let (Ok(false), Ok(true)) = (files.exists(store), files.exists(&journal.path)) {
         let error = RaftError::StoreMissing { journal: journal.to_string() };
         return Err(OpenError::Log { path: store.to_owned(), error: error.into() });
     }

@@ -66,18 +66,29 @@ impl Store {
 
     /// Returns when the batch is durable.
     pub(crate) fn save(&self, batch: Batch) -> Result<(), RaftError> {
+        // Before the write, which would hide it.
+        self.drop_journal_if("overwritten", |journal, _| journal.is_overwritten())?;
         self.write(batch)?;
         // After the write, so that none is acknowledged from an unlinked file.
+        self.drop_journal_if("removed or replaced", |_, file| file.is_unlinked())
+    }
+
+    /// Goes on without a journal that a restart would not find as it was written.
+    fn drop_journal_if(
+        &self,
+        what: &str,
+        is_lost: fn(&Journal, &dyn JournalFile) -> bool,
+    ) -> Result<(), RaftError> {
         let mut state = lock(&self.state);
-        if matches!(*state, State::Journalling { .. })
-            && let Some(file) = self.file.as_ref().filter(|file| file.is_unlinked())
+        if let (State::Journalling { journal, .. }, Some(file)) = (&*state, self.file.as_deref())
+            && is_lost(journal, file)
             && let State::Journalling { journalled, .. } =
                 std::mem::replace(&mut *state, State::Closed)
         {
             self.checkpoint(&journalled, None)?;
             *state = State::WithoutJournal;
             warn!(
-                "{file} was removed or replaced; the store has its entries now, and writes are slower until a restart"
+                "{file} was {what}; the store has its entries now, and writes are slower until a restart"
             );
         }
         Ok(())

@@ -30,7 +30,8 @@ pub(super) struct Acceptor {
 }
 
 pub(super) enum Inbound {
-    Message(Vec<u8>),
+    /// With the address that its sender gave.
+    Message(Vec<u8>, Arc<str>),
     /// A member has connected, and gave this as its address.
     Address(String),
 }
@@ -84,11 +85,13 @@ impl Acceptor {
         slot.set_class(Class::Lane);
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
+            let address = Arc::<str>::from(&*hello.address);
             let mut next = Ok(Inbound::Address(hello.address));
             while let Ok(inbound) = next
                 && self.inbox.send((hello.from, inbound)).await.is_ok()
             {
-                next = reader.next().await.map(Inbound::Message);
+                next =
+                    reader.next().await.map(|message| Inbound::Message(message, address.clone()));
                 slot.record_use(false);
             }
         };

@@ -40,6 +40,13 @@ pub trait Transport: Send + 'static {
         self.send(to, message);
     }
 
+    /// Sends a message to the process from which the last one came. That is a member from before a recovery, whose ID
+    /// may belong to another by now. The default is [`send`](Self::send).
+    #[doc(hidden)]
+    fn reply_to_last_sender(&mut self, to: MemberId, message: Vec<u8>) {
+        self.send(to, message);
+    }
+
     /// Whether a large message to this member is still in flight. A snapshot for a member of protocol 4, which is one
     /// message, does not time out meanwhile. The default is `false`.
     fn is_sending(&self, to: MemberId) -> bool {

@@ -1,18 +1,21 @@
-//! Byte streams, timers and tasks: all that the transport needs from the system, and all that a simulation replaces.
+//! Byte streams, timers, tasks and files: all that a member needs from the system, and all that a simulation replaces.
 
 use std::fmt::Debug;
 use std::io;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use lessor::Request;
 use lessor::driver::{Runtime, TokioRuntime};
+use lessor::{Instant, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
+
+use crate::storage::files::{FileSystem, SystemFiles};
 
 /// The operating system of a member.
 pub trait Platform: Debug + Send + Sync {
@@ -26,8 +29,27 @@ pub trait Platform: Debug + Send + Sync {
     fn spawn_detached(&self, task: BoxFuture<'static, ()>);
     /// Runs work that blocks.
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()>;
+
+    /// Its file system.
+    fn files(&self) -> Arc<dyn FileSystem> {
+        Arc::new(SystemFiles)
+    }
+
     /// Opens a file for reading. This blocks.
-    fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>>;
+    fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>> {
+        self.files().read(path)
+    }
+
+    /// Gives settings the random keys that they lack.
+    fn draw_keys(&self, config: lessor::Config) -> lessor::Config {
+        config.with_drawn_keys()
+    }
+
+    /// The wall clock, in microseconds since 1970.
+    fn unix_micros(&self) -> u64 {
+        let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        elapsed.as_micros().try_into().unwrap_or(0)
+    }
 
     /// Notes a request that a client sends, or that a member has received from another. At a member the callback runs
     /// when it has a response, and is dropped if it is cancelled.
@@ -89,20 +111,49 @@ pub(crate) async fn timeout<T>(
     }
 }
 
-pub(crate) async fn run_blocking<T: Send + 'static>(
+/// The work is submitted before the result is awaited.
+pub(crate) fn run_blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
     platform: &dyn Platform,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
+    work: F,
+) -> impl Future<Output = T> + Send + use<T, F> {
     let (sender, result) = oneshot::channel();
-    platform.run_blocking(Box::new(move || drop(sender.send(work())))).await;
-    result.await.expect("the work has run")
+    let running = platform.run_blocking(Box::new(move || drop(sender.send(work()))));
+    async move {
+        running.await;
+        result.await.expect("the work has run")
+    }
 }
 
+/// Tokio's clock, with the threads of a platform.
+#[derive(Clone)]
+pub(crate) struct PlatformRuntime(pub(crate) TokioRuntime, pub(crate) Arc<dyn Platform>);
+
+impl Runtime for PlatformRuntime {
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
+        self.0.sleep_until(deadline)
+    }
+
+    fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static
+    where
+        T: Send + 'static,
+        F: FnOnce() -> T + Send + 'static,
+    {
+        run_blocking(&*self.1, work)
+    }
+}
+
+/// The real machine.
 #[derive(Debug)]
-pub(crate) struct TokioPlatform(tokio::runtime::Handle);
+pub struct TokioPlatform(tokio::runtime::Handle);
 
 impl TokioPlatform {
-    pub(crate) fn current() -> Self {
+    /// With the tasks of the current runtime.
+    #[must_use]
+    pub fn current() -> Self {
         Self(tokio::runtime::Handle::current())
     }
 }
@@ -128,10 +179,6 @@ impl Platform for TokioPlatform {
 
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
         Box::pin(TokioRuntime::new().run_blocking(work))
-    }
-
-    fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>> {
-        Ok(Box::new(std::fs::File::open(path)?))
     }
 }
 

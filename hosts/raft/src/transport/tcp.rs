@@ -30,6 +30,10 @@ pub struct Tcp {
     dialer: Arc<Dialer>,
     peers: BTreeMap<MemberId, Lanes>,
     inbox: mpsc::Receiver<(MemberId, Inbound)>,
+    /// The address of the last message's sender.
+    last_sender: Arc<str>,
+    /// Those in flight, by address.
+    replies: BTreeMap<Arc<str>, Task>,
     pub(crate) route: Arc<Route>,
     /// Serves calls, once the member is open.
     pub(crate) service: Arc<OnceLock<Service>>,
@@ -85,6 +89,8 @@ impl Tcp {
             dialer,
             peers: BTreeMap::new(),
             inbox,
+            last_sender: Arc::default(),
+            replies: BTreeMap::new(),
             service,
         };
         for (peer, address) in others {
@@ -130,12 +136,35 @@ impl Transport for Tcp {
     async fn recv(&mut self) -> (MemberId, Vec<u8>) {
         loop {
             match self.inbox.recv().await {
-                Some((from, Inbound::Message(message))) => return (from, message),
+                Some((from, Inbound::Message(message, address))) => {
+                    self.last_sender = address;
+                    return (from, message);
+                }
                 Some((from, Inbound::Address(address))) => {
                     self.learn(from, Source::Announced, address);
                 }
                 None => pending().await,
             }
+        }
+    }
+
+    fn reply_to_last_sender(&mut self, to: MemberId, message: Vec<u8>) {
+        // This host may reach it only at a configured address.
+        self.send(to, message.clone());
+        self.replies.retain(|_, task| !task.is_finished());
+        let (dialer, address) = (self.dialer.clone(), self.last_sender.clone());
+        let send = async move {
+            let hello = dialer.own.to(to, false);
+            if let Ok(mut connection) = dialer.endpoint.connect(&address, &hello).await
+                && connection.writer.send(&message).await.is_ok()
+            {
+                // Until the peer closes: a reset could discard the message.
+                let _ = connection.reader.next().await;
+            }
+        };
+        if self.replies.len() < MAX_PEERS {
+            let spawn = || Task::spawn(&*self.dialer.endpoint.platform, send);
+            self.replies.entry(self.last_sender.clone()).or_insert_with(spawn);
         }
     }
 

@@ -64,13 +64,19 @@ pub(crate) struct Args {
     /// With `existing`, a new member joins once it is added
     #[arg(long, value_name = "STATE", default_value = "new")]
     pub(crate) initial_cluster_state: ClusterState,
-    /// The cluster's name: `--group` of `lessor-raft`
-    #[arg(long, value_name = "NAME", default_value = "leases")]
-    pub(crate) initial_cluster_token: String,
+    /// The cluster's name: `--group` of `lessor-raft` [default: that of the data directory, or leases]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) initial_cluster_token: Option<String>,
+    /// Makes the first election wait for all members of --initial-cluster, so that a lost disk cannot lead to an empty cluster
+    #[arg(long, env = "LESSOR_REQUIRE_ALL_FOUNDERS", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) require_all_founders: bool,
     /// Makes this member's store a cluster of one, after the others are lost for good
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) force_new_cluster: bool,
-    /// Keeps the revision and history of a restored or forced store; by default revisions skip ahead of the old cluster
+    /// With --force-new-cluster: accepts a missing or damaged journal, and loses the writes from the damage on
+    #[arg(long, env = "LESSOR_SALVAGE", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    pub(crate) salvage: bool,
+    /// Keeps the revision and history of a restored or forced store, and a forced one's log index; by default they skip ahead of the old cluster
     #[arg(long, env = "LESSOR_KEEP_REVISION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) keep_revision: bool,
     /// In milliseconds

@@ -87,19 +87,22 @@ impl Context {
         self.require_admin()?;
         let failed =
             |error: io::Error| Status::internal(format!("cannot take a snapshot: {error}"));
-        let (_gate, roster) = (self.service.gate.read().await, self.roster().await?);
+        let _gate = self.service.gate.read().await;
+        // A defragmentation may have replaced the engine meanwhile.
+        let engine = self.service.engine();
+        let roster = engine.group.roster().await.map_err(|_| status(Error::Stopped))?;
         // Without a leader, the backup is refused unless the whole log is applied.
         if roster.leader.is_some() {
-            self.engine.node.sync().await.map_err(status)?;
+            engine.node.sync().await.map_err(status)?;
         }
-        let own = self.admin(&roster, roster.member);
-        let own =
-            own.ok_or_else(|| Status::unavailable("this member has not joined its cluster yet"))?;
+        let backups = engine.backups.as_ref().filter(|_| roster.get(roster.member).is_some());
+        let backups = backups
+            .ok_or_else(|| Status::unavailable("this member has not joined its cluster yet"))?;
         let parent = self.service.config.directory().to_owned();
         let create = move || tempfile::Builder::new().prefix(SNAPSHOT_PREFIX).tempdir_in(parent);
         let directory = blocking(create).await.map_err(failed)?;
         let path = directory.path().join("backup");
-        let index = own.backup(&path).await.map_err(io::Error::other).map_err(failed)?;
+        let index = backups.save(path.clone()).await.map_err(io::Error::other).map_err(failed)?;
         info!(index = index.0, "sending a snapshot to a client");
         let file = File::open(path).map_err(failed)?;
         let left = file.metadata().map_err(failed)?.len();

@@ -15,7 +15,6 @@ use tokio::task::unconstrained;
 use super::{Call, GroupErrorRecord, Reply};
 use crate::Group;
 use crate::codec::Checksummed;
-use crate::group::Flush;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::QUEUE;
@@ -123,23 +122,8 @@ impl Service {
         }
     }
 
-    /// A backup has no log, so the store must have what the log may have acknowledged.
-    async fn flush(&self) -> Result<(), LogError> {
-        let Flush::UndecidedTail(entries) = self.group.flushed().await? else { return Ok(()) };
-        Err(format!(
-            "it has no leader, and a backup would lack the last {entries} entries of its log; start a majority and \
-            repeat this. If they are lost for good, first start this lessor-server alone with --force-new-cluster; \
-            for any other program, stop it and run `lessor-raft restore` on its store"
-        ).into())
-    }
-
     async fn backup(&self, backup: &OnceCell<Spool>, offset: u64) -> Result<Checksummed, LogError> {
-        let (platform, store) = (self.platform.clone(), self.store.clone());
-        let capture = async || {
-            self.flush().await?;
-            run_blocking(&*self.platform, move || store.capture(&*platform)).await
-        };
-        let spool = backup.get_or_try_init(capture).await?.clone();
+        let spool = backup.get_or_try_init(|| self.store.spool()).await?.clone();
         let read = move || spool.read_at(offset, BACKUP_CHUNK_BYTES);
         Ok(Checksummed::new(run_blocking(&*self.platform, read).await?))
     }

@@ -1,0 +1,101 @@
+//! Starts a member from its data directory, and stops it. The program and the recovery simulation both run this.
+
+use std::sync::Arc;
+
+use lessor::LogIndex;
+use lessor_etcd::{KeyStore, Replica, with_tables};
+use lessor_raft::MemberState;
+use lessor_raft::machine::{Recovery, reject_orphaned_journal};
+use tracing::{info, warn};
+
+use crate::config::Config;
+use crate::data_dir::{FORCED, JOURNAL, REMOVED, STORE};
+use crate::engine::{Engine, Rejected, open_failure};
+use crate::service::{Process, Service};
+use crate::{Failure, identity};
+
+pub(crate) struct Running {
+    pub(crate) service: Arc<Service>,
+    /// Whether this start has created the store.
+    is_new: bool,
+}
+
+/// Readies the data directory, and finds the member's ID. That may wait for a peer, and can be cancelled.
+pub(crate) async fn prepare(config: &mut Config) -> Result<(), Failure> {
+    let directory = &config.data_dir;
+    directory.files.create_directory(&directory.path).map_err(|error| {
+        format!("cannot create {}: {error}; set --data-dir", directory.path.display())
+    })?;
+    // Before the ID is resolved, which would take the directory for a new one.
+    reject_orphaned_journal(&directory.files, &config.raft.path)
+        .map_err(|error| error.to_string())?;
+    identity::resolve(config).await?;
+    if !config.data_dir.has(STORE) {
+        config.data_dir.save_token(&config.raft.group)?;
+    }
+    if config.forces_new_cluster {
+        force_new_cluster(config)?;
+    }
+    Ok(())
+}
+
+fn force_new_cluster(config: &Config) -> Result<(), String> {
+    warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
+    // Log indexes are the native clients' fencing tokens, and the lost members may have got further.
+    let min_index = LogIndex(if config.keeps_revision { 0 } else { config.platform.unix_micros() });
+    let recovery =
+        Recovery { files: config.platform.files(), min_index, salvages: config.salvages };
+    let wrap = |store| KeyStore::new(store, Replica::new());
+    let left = recovery.leave_with_backend(&config.raft.path, with_tables, wrap);
+    warn!("{}", left.map_err(|error| open_failure(&error))?);
+    config.data_dir.set(FORCED, Some(""))
+}
+
+impl Running {
+    pub(crate) async fn open(config: Config, process: Option<Process>) -> Result<Self, Failure> {
+        let is_new = !config.data_dir.has(STORE);
+        if !config.forces_new_cluster {
+            // Only the store needs to be writable.
+            let _ = config.data_dir.set(FORCED, None);
+        }
+        let engine = Engine::open(&config).await;
+        let engine = engine.map_err(|error| {
+            identity::explain(&config, &error).unwrap_or_else(|| open_failure(&error))
+        })?;
+        let _ = config.data_dir.set(REMOVED, None);
+        let status = match engine.group.status().await {
+            Ok(status) => status,
+            Err(error) => {
+                return Err(engine.stop().await.err().unwrap_or(error.to_string()).into());
+            }
+        };
+        info!(
+            id = config.own.id,
+            name = config.own.name,
+            members = config.member_list(),
+            "member started"
+        );
+        Ok(Self { service: Arc::new(Service::new(config, engine, status, process)), is_new })
+    }
+
+    /// `ended` is why it stops. An error of the engine takes precedence.
+    pub(crate) async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
+        let (service, directory) = (&self.service, &self.service.config.data_dir);
+        let stopped = service.stop().await;
+        let rejected = service.engine().rejected().await;
+        let is_unused = self.is_new && !service.was_healthy() && service.status().term.0 <= 1;
+        let cleaned = if rejected.is_some() && is_unused {
+            // No peer responded at the start, and the cluster turns out to run without this store. With the store gone,
+            // the next start asks again.
+            directory.set(JOURNAL, None).and_then(|()| directory.set(STORE, None))
+        } else if rejected == Some(Rejected::Superseded)
+            || service.status().state == Some(MemberState::Removed)
+        {
+            directory.set(REMOVED, Some(""))
+        } else {
+            Ok(())
+        };
+        cleaned.unwrap_or_else(|error| warn!("{error}"));
+        stopped.map_err(Failure::from).and(ended)
+    }
+}
