@@ -33,6 +33,11 @@ impl Directory {
         self.0.iter().map(|(member, (index, record))| (*member, *index, record))
     }
 
+    /// The index of the last change.
+    pub(crate) fn newest(&self) -> Option<u64> {
+        self.0.values().map(|(index, _)| *index).max()
+    }
+
     pub(crate) fn address(&self, member: u64) -> Option<&str> {
         if let (_, Record::Address(address)) = self.0.get(&member)? { Some(address) } else { None }
     }

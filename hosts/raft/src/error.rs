@@ -72,7 +72,7 @@ pub enum RaftError {
     Corrupt(String),
     /// The member did not stop cleanly, and the journal with its last entries is missing, corrupt or not its own.
     #[error(
-        "the store's last writes are in {file}, which {why}; put the right file there. If it is lost and a majority runs, {REPLACE}. Otherwise keep what is left with `lessor-raft leave --salvage STORE`, or start a lessor-server alone with `--force-new-cluster --salvage`"
+        "the store's last writes are in {file}, which {why}; put the right file there. If it is lost and a majority runs, {REPLACE}. Otherwise keep what is left: start a lessor-server alone with `--force-new-cluster --salvage`, and for any other program run `lessor-raft leave --salvage STORE`"
     )]
     Journal {
         /// The journal's path.
@@ -107,7 +107,7 @@ pub enum RaftError {
     },
     /// This member was bootstrapped with a different list of members than the named peer.
     #[error(
-        "member {0} was bootstrapped with a different list of members, or from a different backup; start this member with an empty store and the same list, or let it join"
+        "member {0} was bootstrapped with a different list of members, or from a different backup; start this member as that one was started, with the same list and an empty store or the same backup, or let it join"
     )]
     GroupMismatch(MemberId),
     /// An earlier run barred the store from its group, for this reason.
@@ -145,12 +145,12 @@ pub enum RaftError {
     },
     /// The named peer has recovered the group without this member.
     #[error(
-        "this member was removed: member {0} has replaced its group by a recovered one; move its store away, and add it to that group with an empty one"
+        "this member was removed: member {0} has replaced its group by a recovered one; move all its files away, and add it to that group with an empty store"
     )]
     Superseded(MemberId),
     /// A store was to leave its group without the tables that apply so many commands at the end of its log.
     #[error(
-        "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy; any other program must call this operation with its host tables"
+        "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy, and with --salvage if the journal is damaged; any other program must call this operation with its host tables"
     )]
     HostCommands(usize),
 }

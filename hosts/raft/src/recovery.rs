@@ -29,7 +29,8 @@ const MAX_MIN_INDEX: u64 = 1 << 62;
 ///
 /// # Errors
 ///
-/// [`OpenError::Backend`] or [`OpenError::Log`]. Then the store is still in its group.
+/// [`OpenError::Backend`] or [`OpenError::Log`]. Then the store is still in its group. If the host's tables have failed
+/// after a part of the log was applied, it refuses to start until this call is repeated.
 pub fn leave_group(
     path: impl AsRef<Path>,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
@@ -240,13 +241,27 @@ impl Recovery {
             if let (commands @ 1.., false) = (host_commands(&events), store.applies_host_commands) {
                 return Err(RaftError::HostCommands(commands).into());
             }
-            apply(&mut *store.leases, &state, events)?;
+            let mut has_committed = false;
+            let applied = apply(&mut *store.leases, &state, events, &mut has_committed);
+            // redb keeps those commits when it closes.
+            if applied.is_err() && has_committed {
+                let _ = disk::bar(
+                    &store.database,
+                    "the store has half left its group; repeat that operation",
+                );
+            }
+            applied?;
+        } else if self.salvages && store.journal.open().is_ok() {
+            damage = Some(format!("{} is left from an interrupted recovery", store.journal));
         }
         let stored = store.leases.load()?;
         let (kept, index) = (stored.applied, stored.applied.max(self.min_index));
         advance(&mut *store.leases, &stored, index)?;
         let backup = store.is_restored.then(|| hash(&(kept, stored.digest)));
-        disk::delete(&store.database, &Origin { parent, index: index.0, backup })?;
+        disk::delete(
+            &store.database,
+            &Origin { parent, index: index.0, backup, is_advanced: index > kept },
+        )?;
         Ok(Salvaged { kept, index, damage })
     }
 }
@@ -309,7 +324,12 @@ fn host_commands(events: &[LogEvent]) -> usize {
 }
 
 /// Brings leases to the end of their log.
-fn apply(leases: &mut dyn Backend, state: &StateAt, events: Vec<LogEvent>) -> Result<(), LogError> {
+fn apply(
+    leases: &mut dyn Backend,
+    state: &StateAt,
+    events: Vec<LogEvent>,
+    has_committed: &mut bool,
+) -> Result<(), LogError> {
     let mut member = Member::new(&lessor::Config::default(), state)?;
     let mut inputs = VecDeque::from_iter(events.into_iter().filter_map(LogEvent::into_input));
     while let Some(input) = inputs.pop_front() {
@@ -318,6 +338,7 @@ fn apply(leases: &mut dyn Backend, state: &StateAt, events: Vec<LogEvent>) -> Re
             if let Output::Commit(transaction) = output {
                 let applied = transaction.applied;
                 leases.commit(transaction)?;
+                *has_committed = true;
                 inputs.push_front(MemberInput::Persisted(applied));
             }
         }

@@ -50,6 +50,7 @@ pub(crate) struct Config {
     pub(crate) forces_new_cluster: bool,
     pub(crate) salvages: bool,
     pub(crate) keeps_revision: bool,
+    pub(crate) min_revision: i64,
 }
 
 impl Config {
@@ -78,6 +79,11 @@ impl Config {
                 "--force-new-cluster starts a cluster of one; remove the other members from \
                 --initial-cluster, and --initial-cluster-state=existing"
                     .to_owned(),
+            );
+        }
+        if args.keep_revision && args.min_revision > 0 {
+            return Err(
+                "--keep-revision and --min-revision contradict each other; remove one".to_owned()
             );
         }
         if args.salvage && !forces_new_cluster {
@@ -127,6 +133,7 @@ impl Config {
             forces_new_cluster,
             salvages: args.salvage,
             keeps_revision: args.keep_revision,
+            min_revision: args.min_revision.cast_signed(),
             client_urls: args.listen_client_urls,
             metrics_urls: args.listen_metrics_urls,
             own: Member {
@@ -170,6 +177,7 @@ impl Config {
             forces_new_cluster: false,
             salvages: false,
             keeps_revision: false,
+            min_revision: 0,
         }
     }
 
@@ -218,7 +226,9 @@ fn data_dir(
         warnings.push(format!("etcd's data in {of_etcd} cannot be read; using {shown}"));
     }
     if args.force_new_cluster && !has_store {
-        return Err(format!("--force-new-cluster finds no store in {shown}; set --data-dir"));
+        return Err(format!(
+            "--force-new-cluster finds no store in {shown}; set --data-dir, or if it is lost run `lessor-raft restore` on a backup"
+        ));
     }
     if args.force_new_cluster && directory.has(FORCED) {
         return Err(format!(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lessor::backend::BackendError;
 use lessor::driver::{DriverError, Handle};
 use lessor_etcd::{KeyStore, Node, Replica};
 use lessor_raft::machine::{BackupSource, open_on};
@@ -34,6 +35,18 @@ pub(crate) enum Rejected {
     Superseded,
 }
 
+impl Rejected {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
+    fn of(error: &DriverError) -> Option<Self> {
+        let DriverError::Log(error) = error else { return None };
+        match error.downcast_ref()? {
+            RaftError::StoreMismatch { .. } | RaftError::GroupMismatch(_) => Some(Self::Mismatch),
+            RaftError::Superseded(_) => Some(Self::Superseded),
+            _ => None,
+        }
+    }
+}
+
 impl Engine {
     pub(crate) async fn open(config: &Config) -> Result<Self, OpenError> {
         let replica = Replica::new();
@@ -44,8 +57,9 @@ impl Engine {
             } else {
                 let (now, is_alone) =
                     (config.platform.unix_micros(), config.raft.members.len() == 1);
+                let least = config.min_revision;
                 store.advancing_with(Box::new(move |stored, index| {
-                    revision::after_recovery(stored, index.0, now, is_alone)
+                    revision::after_recovery(stored, index.0, now, is_alone).max(least)
                 }))
             }
         });
@@ -81,17 +95,8 @@ impl Engine {
     }
 
     /// Stops the engine, and tells whether it had ended because the cluster has rejected it.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
     pub(crate) async fn rejected(&self) -> Option<Rejected> {
-        let error = timeout(STOP_TIMEOUT, self.handle.stop()).await.ok()?.err()?;
-        let DriverError::Log(error) = &*error else { return None };
-        match error.downcast_ref()? {
-            RaftError::StoreMismatch { .. } | RaftError::GroupMismatch(_) => {
-                Some(Rejected::Mismatch)
-            }
-            RaftError::Superseded(_) => Some(Rejected::Superseded),
-            _ => None,
-        }
+        Rejected::of(&*timeout(STOP_TIMEOUT, self.handle.stop()).await.ok()?.err()?)
     }
 
     /// A leader hands over first.
@@ -99,19 +104,26 @@ impl Engine {
         let Ok(stopped) = timeout(STOP_TIMEOUT, self.handle.stop()).await else {
             return Err(format!("the store did not close within {STOP_TIMEOUT:?}; check the disk"));
         };
-        stopped.map_err(|error| format!("{error} ({})", advice(Remedy::of(&error))))
+        stopped.map_err(|error| match Rejected::of(&error) {
+            // The recovered cluster has nothing to remove.
+            Some(Rejected::Superseded) => error.to_string(),
+            _ => format!("{error} ({})", advice(Remedy::of(&error))),
+        })
     }
 }
 
 pub(crate) fn open_failure(error: &OpenError) -> String {
-    format!("{error} ({})", advice(error.remedy()))
+    // Nothing else has the store's name in a data directory, so it is cut or corrupt.
+    let is_foreign = matches!(error, OpenError::Backend(BackendError::Foreign { .. }));
+    format!("{error} ({})", advice(if is_foreign { Remedy::Replace } else { error.remedy() }))
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
 fn advice(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::Replace => {
-            "if a majority runs, replace this member: remove it from the cluster, start it with an empty --data-dir, and add it again; otherwise see docs/RECOVERY.md"
+            "if a majority runs, replace this member: remove it from the cluster, start it with an empty --data-dir, and \
+            add it again; if no member can be recovered, run `lessor-raft restore` on a backup"
         }
         Remedy::Reconfigure => "check --name, --data-dir and --initial-cluster",
         Remedy::Upgrade => "run a newer release",

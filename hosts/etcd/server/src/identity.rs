@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
+use lessor::driver::DriverError;
 use lessor_raft::{Admin, OpenError, RaftError, Refusal, Roster, is_replacement_id};
 use tracing::{info, warn};
 
@@ -41,17 +42,24 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The remedy, if the store does not open because the file with its ID is lost or corrupt.
+/// The remedy, if the store does not open because the file with its ID is lost, corrupt, or that of an earlier store.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
 pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
-    let OpenError::Log { error: cause, .. } = error else { return None };
-    let RaftError::WrongMember { stored, .. } = cause.downcast_ref()? else { return None };
+    let (OpenError::Log { error: cause, .. } | OpenError::Engine(DriverError::Log(cause))) = error
+    else {
+        return None;
+    };
     let (name, path) = (&config.own.name, config.directory().join(FILE));
-    is_replacement_id(*stored).then(|| {
-        format!(
-            "{error}: if it is that of {name:?}, write the line `1 {stored} {name}` to {}",
-            path.display()
-        )
-    })
+    let path = path.display();
+    match cause.downcast_ref()? {
+        RaftError::WrongMember { stored, .. } if is_replacement_id(*stored) => Some(format!(
+            "{error}: if it is that of {name:?}, write the line `1 {stored} {name}` to {path}"
+        )),
+        RaftError::NotEmpty if config.raft.joins => Some(format!(
+            "{error}; a restored member must start without --initial-cluster-state=existing, and without {path}"
+        )),
+        _ => None,
+    }
 }
 
 /// Fails if a majority of the members have another token.
@@ -77,14 +85,14 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     let (first, mut others) = (raft.member, raft.members.clone());
     let address = others.remove(&first).expect("the list has this member");
     let mut has_warned = false;
-    let roster = loop {
+    let (roster, results) = loop {
         let ask = async |address: &String| {
             tokio::time::timeout(ASK_TIMEOUT, any_member(config, address).roster()).await?
         };
         let results = join_all(others.values().map(ask)).await;
         let rosters = results.iter().flatten().filter(|roster| !roster.members.is_empty());
         if let Some(newest) = rosters.max_by_key(|roster| roster.committed) {
-            break newest.clone();
+            break (newest.clone(), results);
         }
         let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
         let is_older_release =
@@ -105,7 +113,8 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
         let name = &config.own.name;
         format!(
             "member {name:?} (ID {lost}, in hexadecimal {:x}) has lost its store, and must not vote again; remove \
-            it with `lessor-raft member remove` or `etcdctl member remove`, then start it and add it again",
+            it with `lessor-raft member remove` or `etcdctl member remove`, then start it and add it again. If the \
+            cluster has never had a leader, empty all data directories instead",
             lost.0
         )
     })?;
@@ -114,10 +123,14 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
         config.raft.joins = true;
         info!(id = id.0, "not a member of the running cluster; waiting for `member add`");
     }
-    for (other, address) in others.into_iter().filter(|(other, _)| roster.get(*other).is_none()) {
-        if let Some(replacement) = roster.at(&address).filter(|it| is_replacement_id(it.member)) {
+    for ((other, address), result) in others.into_iter().zip(results) {
+        // A cluster that has just been recovered has no addresses yet.
+        let actual = roster.at(&address).map(|it| it.member).or(result.ok().map(|it| it.member));
+        if let Some(replacement) =
+            actual.filter(|id| is_replacement_id(*id) && roster.get(other).is_none())
+        {
             config.raft.members.remove(&other);
-            config.raft.members.insert(replacement.member, address);
+            config.raft.members.insert(replacement, address);
         }
     }
     Ok(id)

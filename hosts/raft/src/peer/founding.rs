@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use lessor::MemberId;
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use tracing::warn;
 
 use super::bootstrap::INITIAL_BASE;
@@ -15,7 +15,7 @@ use crate::directory::{Directory, Record};
 use crate::identity::Stores;
 use crate::storage::origin::{Origin, are_related};
 
-/// A fence is gossip of removals at this index, which no log reaches. So earlier releases obey it too.
+/// A fence is gossip of a removal at this index, which no log reaches.
 const FENCE_INDEX: u64 = u64::MAX;
 
 /// How a member's group begins.
@@ -54,40 +54,46 @@ impl Peer {
             let absent = self.other_voters().filter(|id| self.contacts.address(*id).is_none());
             warn!(
                 absent = ?Vec::from_iter(absent),
-                "the first election needs every founder; start all of them, empty or from the same backup"
+                "the first election needs every founder; start all of them. If one is rejected, it has another store than before: \
+                stop all, and start over from empty stores or from one backup"
             );
         }
     }
 
-    /// Handles a fence, or a message from a group that this one replaces. Returns whether it was either.
+    /// Handles a fence, or a message from an older group that is related to this one. Returns whether it was either.
     pub(super) fn handle_fencing(
         &mut self,
         from: MemberId,
         stores: &Stores,
         control: Option<&Control>,
     ) -> Result<bool, RaftError> {
-        let group = self.outbox.stores.group;
-        let newest = match control {
-            Some(Control::Gossip { directory, .. }) => directory.iter().map(|it| it.1).max(),
+        let (own, known) = (self.node.raft.id, &self.outbox.stores);
+        let directory = match control {
+            Some(Control::Gossip { directory, .. }) => Some(directory),
             Some(Control::Chunk(_) | Control::ChunkAck(_)) | None => None,
         };
-        if newest == Some(FENCE_INDEX) {
-            return if stores.group == group { Err(RaftError::Superseded(from)) } else { Ok(true) };
+        if directory.and_then(Directory::newest) == Some(FENCE_INDEX) {
+            let is_meant = stores.by_member.get(&own) == known.by_member.get(&own);
+            return if is_meant { Err(RaftError::Superseded(from)) } else { Ok(true) };
         }
         // A backup that is restored at one member of a running group must not end that group.
-        let origin = self.founding.origin.filter(|_| !self.needs_all_founders());
-        let Some(origin) = origin.filter(|_| are_related(group, stores.group)) else {
+        if self.needs_all_founders() || !are_related(known.group, stores.group) {
             return Ok(false);
-        };
-        // Every group commits its addresses first, and each recovery starts above the indexes of all earlier groups.
-        let is_older =
-            stores.group == origin.parent || newest.is_some_and(|index| index < origin.index);
-        if is_older && self.persistence.has_started() {
-            self.contacts.warn_once(from.0, "it is of the group from before the recovery");
-            self.outbox.push(Output::Reply(from, fence(stores)));
         }
-        // An empty founder learns of its mistake as in any group.
-        Ok(is_older || stores.has_entries)
+        // Nor must the store of a member that the group has removed.
+        let is_replaced = self.founding.origin.zip(directory).is_some_and(|(origin, directory)| {
+            !directory.is_removed(own) && origin.replaces(stores.group, directory.newest())
+        });
+        if !is_replaced {
+            // Of two related groups with data, only the newer may outvote a member of the other.
+            let is_newer = directory.and_then(Directory::newest) > self.directory.newest();
+            return Ok(stores.group != known.group && stores.has_entries && !is_newer);
+        }
+        if self.persistence.has_started() {
+            self.contacts.warn_once(from.0, "it is of the group from before the recovery");
+            self.outbox.push(Output::Reply(from, fence(own, from.0, stores)));
+        }
+        Ok(true)
     }
 
     fn other_voters(&self) -> impl Iterator<Item = u64> {
@@ -95,11 +101,12 @@ impl Peer {
     }
 }
 
-/// It repeats the receiver's own stores, with which it passes that member's checks.
-fn fence(stores: &Stores) -> Vec<u8> {
+/// It repeats the receiver's own stores, with which it passes that member's checks. Up to release 0.1.2 a removed member
+/// goes on voting, but ends at a heartbeat that commits more than its log has.
+fn fence(from: u64, to: u64, stores: &Stores) -> Vec<u8> {
     let mut directory = Directory::default();
-    for member in stores.by_member.keys() {
-        directory.update(*member, FENCE_INDEX, &Record::Removed);
-    }
-    codec::encode(stores, Some(&Control::Gossip { address: None, directory }), None)
+    directory.update(to, FENCE_INDEX, &Record::Removed);
+    let (msg_type, commit) = (MessageType::MsgHeartbeat, FENCE_INDEX);
+    let heartbeat = Message { msg_type, from, to, term: 1, commit, ..Message::default() };
+    codec::encode(stores, Some(&Control::Gossip { address: None, directory }), Some(&heartbeat))
 }

@@ -25,6 +25,7 @@ use self::snapshot_sender::SnapshotSender;
 use crate::codec::{self, Chunk, Control, Envelope};
 use crate::config::Limits;
 use crate::directory::Directory;
+use crate::identity::Mismatch;
 use crate::storage::cache::Cache;
 use crate::storage::disk::{Batch, Saved};
 use crate::storage::snapshot::{JobResult, Spools};
@@ -254,7 +255,11 @@ impl Peer {
         match known.learn(own.0, from.0, &stores) {
             Ok(true) => self.persistence.write().stores = Some(known.clone()),
             Ok(false) => {}
-            Err(mismatch) => {
+            Err(mut mismatch) => {
+                // Founders without data cannot outvote one with it.
+                if mismatch == Mismatch::OtherGroup && known.has_entries && !stores.has_entries {
+                    mismatch = Mismatch::OtherStore;
+                }
                 let voters = &self.node.store().voters;
                 return self.contacts.handle_mismatch(
                     own,

@@ -73,7 +73,12 @@ pub(crate) fn copy(from: impl Read, to: &mut dyn Write) -> io::Result<()> {
 /// cannot pass for the member.
 pub fn strip_log(store: RedbBackend) -> Result<LogIndex, LogError> {
     let (database, applied) = (store.database(), store.synced_by_host().load()?.applied);
-    let origin = Origin { parent: last_group(&database)?, index: applied.0, backup: None };
+    let origin = Origin {
+        parent: last_group(&database)?,
+        index: applied.0,
+        backup: None,
+        is_advanced: false,
+    };
     disk::delete(&database, &origin)?;
     Ok(applied)
 }

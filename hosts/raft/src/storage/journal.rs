@@ -54,6 +54,8 @@ pub(crate) enum ReadError {
     Length { found: u64, expected: u64 },
     #[error("has a bad checksum in sector {0}")]
     Checksum(u32),
+    #[error("cannot be read in sector {0} ({1})")]
+    Unreadable(u32, io::Error),
     #[error("is of another store, or of another start of this member")]
     Foreign,
     #[error("is newer than the store, which must be an old copy")]
@@ -136,9 +138,16 @@ pub(crate) fn read(
 ) -> Result<(), ReadError> {
     let (found, len) = (storage.len()?, label.sectors as usize * SECTOR_BYTES);
     let mut bytes = vec![0; usize::try_from(found).map_or(len, |found| found.min(len))];
-    storage.read(0, &mut bytes)?;
     let mut damage =
         (bytes.len() < len).then_some(ReadError::Length { found, expected: len as u64 });
+    if storage.read(0, &mut bytes).is_err() {
+        for (sector, number) in bytes.chunks_mut(SECTOR_BYTES).zip(0_u32..) {
+            if let Err(error) = storage.read(u64::from(number) * SECTOR_BYTES as u64, sector) {
+                damage = damage.or(Some(ReadError::Unreadable(number, error)));
+                sector.fill(0);
+            }
+        }
+    }
     // `None` for a corrupt one.
     let (mut sectors, mut mismatch) = (Vec::new(), None);
     for (sector, number) in bytes.as_chunks().0.iter().zip(0..) {

@@ -25,6 +25,8 @@ pub(crate) struct Origin {
     pub(crate) index: u64,
     /// If the store was restored, a hash that is equal for all restores of one backup.
     pub(crate) backup: Option<u64>,
+    /// Whether the index was raised above those of all earlier groups.
+    pub(crate) is_advanced: bool,
 }
 
 impl Origin {
@@ -48,6 +50,15 @@ impl Origin {
         (ancestor & LINEAGE | own & !LINEAGE).max(1)
     }
 
+    /// Whether a related group is older, given the index of its last change of a member or an address. Every group
+    /// commits its addresses first, unless its transport has none.
+    pub(crate) fn replaces(&self, group: u64, last_change: Option<u64>) -> bool {
+        match last_change {
+            Some(index) if self.is_advanced => index < self.index,
+            Some(_) | None => group == self.parent,
+        }
+    }
+
     fn decode(row: &[u8]) -> Result<Self, RaftError> {
         if let Some(format) = row.first().filter(|format| **format > FORMAT) {
             return Err(RaftError::Unsupported(format!(
@@ -59,9 +70,9 @@ impl Origin {
     }
 }
 
-/// Whether two groups differ, but go back to the same bootstrap.
+/// Whether two groups go back to the same bootstrap.
 pub(crate) fn are_related(one: u64, other: u64) -> bool {
-    one != other && other != 0 && one & LINEAGE == other & LINEAGE
+    other != 0 && one & LINEAGE == other & LINEAGE
 }
 
 /// Members compare these, so the algorithm must not change.
@@ -78,7 +89,10 @@ mod tests {
     #[test]
     fn format_1() {
         let origin = Origin::decode(include_bytes!("../../tests/fixtures/origin-1")).unwrap();
-        assert_eq!(origin, Origin { parent: 1 << 35, index: 300, backup: Some(7) });
+        assert_eq!(
+            origin,
+            Origin { parent: 1 << 35, index: 300, backup: Some(7), is_advanced: true }
+        );
         assert!(are_related(origin.group_id(9, true), origin.parent));
         assert!(matches!(Origin::decode(&[2, 0]), Err(RaftError::Unsupported(_))));
         assert!(matches!(Origin::decode(&[1, 0]), Err(RaftError::Corrupt(_))));

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use lessor::driver::simulation::Platform as ExecutorPlatform;
 use lessor::driver::{Runtime, TokioRuntime};
 use lessor::{Instant, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -43,6 +44,11 @@ pub trait Platform: Debug + Send + Sync {
     /// Gives settings the random keys that they lack.
     fn draw_keys(&self, config: lessor::Config) -> lessor::Config {
         config.with_drawn_keys()
+    }
+
+    /// What the executors of its handles use in place of tokio and the system.
+    fn executor(&self) -> Option<Arc<dyn ExecutorPlatform>> {
+        None
     }
 
     /// The wall clock, in microseconds since 1970.
@@ -143,6 +149,10 @@ impl Runtime for PlatformRuntime {
         F: FnOnce() -> T + Send + 'static,
     {
         run_blocking(&*self.1, work)
+    }
+
+    fn simulated_platform(&self) -> Option<Arc<dyn ExecutorPlatform>> {
+        self.1.executor()
     }
 }
 

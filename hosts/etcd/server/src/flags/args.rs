@@ -79,6 +79,9 @@ pub(crate) struct Args {
     /// Keeps the revision and history of a restored or forced store, and a forced one's log index; by default they skip ahead of the old cluster
     #[arg(long, env = "LESSOR_KEEP_REVISION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) keep_revision: bool,
+    /// The least revision of a restored or forced store, if the clock does not give one above the old cluster's
+    #[arg(long, env = "LESSOR_MIN_REVISION", value_name = "REVISION", default_value_t = 0, hide_default_value = true, value_parser = number::<u64>(0..=1 << 62))]
+    pub(crate) min_revision: u64,
     /// In milliseconds
     #[arg(long, value_name = "MS", default_value_t = 100, value_parser = number::<u64>(1..=10_000))]
     pub(crate) heartbeat_interval: u64,
