@@ -1,0 +1,297 @@
+//! The machines of a cluster, and the commands that an operator has for them. Any command may be interrupted, and is then
+//! repeated.
+
+use std::sync::Arc;
+
+use lessor::{LogIndex, MemberId};
+use lessor_raft::machine::Recovery;
+use lessor_raft::simulation::Platform as _;
+use lessor_raft::{Admin, OpenError, Roster, Security};
+use tokio::time::sleep;
+
+use crate::client::{self, Keys};
+use crate::damage::{FORCED, STORE};
+use crate::machine::Machine;
+use crate::world::{Rule, World, lock};
+
+const BACKUP: &str = "/backup/lessor.redb";
+const BACKUP_JOURNAL: &str = "/backup/lessor.redb.journal";
+
+pub(crate) struct Cluster {
+    pub(crate) world: Arc<World>,
+    pub(crate) members: Vec<Arc<Machine>>,
+    pub(crate) backups: Vec<Backup>,
+    pub(crate) requires_all_founders: bool,
+    token: &'static str,
+    /// Where the operator's commands run.
+    console: Arc<Machine>,
+}
+
+/// A backup, or the files of a stopped member.
+#[derive(Clone)]
+pub(crate) struct Backup {
+    pub(crate) name: String,
+    pub(crate) store: Option<Vec<u8>>,
+    pub(crate) journal: Option<Vec<u8>>,
+    /// What it must have.
+    pub(crate) keys: Keys,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    Usual,
+    WithoutToken,
+    Existing,
+    Alone,
+    Forced,
+    Salvaged,
+}
+
+impl Cluster {
+    pub(crate) fn new(world: &Arc<World>) -> Self {
+        let machine = |name: &&str| Machine::new(world, name, format!("{name}:2380"));
+        let members = ["a", "b", "c", "d", "e"][..world.pick(&[1, 1, 3, 3, 3, 5])]
+            .iter()
+            .map(machine)
+            .collect();
+        lock(&world.network).max_latency_millis = world.pick(&[2, 10, 40]);
+        let (requires_all_founders, token) = (world.one_in(2), world.pick(&["leases", "west"]));
+        let (world, console) = (world.clone(), machine(&"console"));
+        console.new_process();
+        Self { world, members, backups: Vec::new(), requires_all_founders, token, console }
+    }
+
+    pub(crate) fn others(&self, machine: &Machine) -> Vec<Arc<Machine>> {
+        self.world
+            .shuffled(&self.members)
+            .into_iter()
+            .filter(|it| it.name != machine.name)
+            .collect()
+    }
+
+    /// Starts a server, and a client of it.
+    pub(crate) fn spawn(&self, machine: &Arc<Machine>, start: Start) {
+        machine.start_server(self.flags(machine, start));
+        client::spawn(machine);
+    }
+
+    /// Returns when the server has opened its store, or with its refusal.
+    pub(crate) async fn start(
+        &self,
+        machine: &Arc<Machine>,
+        mut start: Start,
+    ) -> Result<(), String> {
+        // If so, the refusal of a repeated --force-new-cluster does not mean that this one has worked.
+        let was_forced = lock(&machine.disk).get(FORCED).is_some();
+        loop {
+            self.spawn(machine, start);
+            let process = machine.process();
+            if self.world.one_in(4) {
+                process.arm(40);
+            }
+            let is_decided =
+                async || (process.has_ended() || process.server().is_some()).then_some(());
+            self.world
+                .eventually(Rule::Recoverable, format!("{machine} to start or exit"), is_decided)
+                .await;
+            self.world.wait_up_to(200).await;
+            match process.error() {
+                _ if process.disarm() => {}
+                Some(error) if error.contains("remove the flag") && !was_forced => {
+                    start = Start::Alone
+                }
+                Some(error) if error.contains(&format!("delete {FORCED}")) => {
+                    lock(&machine.disk).put(FORCED, None)
+                }
+                error => return error.map_or(Ok(()), Err),
+            }
+        }
+    }
+
+    pub(crate) async fn must_start(&self, machine: &Arc<Machine>, start: Start) {
+        if let Err(error) = self.start(machine, start).await {
+            self.world.fail(Rule::Recoverable, format!("{machine} refuses to start: {error}")).await
+        }
+    }
+
+    pub(crate) async fn crash(&self, machine: &Arc<Machine>) {
+        match self.world.below(7) {
+            0 => machine.process().terminate().await,
+            1..4 => machine.process().kill(),
+            _ => machine.process().cut_power(),
+        }
+    }
+
+    pub(crate) async fn must_serve(&self, machine: &Arc<Machine>) {
+        let serves = async || client::write_and_read(machine).await;
+        self.world.eventually(Rule::Recoverable, format!("{machine} to serve"), serves).await;
+    }
+
+    /// The roster of the leader.
+    pub(crate) async fn roster(&self) -> Roster {
+        self.at_leader("a leader", async |leader| leader.roster().await.ok()).await
+    }
+
+    /// Adds a running member whose data directory was empty.
+    pub(crate) async fn add(&self, machine: &Machine) {
+        let add = async |leader: Admin| {
+            leader.add(self.admin(machine).roster().await.ok()?.member).await.ok()
+        };
+        self.at_leader(&format!("`member add` of {machine} to succeed"), add).await;
+        machine.note("is added");
+    }
+
+    pub(crate) async fn remove(&self, machine: &Machine, id: MemberId) {
+        let remove = async |leader: Admin| leader.remove(id).await.ok();
+        self.at_leader(&format!("`member remove` of {machine} to succeed"), remove).await;
+        machine.note("is removed");
+    }
+
+    /// Takes a backup as `lessor-raft` or `etcdctl` does, and restores it on a spare machine.
+    pub(crate) async fn back_up(&mut self, machine: &Arc<Machine>) -> Result<(), String> {
+        let (keys, process) = (lock(&machine.served).clone(), machine.process());
+        let name = format!("backup {}", self.backups.len() + 1);
+        let (at, saved) = match process.server().filter(|_| self.world.one_in(2)) {
+            Some(server) => {
+                let saved = process.run(server.backups.save(BACKUP.into())).await;
+                (machine, saved.unwrap_or(Err("it has ended".into())))
+            }
+            None => (&self.console, self.admin(machine).backup(BACKUP).await.map_err(Into::into)),
+        };
+        lock(&self.console.disk).cut_power(&self.world);
+        let store = lock(&at.disk).get(BACKUP);
+        lock(&at.disk).put(BACKUP, None);
+        saved
+            .map_err(|error| error.to_string())
+            .inspect_err(|error| machine.note(format_args!("refuses a backup: {error}")))?;
+        // It makes a replay compare the stored bytes too.
+        let mut crc = flate2::Crc::new();
+        crc.update(store.as_deref().unwrap_or_default());
+        machine.note(format_args!(
+            "gives {name} (CRC {:08x}), which must have {} keys",
+            crc.sum(),
+            keys.len()
+        ));
+        let mut backup = Backup { name, store, journal: None, keys };
+        backup.keys = self.verify(&backup).await;
+        self.backups.push(backup);
+        Ok(())
+    }
+
+    /// `lessor-raft restore`, into an empty data directory.
+    pub(crate) fn restore(&self, backup: &Backup, machine: &Arc<Machine>) -> Result<(), String> {
+        self.run_tool(machine, &format!("restore of {}", backup.name), |recovery| {
+            *lock(&machine.disk) = Default::default();
+            lock(&machine.served).clear();
+            lock(&machine.disk).put(BACKUP, backup.store.clone());
+            lock(&machine.disk).put(BACKUP_JOURNAL, backup.journal.clone());
+            recovery.restore(BACKUP.as_ref(), STORE.as_ref(), |store| store).map(drop)
+        })?;
+        lock(&machine.disk).put(BACKUP, None);
+        Ok(())
+    }
+
+    pub(crate) async fn must_restore(&self, backup: &Backup, machine: &Arc<Machine>) {
+        if let Err(error) = self.restore(backup, machine) {
+            self.world
+                .fail(Rule::Recoverable, format!("{} cannot be restored: {error}", backup.name))
+                .await
+        }
+        // The next command reads a later time, unless a script runs them all at once.
+        sleep(std::time::Duration::from_millis(self.world.pick(&[0, 1, 900]))).await;
+    }
+
+    /// `lessor-raft leave`.
+    pub(crate) fn leave(&self, machine: &Arc<Machine>, salvages: bool) -> Result<(), String> {
+        self.run_tool(machine, if salvages { "leave --salvage" } else { "leave" }, |recovery| {
+            Recovery { salvages, ..recovery }.leave(STORE.as_ref(), |store| store).map(drop)
+        })
+    }
+
+    fn run_tool(
+        &self,
+        machine: &Arc<Machine>,
+        name: &str,
+        tool: impl Fn(Recovery) -> Result<(), OpenError>,
+    ) -> Result<(), String> {
+        loop {
+            machine.note(format_args!("runs lessor-raft {name}"));
+            let process = machine.new_process();
+            if self.world.one_in(4) {
+                process.arm(20);
+            }
+            let min_index = LogIndex(process.unix_micros());
+            let result = tool(Recovery { files: process.files(), min_index, salvages: false });
+            if process.disarm() && (result.is_err() || process.has_ended()) {
+                continue;
+            }
+            if self.world.one_in(3) {
+                process.cut_power()
+            } else {
+                process.end(None)
+            }
+            return result
+                .map_err(|error| error.to_string())
+                .inspect_err(|error| machine.note(format_args!("is told: {error}")));
+        }
+    }
+
+    async fn verify(&self, backup: &Backup) -> Keys {
+        let spare = Machine::new(&self.world, "spare", "spare:2380".into());
+        self.must_restore(backup, &spare).await;
+        // The other machines wait for this.
+        let process =
+            spare.start_server(self.flags(&spare, Start::Alone) + " --heartbeat-interval 10");
+        let read = async || client::read(&spare, &backup.keys).await;
+        let keys =
+            self.world.eventually(Rule::Recoverable, "the restored backup to serve", read).await;
+        process.end(None);
+        keys
+    }
+
+    fn flags(&self, machine: &Arc<Machine>, start: Start) -> String {
+        let alone = std::slice::from_ref(machine);
+        let (how, members, extra) = match start {
+            Start::Usual => ("", &self.members[..], ""),
+            Start::WithoutToken => (" without its token", &self.members[..], ""),
+            Start::Existing => ("", &self.members[..], " --initial-cluster-state existing"),
+            Start::Alone => (" alone", alone, ""),
+            Start::Forced => (" alone", alone, " --force-new-cluster=true"),
+            Start::Salvaged => (" alone", alone, " --force-new-cluster=true --salvage=true"),
+        };
+        machine.note(format_args!("starts{how}{extra}"));
+        let members = members.iter().map(|it| if it.name == machine.name { machine } else { it });
+        let list = Vec::from_iter(members.map(|it| format!("{}=http://{}", it.name, it.address)))
+            .join(",");
+        let token = (start != Start::WithoutToken)
+            .then(|| format!("--initial-cluster-token {}", self.token));
+        format!(
+            "--name {} --data-dir /data --allow-insecure=true --initial-cluster {list} --require-all-founders={} {}{extra}",
+            machine.name,
+            self.requires_all_founders,
+            token.unwrap_or_default()
+        )
+    }
+
+    async fn at_leader<T>(&self, what: &str, call: impl AsyncFn(Admin) -> Option<T>) -> T {
+        let attempt = async || {
+            let machine = self.world.pick(&self.members);
+            let admin = self.admin(&machine);
+            admin.status().await.ok().filter(|status| status.leader == Some(status.member))?;
+            call(admin).await
+        };
+        self.world.eventually(Rule::Recoverable, what, attempt).await
+    }
+
+    fn admin(&self, machine: &Machine) -> Admin {
+        Admin::new(&Security::None, self.token, MemberId(0), &machine.address)
+            .with_platform(Arc::new(self.console.process()))
+    }
+}
+
+impl Drop for Cluster {
+    /// A running server and its machine keep each other alive.
+    fn drop(&mut self) {
+        self.members.iter().for_each(|machine| machine.process().end(None));
+    }
+}

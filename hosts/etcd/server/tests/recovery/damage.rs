@@ -1,0 +1,91 @@
+//! Files of a stopped member that rot, are cut, grow or vanish.
+
+use crate::client::{Keys, keys_in};
+use crate::disk::{PAGE, SECTOR};
+use crate::machine::Machine;
+use crate::world::lock;
+
+pub(crate) const STORE: &str = "/data/lessor.redb";
+pub(crate) const JOURNAL: &str = "/data/lessor.redb.journal";
+pub(crate) const MEMBER_ID: &str = "/data/member-id";
+pub(crate) const TOKEN: &str = "/data/cluster-token";
+pub(crate) const FORCED: &str = "/data/forced";
+
+#[derive(Default)]
+pub(crate) struct Damage {
+    /// The files whose damage may justify a refusal, as they were.
+    pub(crate) originals: Vec<(&'static str, Vec<u8>)>,
+    /// What a salvage may lose.
+    pub(crate) keys_at_risk: Keys,
+}
+
+impl Damage {
+    pub(crate) fn inflict(machine: &Machine) -> Self {
+        let mut damage = Self::default();
+        for (path, percent) in
+            [(JOURNAL, 65), (STORE, 35), (MEMBER_ID, 40), (TOKEN, 20), (FORCED, 20)]
+        {
+            let original = lock(&machine.disk).get(path);
+            let Some(original) = original.filter(|_| machine.world.below(100) < percent) else {
+                continue;
+            };
+            let offset = change(machine, path, original.clone());
+            if path == JOURNAL {
+                let Some(start) = first_record_at_risk(&original, offset) else { continue };
+                damage.keys_at_risk = keys_in(&original[start..]);
+            }
+            damage.originals.push((path, original));
+        }
+        damage
+    }
+
+    pub(crate) fn touches(&self, path: &str) -> bool {
+        self.originals.iter().any(|(damaged, _)| *damaged == path)
+    }
+
+    pub(crate) fn undo(&mut self, machine: &Machine) {
+        for (path, original) in std::mem::take(self).originals {
+            machine.note(format_args!("gets {path} back"));
+            lock(&machine.disk).put(path, Some(original));
+        }
+    }
+}
+
+/// Returns the offset of the first byte that differs.
+fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
+    let (world, len) = (&machine.world, bytes.len());
+    // Most of a store is zeros, and most of a journal unused.
+    let near = world.below((len >> world.below(4)).max(1));
+    let offset = (near..len).find(|at| bytes[*at] != 0).unwrap_or(near);
+    let (what, offset, content) = match world.below(6) {
+        0 | 1 if len > 0 => {
+            bytes[offset] ^= 1 << world.below(8);
+            ("rots", offset, Some(bytes))
+        }
+        2 => {
+            let offset = world.pick(&[0, offset, offset - offset % PAGE]);
+            ("is cut", offset, Some(bytes[..offset].to_vec()))
+        }
+        3 => ("grows", len, Some([bytes, vec![b'x'; 1 + world.any_scale(13)]].concat())),
+        _ => ("vanishes", 0, None),
+    };
+    world.note(format_args!("{machine}:{path} {what} at byte {offset} of {len}"));
+    lock(&machine.disk).put(path, content);
+    offset
+}
+
+/// Where the damaged record of a journal starts. `None` if the damage is behind the file, or if an unused block lies
+/// between it and the records.
+fn first_record_at_risk(journal: &[u8], offset: usize) -> Option<usize> {
+    let sectors = journal.as_chunks::<SECTOR>().0;
+    let field = |sector: &[u8], at: usize| {
+        u32::from_le_bytes(sector[at..at + 4].try_into().unwrap()) as usize
+    };
+    let (generation, first) = (8, 16);
+    // Of equal ones this is the last.
+    let newest = (0..sectors.len()).max_by_key(|at| field(&sectors[*at], generation))?;
+    let end = if field(&sectors[newest], generation) == 0 { 0 } else { (newest + 1) * SECTOR };
+    let damaged =
+        sectors.get(offset / SECTOR).filter(|_| offset < end.next_multiple_of(PAGE) + PAGE)?;
+    Some(field(damaged, first) * SECTOR)
+}

@@ -1,0 +1,312 @@
+//! What a seed does: it founds a cluster, and several times disturbs it, crashes all of it, and recovers it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor_raft::Roster;
+use tokio::time::sleep;
+
+use crate::client;
+use crate::cluster::{Backup, Cluster, Start};
+use crate::damage::{Damage, JOURNAL, STORE};
+use crate::machine::Machine;
+use crate::world::{Rule, World, lock};
+
+pub(crate) async fn run(world: &Arc<World>) {
+    let mut cluster = Cluster::new(world);
+    cluster.found().await;
+    cluster.settle().await;
+    if let Err(error) = cluster.back_up(&world.pick(&cluster.members)).await {
+        return world
+            .fail(Rule::Recoverable, format!("a healthy member refuses a backup: {error}"))
+            .await;
+    }
+    for _ in 0..=world.below(3) {
+        if cluster.members.len() > 1 && world.one_in(8) {
+            cluster.restore_at_one_by_mistake().await;
+        }
+        let (roster, is_idle) = (cluster.settle().await, world.one_in(6));
+        if is_idle {
+            cluster.idle().await
+        } else {
+            cluster.disturb().await
+        }
+        for machine in world.shuffled(&cluster.members) {
+            cluster.crash(&machine).await;
+            world.wait_up_to(if is_idle { 0 } else { world.pick(&[0, 0, 1_000]) }).await;
+        }
+        lock(&world.network).isolated.clear();
+        lock(&world.history).is_paused = false;
+        let machine = world.pick(&cluster.members);
+        match world.below(8) {
+            0 => cluster.back_up_during_restart(&machine).await,
+            1..4 => cluster.restart_damaged(&roster).await,
+            4 | 5 => cluster.force(&machine, &roster).await,
+            _ => cluster.restore_any(&machine, &roster).await,
+        }
+        cluster.settle().await;
+    }
+}
+
+impl Cluster {
+    async fn found(&self) {
+        let members = self.world.shuffled(&self.members);
+        if self.requires_all_founders && members.len() > 1 && self.world.one_in(4) {
+            self.world.note(
+                "a minority misses the bootstrap, and then meets a founder that has lost its disk",
+            );
+            let middle = members.len() / 2;
+            for majority in [&members[..=middle], &members[middle..]] {
+                majority.iter().for_each(|machine| self.spawn(machine, Start::Usual));
+                sleep(Duration::from_secs(5)).await;
+                majority.iter().for_each(Machine::wipe);
+            }
+        }
+        for machine in members {
+            self.must_start(&machine, Start::Usual).await;
+        }
+    }
+
+    async fn settle(&self) -> Roster {
+        for machine in &self.members {
+            self.must_serve(machine).await;
+        }
+        // A health check follows within this time.
+        sleep(Duration::from_secs(1)).await;
+        self.world
+            .note(format_args!("all members serve {} keys", lock(&self.world.history).keys.len()));
+        self.roster().await
+    }
+
+    /// After a rest, any member alone must give a backup with everything.
+    async fn idle(&mut self) {
+        self.world.note("the clients rest");
+        lock(&self.world.history).is_paused = true;
+        sleep(Duration::from_secs(10)).await;
+        self.members.iter().for_each(|machine| machine.process().cut_power());
+        let machine = self.world.pick(&self.members);
+        lock(&machine.served).clone_from(&lock(&self.world.history).keys);
+        self.must_start(&machine, Start::Usual).await;
+        if let Err(error) = self.back_up(&machine).await {
+            self.world
+                .fail(
+                    Rule::Recoverable,
+                    format!("{machine} was idle, but refuses a backup: {error}"),
+                )
+                .await
+        }
+    }
+
+    async fn disturb(&mut self) {
+        let world = self.world.clone();
+        for _ in 0..world.below(5) {
+            let machine = world.pick(&self.members);
+            match world.below(6) {
+                0 => {
+                    machine.note("is cut off");
+                    lock(&world.network).isolated.insert(machine.address.clone());
+                }
+                1 => drop(self.back_up(&machine).await),
+                2 => self.lose_open_journal(&machine).await,
+                3 => self.crash(&machine).await,
+                _ => {
+                    machine.process().arm(6);
+                    world.wait_up_to(2_000).await;
+                    machine.process().disarm();
+                    self.must_start(&machine, Start::WithoutToken).await;
+                }
+            }
+            world.wait_up_to(3_000).await;
+        }
+    }
+
+    /// The next write must notice it. Without one, the journal is missing after a crash, which [`Damage`] covers.
+    async fn lose_open_journal(&self, machine: &Arc<Machine>) {
+        let copy = lock(&machine.disk).get(JOURNAL);
+        if client::write_and_read(machine).await.is_some() {
+            let losses = [
+                ("deleted", None),
+                ("emptied", Some(Vec::new())),
+                ("overwritten by an old copy", copy),
+            ];
+            let (what, content) = self.world.pick(&losses);
+            machine.note(format_args!("has its journal {what}"));
+            lock(&machine.disk).put(JOURNAL, content);
+            self.must_serve(machine).await;
+        }
+    }
+
+    /// First without a leader, and then from the moment that it meets one.
+    async fn back_up_during_restart(&mut self, machine: &Arc<Machine>) {
+        self.must_start(machine, Start::Usual).await;
+        let mut refusal = self.back_up(machine).await.err();
+        self.others(machine).iter().for_each(|other| self.spawn(other, Start::Usual));
+        for _ in 0..3 {
+            let Some(error) = &refusal else { return };
+            let Some(server) =
+                machine.process().server().filter(|_| error.contains("start a majority"))
+            else {
+                break;
+            };
+            let leader = async || {
+                let changed = server.group.role_changed();
+                if server.group.status().await.ok()?.leader.is_none() {
+                    changed.await;
+                }
+                server.group.status().await.ok()?.leader
+            };
+            self.world.eventually(Rule::Recoverable, "a leader", leader).await;
+            refusal = self.back_up(machine).await.err();
+        }
+        if let Some(error) = refusal {
+            self.has_no_remedy(machine, &error).await
+        }
+    }
+
+    /// The files of a minority are damaged, or those of the only member.
+    async fn restart_damaged(&mut self, roster: &Roster) {
+        let members = self.world.shuffled(&self.members);
+        if let [only] = &members[..] {
+            if !self.rescue(only, Start::Usual, Damage::inflict(only)).await {
+                self.restore_everywhere(&self.world.pick(&self.backups)).await;
+            }
+            return;
+        }
+        let damaged =
+            Vec::from_iter(members[..members.len() / 2].iter().map(|it| (it, Damage::inflict(it))));
+        for machine in self.world.shuffled(&members) {
+            let has_store = lock(&machine.disk).get(STORE).is_some();
+            self.spawn(&machine, if has_store { Start::WithoutToken } else { Start::Usual });
+            self.world.wait_up_to(2_000).await;
+        }
+        for (machine, damage) in damaged {
+            self.repair(machine, id_of(roster, machine), &damage).await;
+        }
+    }
+
+    async fn force(&mut self, survivor: &Arc<Machine>, roster: &Roster) {
+        let keys = lock(&survivor.served).clone();
+        self.give_up_all_but(keys);
+        let damage =
+            if self.world.one_in(3) { Damage::inflict(survivor) } else { Damage::default() };
+        let has_left = damage.originals.is_empty()
+            && self.world.one_in(4)
+            && self.leave(survivor, false).is_ok();
+        if self.rescue(survivor, if has_left { Start::Alone } else { Start::Forced }, damage).await
+        {
+            self.regrow(survivor, roster).await;
+        } else {
+            self.restore_any(survivor, roster).await;
+        }
+    }
+
+    async fn restore_any(&mut self, machine: &Arc<Machine>, roster: &Roster) {
+        let backup = self.world.pick(&self.backups);
+        match self.world.below(6) {
+            0 => self.restore_different_backups().await,
+            1 | 2 => self.restore_everywhere(&backup).await,
+            3 => {
+                self.give_up_all_but(backup.keys.clone());
+                self.spawn_joiners(machine);
+                self.world.wait_up_to(8_000).await;
+                self.must_restore(&backup, machine).await;
+                self.must_start(machine, Start::Alone).await;
+                self.add_joiners(machine).await;
+            }
+            _ => {
+                let source = self.others(machine).pop().filter(|_| self.world.one_in(2));
+                let backup = source.map_or(backup, |source| files_of(&source));
+                self.give_up_all_but(backup.keys.clone());
+                let start = match self.restore(&backup, machine) {
+                    Ok(()) => Start::Alone,
+                    Err(error)
+                        if error.contains("--force-new-cluster, on this directory or a copy") =>
+                    {
+                        machine.wipe();
+                        lock(&machine.disk).put(STORE, backup.store);
+                        lock(&machine.disk).put(JOURNAL, backup.journal);
+                        Start::Forced
+                    }
+                    Err(error) => self.has_no_remedy(machine, &error).await,
+                };
+                self.must_start(machine, start).await;
+                self.regrow(machine, roster).await;
+            }
+        }
+    }
+
+    /// No cluster may form that lacks a key of either.
+    async fn restore_different_backups(&self) {
+        let (first, last) = (&self.backups[0], &self.backups[self.backups.len() - 1]);
+        if self.members.len() > 1 {
+            self.give_up_all_but(&first.keys | &last.keys);
+            for (place, machine) in self.world.shuffled(&self.members).iter().enumerate() {
+                self.must_restore(if place == 0 { last } else { first }, machine).await;
+            }
+            self.members.iter().for_each(|machine| self.spawn(machine, Start::Usual));
+            sleep(Duration::from_secs(6)).await;
+            self.members.iter().for_each(Machine::wipe);
+        }
+        self.restore_everywhere(last).await;
+    }
+
+    /// The others must go on, and that member must not.
+    async fn restore_at_one_by_mistake(&self) {
+        let machine = self.world.pick(&self.members);
+        let id = id_of(&self.roster().await, &machine);
+        self.must_restore(&self.world.pick(&self.backups), &machine).await;
+        self.spawn(&machine, Start::Usual);
+        sleep(Duration::from_secs(4)).await;
+        self.replace(&machine, id).await;
+    }
+
+    /// Adds members to a recovered one. The old ones may return before that, or after new machines have taken their names.
+    async fn regrow(&mut self, founder: &Arc<Machine>, old_roster: &Roster) {
+        let (old, has_new_machines) = (self.others(founder), self.world.one_in(3));
+        // Under another ID it refuses their handshakes, so they do not reach it.
+        let is_reached = self.roster().await.member == id_of(old_roster, founder);
+        if has_new_machines {
+            for machine in self.members.iter_mut().filter(|it| it.name != founder.name) {
+                *machine =
+                    Machine::new(&self.world, &machine.name, format!("new-{}", machine.address));
+            }
+        } else if is_reached {
+            self.must_be_fenced(&old).await;
+        }
+        self.spawn_joiners(founder);
+        self.add_joiners(founder).await;
+        if has_new_machines && is_reached {
+            self.must_be_fenced(&old).await;
+        }
+    }
+
+    async fn must_be_fenced(&self, old: &[Arc<Machine>]) {
+        old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
+        for machine in old {
+            let is_removed =
+                async || machine.process().error().filter(|error| error.contains("was removed"));
+            self.world
+                .eventually(
+                    Rule::Single,
+                    format!("the old member {machine} to exit as removed"),
+                    is_removed,
+                )
+                .await;
+        }
+    }
+}
+
+fn id_of(roster: &Roster, machine: &Machine) -> MemberId {
+    roster.at(&machine.address).expect("the cluster has settled").member
+}
+
+fn files_of(machine: &Machine) -> Backup {
+    let (disk, keys) = (lock(&machine.disk), lock(&machine.served).clone());
+    Backup {
+        name: format!("the store of {machine}"),
+        store: disk.get(STORE),
+        journal: disk.get(JOURNAL),
+        keys,
+    }
+}

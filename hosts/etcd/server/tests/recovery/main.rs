@@ -1,0 +1,81 @@
+//! The procedures of docs/RECOVERY.md, on simulated machines. `LESSOR_SIM_SEEDS=1000` runs more seeds, and
+//! `LESSOR_SIM_SEED=7` prints the story of one, with the members' logs.
+//!
+//! Members run the program's own start from its flags, and the tools their own code; only disks, connections and clocks
+//! are simulated. A seed draws [`disasters`], the [`operator`] follows the guide and the error messages, and all the while
+//! a [`client`] at each member checks the [`Rule`](world::Rule)s.
+#![cfg(tokio_unstable)]
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use tokio::runtime::{Builder, RngSeed, UnhandledPanic};
+
+use self::world::World;
+
+mod client;
+mod cluster;
+mod damage;
+mod disasters;
+mod disk;
+mod machine;
+mod mount;
+mod network;
+mod operator;
+mod world;
+
+#[test]
+fn recovery_rules() {
+    if let Some(seed) = variable("LESSOR_SIM_SEED") {
+        return println!("{}", run(seed, true));
+    }
+    let first = variable("LESSOR_SIM_FIRST_SEED").unwrap_or(0);
+    for seed in first..first + variable("LESSOR_SIM_SEEDS").unwrap_or(40) {
+        run(seed, false);
+    }
+}
+
+#[test]
+fn seeds_replay() {
+    for seed in 0..3 {
+        assert_eq!(run(seed, false), run(seed, false));
+    }
+}
+
+/// Returns the story, or panics with it.
+fn run(seed: u64, has_logs: bool) -> String {
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
+        .unhandled_panic(UnhandledPanic::ShutdownRuntime)
+        .build()
+        .unwrap();
+    let world = runtime.block_on(async { World::new(seed) });
+    let logs = tracing_subscriber::fmt()
+        .without_time()
+        .with_ansi(false)
+        .with_target(false)
+        .with_writer(world.clone());
+    let _logs = has_logs.then(|| tracing::subscriber::set_default(logs.finish()));
+    let run = async {
+        tokio::select! {
+            biased;
+            violation = world.violation() => Some(violation),
+            () = disasters::run(&world) => None,
+        }
+    };
+    let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
+    let story = world.story();
+    let Some(violation) = outcome.unwrap_or_else(|_| Some("a task has panicked".into())) else {
+        return story;
+    };
+    panic!(
+        "seed {seed}: {violation}\n\n{story}\nreplay: LESSOR_SIM_SEED={seed} cargo test --workspace --test recovery rules"
+    );
+}
+
+#[expect(clippy::disallowed_methods, reason = "selects the seeds")]
+fn variable(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}; set it to a number")))
+}
