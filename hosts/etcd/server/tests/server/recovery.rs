@@ -3,14 +3,18 @@
 use std::fs;
 use std::path::PathBuf;
 
-use lessor::{LogIndex, MemberId};
-use lessor_raft::{Admin, Security};
+use lessor::concurrency::{Mutex, Session};
+use lessor::driver::{Handle, WatchEvent};
+use lessor::{LogIndex, MemberId, Ttl};
+use lessor_raft::{Admin, Security, connect};
 
 use crate::cluster::{member, put, three};
-use crate::process::{Server, eventually, free_address};
+use crate::process::{Server, eventually, free_address, within};
+use crate::timing;
 
 const STORE: &str = "lessor.redb";
 const JOURNAL: &str = "lessor.redb.journal";
+const DAY: Ttl = Ttl::from_secs(86_400);
 
 fn file(server: &Server, name: &str) -> PathBuf {
     server.directory.path().join(name)
@@ -65,13 +69,31 @@ async fn journal_damaged_behind_its_records() {
 }
 
 #[tokio::test]
-async fn journal_deleted_while_running() {
-    let mut server = only_member().await;
-    fs::remove_file(file(&server, JOURNAL)).unwrap();
-    put_keys(&server, "ab").await;
-    server.signal("KILL").await;
-    server.spawn().ready().await;
-    assert_eq!(server.client.count("a").await, 40);
+async fn journal_lost_while_running() {
+    for lose in [fs::remove_file, |path| fs::write(path, vec![0; 4 << 20])] {
+        let mut server = only_member().await;
+        lose(file(&server, JOURNAL)).unwrap();
+        put_keys(&server, "ab").await;
+        server.signal("KILL").await;
+        server.spawn().ready().await;
+        assert_eq!(server.client.count("a").await, 40);
+    }
+}
+
+#[tokio::test]
+async fn idle_member_checkpoints() {
+    let (server, mut copy) = (only_member().await, member(1, &[free_address()], ""));
+    let (index, store) = (server.client.status().await.raft_index, file(&copy, STORE));
+    // The copy is what a crash would leave, without the journal.
+    eventually(async || {
+        server.send("STOP").await;
+        fs::copy(file(&server, STORE), &store).unwrap();
+        server.send("CONT").await;
+        lessor_raft::salvage(&store, LogIndex(0), |store| store).is_ok_and(|it| it.kept.0 >= index)
+    })
+    .await;
+    copy.spawn().ready().await;
+    assert_eq!(copy.client.count("a").await, 20);
 }
 
 #[tokio::test]
@@ -98,18 +120,77 @@ async fn backup_without_leader() {
     assert_eq!(survivor.client.count("a").await, 20);
 }
 
-#[tokio::test]
-async fn tokens_rise_at_lagging_survivor() {
-    let (mut servers, _) = three("").await;
-    servers[0].signal("KILL").await;
-    put_keys(&servers[1], "a").await;
-    let last = servers[1].client.status().await.raft_index;
-    servers.truncate(1);
-    force_new_cluster(&mut servers[0]).await;
-    assert!(servers[0].client.status().await.raft_index > last);
+async fn fencing_token(leases: &Handle) -> LogIndex {
+    let session = timing::eventually("a session", async || Session::new(leases, DAY).await.ok());
+    let session = session.await;
+    let mutex = Mutex::new(&session, session.lease().to_string()).unwrap();
+    within(mutex.lock()).await.unwrap().token()
 }
 
-/// The procedure of docs/SERVER.md.
+#[tokio::test]
+async fn native_client_across_lagging_survivor() {
+    let [peers, native] = [(); 2].map(|()| [(); 3].map(|()| free_address()));
+    let listen = |id: usize| format!("--listen-native-url http://{}", native[id - 1]);
+    let mut servers = [1, 2, 3].map(|id| member(id, &peers, &listen(id)));
+    servers.iter_mut().for_each(|server| _ = server.spawn());
+    let [survivor, lost @ ..] = &mut servers;
+    survivor.ready().await;
+    survivor.signal("KILL").await;
+    put_keys(&lost[0], "a").await;
+    let leases = timing::eventually("a connection", async || connect(&native).await.ok()).await;
+    let register = async || {
+        let id = leases.grant(None, DAY).await.ok()?.id;
+        leases.attach(id, ["web"]).await.ok().map(|_| id)
+    };
+    timing::eventually("an attach", register).await;
+    let before = fencing_token(&leases).await;
+    let mut watch = timing::eventually("a watch", async || leases.watch("web").await.ok()).await;
+    let nobody = WatchEvent::Holders(Vec::new());
+    assert_ne!(within(watch.recv()).await.unwrap(), nobody);
+
+    for server in lost {
+        server.signal("KILL").await;
+    }
+    let alone = format!("--name 1 --data-dir . --initial-cluster 1=http://{}", peers[0]);
+    survivor.respawn(&format!("{alone} --force-new-cluster {}", listen(1))).ready().await;
+    while within(watch.recv()).await.unwrap() != nobody {}
+    let id = timing::eventually("an attach", register).await;
+    let shown =
+        [WatchEvent::Attached("web".into(), id), WatchEvent::Holders(vec![("web".into(), id)])];
+    while !shown.contains(&within(watch.recv()).await.unwrap()) {}
+    let after = fencing_token(&leases).await;
+    println!("token {before} before, {after} after");
+    assert!(after > before);
+}
+
+#[tokio::test]
+async fn first_election_needs_all_founders() {
+    // The warning comes after ten election timeouts.
+    let flags = "--require-all-founders --heartbeat-interval 50 --election-timeout 500";
+    let peers = [(); 3].map(|()| free_address());
+    let mut servers = [1, 2, 3].map(|id| member(id, &peers, flags));
+    servers[0].spawn();
+    servers[1].spawn().logged("needs every founder").await;
+    assert_eq!(servers[1].times_logged("ready to serve"), 0);
+    servers[2].spawn();
+    for server in &mut servers {
+        server.ready().await;
+    }
+    for server in &mut servers {
+        server.signal("KILL").await;
+    }
+    servers[0].spawn();
+    servers[1].spawn().ready().await;
+}
+
+#[tokio::test]
+async fn restart_without_token() {
+    let (mut servers, _) = three("--initial-cluster-token=west").await;
+    servers[0].signal("KILL").await;
+    servers[0].arguments.pop();
+    servers[0].spawn().ready().await;
+}
+
 #[tokio::test]
 async fn restored_member_starts_last() {
     let mut old = only_member().await;
