@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
+use std::path::Path;
 use std::time::Duration;
 
 use lessor::driver::Handle;
@@ -69,6 +70,16 @@ impl Site {
         let output = program.output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.code(), text)
+    }
+
+    /// Runs a block of the manual on a member's store.
+    async fn run_block(&self, block: &str, id: u64) {
+        let programs = Path::new(env!("CARGO_BIN_EXE_lessor-raft")).parent().unwrap();
+        let script = format!("PATH=$0:$PATH STORE={id}.redb\n{block}");
+        let mut shell = Command::new("sh");
+        shell.current_dir(&self.directory).args(["-euc", &script]).arg(programs);
+        let output = shell.output().await.unwrap();
+        assert!(output.status.success(), "{block}: {output:?}");
     }
 
     /// Waits for a status that meets a condition.
@@ -295,4 +306,63 @@ async fn crashed_store() {
         assert!(leases.lookup(id).await.unwrap().is_some(), "{line}");
         leases.stop().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leave_advances_the_index() {
+    let site = Site::new(1);
+    for (line, advances) in [("leave --min-index 0 1.redb", false), ("leave 1.redb", true)] {
+        let leases = site.open(1, 1).await;
+        grant(&leases).await;
+        leases.stop().await.unwrap();
+        site.run(line, 0).await;
+        let (store, unchanged) = (site.directory.path().join("1.redb"), lessor::LogIndex(0));
+        let index = lessor_raft::salvage(store, unchanged, |store| store).unwrap().index;
+        assert_eq!(index.0 > 1 << 50, advances, "{line}: {index}");
+    }
+}
+
+/// The step `recovery` of hosts/etcd/consumers runs the page's other sections.
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_page() {
+    let mut sections = include_str!("../../../../docs/RECOVERY.md").split("\n## ");
+    let section = sections.find(|it| it.starts_with("A group in your own program")).unwrap();
+    let blocks = Vec::from_iter(section.split("```").filter_map(|it| it.strip_prefix("sh\n")));
+    let [restore, leave, salvage] = blocks[..] else { panic!("run each of {blocks:?}") };
+    let site = Site::new(2);
+    let remove = |name: &str| fs::remove_file(site.directory.path().join(name)).unwrap();
+    let open = async |founders| [site.open(1, founders).await, site.open(2, founders).await];
+    let members = open(2).await;
+    let id = grant(&members[0]).await;
+    let check_and_stop = async |members: &[Handle]| {
+        for leases in members {
+            assert!(eventually("a read", async || leases.lookup(id).await.ok()).await.is_some());
+        }
+        for leases in members {
+            leases.stop().await.unwrap();
+        }
+    };
+    site.run_timely("backup backup.redb ALL").await;
+    check_and_stop(&members).await;
+
+    for member in [1, 2] {
+        remove(&format!("{member}.redb"));
+        site.run_block(restore, member).await;
+    }
+    check_and_stop(&open(2).await).await;
+
+    remove("2.redb");
+    site.run_block(leave, 1).await;
+    let members = open(1).await;
+    site.run_timely("member add 2 ALL").await;
+    // Once the lock is free, the store is as after a crash.
+    members[0].abort();
+    members[1].stop().await.unwrap();
+    eventually("the lock", async || (site.try_run("compact 1.redb").await.0? == 0).then_some(()))
+        .await;
+
+    remove("1.redb.journal");
+    assert!(site.run("leave 1.redb", 2).await.contains("leave --salvage"));
+    site.run_block(salvage, 1).await;
+    check_and_stop(&[site.open(1, 1).await]).await;
 }
