@@ -1,5 +1,5 @@
 # Derive the member ID from the pod's name: its ordinal plus one. A pod whose volume is lost fails on every start;
-# replace that member under a new ID.
+# replace that member under a new ID. Set `Config::requires_all_founders`, so that every pod can notice such a loss.
 apiVersion: v1
 kind: Service
 metadata: { name: leases }
@@ -15,7 +15,7 @@ metadata: { name: leases }
 spec:
   serviceName: leases
   replicas: 3
-  podManagementPolicy: Parallel # one alone has no majority
+  podManagementPolicy: Parallel # the first election needs all three
   selector: { matchLabels: { app: leases } }
   template:
     metadata: { labels: { app: leases } }

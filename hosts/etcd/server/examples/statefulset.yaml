@@ -33,7 +33,7 @@ metadata: { name: lessor }
 spec:
   serviceName: lessor
   replicas: 3
-  podManagementPolicy: Parallel # one member alone has no quorum
+  podManagementPolicy: Parallel # the first election needs all three
   selector: { matchLabels: { app: lessor } }
   template:
     metadata: { labels: { app: lessor } }
@@ -50,6 +50,7 @@ spec:
           args:
             - --data-dir=/var/lib/lessor/data
             - --initial-cluster=lessor-0=https://lessor-0.lessor:2380,lessor-1=https://lessor-1.lessor:2380,lessor-2=https://lessor-2.lessor:2380
+            - --require-all-founders
             - --listen-peer-urls=https://0.0.0.0:2380
             - --listen-client-urls=https://0.0.0.0:2379
             - --advertise-client-urls=https://$(ETCD_NAME).lessor:2379
