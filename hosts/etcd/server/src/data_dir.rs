@@ -10,6 +10,8 @@ pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";
 /// Exists from a start with `--force-new-cluster` until one without.
 pub(crate) const FORCED: &str = "forced";
+/// Exists from the first start of a member that joins until it is healthy, so that no restart makes it a founder.
+pub(crate) const JOINING: &str = "joining";
 /// Exists after an exit as a removed member. It tells a service manager not to restart it; the server never reads it.
 pub(crate) const REMOVED: &str = "removed";
 /// Format 1 is `1`, a space, the token and a newline. The default token has no file.

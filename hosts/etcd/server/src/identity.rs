@@ -1,6 +1,7 @@
 //! Which ID this member has. A name has its [first ID](lessor_raft::member_id) until that is retired. A later one
 //! is kept in a file.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -12,17 +13,25 @@ use tracing::{info, warn};
 
 use crate::Failure;
 use crate::config::Config;
-use crate::data_dir::STORE;
+use crate::data_dir::{JOINING, STORE};
 
 /// Format 1 is one line: `1`, the ID and the name, with spaces between them.
 const FILE: &str = "member-id";
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// By the first ID of the member that was asked.
+type Replies = BTreeMap<MemberId, io::Result<Roster>>;
+
 /// Replaces the IDs in the configuration, which come from names, by the actual ones.
 pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     let (first, path) = (config.raft.member, config.directory().join(FILE));
     let id = if config.data_dir.has(STORE) {
+        if config.data_dir.has(JOINING) && config.raft.members.len() > 1 {
+            config.raft.joins = true;
+            let replies = ask_others(config).await;
+            use_actual_ids(config, &replies);
+        }
         let text = config.data_dir.read(FILE)?;
         let id = text.map_or(Ok(first), |text| parse(&text, &config.own.name));
         id.map_err(|error| format!("{}: {error}", path.display()))?
@@ -31,6 +40,7 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
         // It is durable before the store exists, and without a store it does not count.
         let text = (id != first).then(|| format!("1 {id} {}\n", config.own.name));
         config.data_dir.set(FILE, text.as_deref())?;
+        config.data_dir.set(JOINING, config.raft.joins.then_some(""))?;
         id
     };
     if id != first {
@@ -56,7 +66,7 @@ pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
             "{error}: if it is that of {name:?}, write the line `1 {stored} {name}` to {path}"
         )),
         RaftError::NotEmpty if config.raft.joins => Some(format!(
-            "{error}; a restored member must start without --initial-cluster-state=existing, and without {path}"
+            "{error}; a restored member needs --initial-cluster-state=new, and only the store in its data directory"
         )),
         _ => None,
     }
@@ -82,22 +92,17 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
 /// Asks the other members what they know of this one, whose data directory is empty.
 async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     let raft = &config.raft;
-    let (first, mut others) = (raft.member, raft.members.clone());
-    let address = others.remove(&first).expect("the list has this member");
+    let (first, address) = (raft.member, raft.members[&raft.member].clone());
     let mut has_warned = false;
-    let (roster, results) = loop {
-        let ask = async |address: &String| {
-            tokio::time::timeout(ASK_TIMEOUT, any_member(config, address).roster()).await?
-        };
-        let results = join_all(others.values().map(ask)).await;
-        let rosters = results.iter().flatten().filter(|roster| !roster.members.is_empty());
-        if let Some(newest) = rosters.max_by_key(|roster| roster.committed) {
-            break (newest.clone(), results);
+    let (roster, replies) = loop {
+        let replies = ask_others(config).await;
+        if let Some(roster) = newest(&replies) {
+            break (roster.clone(), replies);
         }
-        let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+        let errors = Vec::from_iter(replies.values().filter_map(|reply| reply.as_ref().err()));
         let is_older_release =
             errors.iter().filter_map(|it| Refusal::of(it)).any(Refusal::is_other_protocol);
-        if !raft.joins || others.is_empty() || is_older_release {
+        if !raft.joins || replies.is_empty() || is_older_release {
             return Ok(first);
         }
         if let Some(refusal) = errors.iter().find_map(|error| other_token(error)) {
@@ -123,17 +128,38 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
         config.raft.joins = true;
         info!(id = id.0, "not a member of the running cluster; waiting for `member add`");
     }
-    for ((other, address), result) in others.into_iter().zip(results) {
-        // A cluster that has just been recovered has no addresses yet.
-        let actual = roster.at(&address).map(|it| it.member).or(result.ok().map(|it| it.member));
-        if let Some(replacement) =
-            actual.filter(|id| is_replacement_id(*id) && roster.get(other).is_none())
+    use_actual_ids(config, &replies);
+    Ok(id)
+}
+
+async fn ask_others(config: &Config) -> Replies {
+    let ask = async |address: &str| {
+        tokio::time::timeout(ASK_TIMEOUT, any_member(config, address).roster()).await?
+    };
+    let mut others = config.raft.members.clone();
+    others.remove(&config.raft.member);
+    let replies = join_all(others.values().map(|address| ask(address))).await;
+    others.into_keys().zip(replies).collect()
+}
+
+fn newest(replies: &Replies) -> Option<&Roster> {
+    let rosters = replies.values().flatten().filter(|roster| !roster.members.is_empty());
+    rosters.max_by_key(|roster| roster.committed)
+}
+
+/// A peer that has been replaced refuses a connection to its first ID.
+fn use_actual_ids(config: &mut Config, replies: &Replies) {
+    let (Some(roster), members) = (newest(replies), &mut config.raft.members) else { return };
+    for (first, reply) in replies.iter().filter(|(first, _)| roster.get(**first).is_none()) {
+        let listed = roster.at(&members[first]).map(|entry| entry.member);
+        // A cluster that has just been recovered lists no addresses yet.
+        let actual = listed.or(reply.as_ref().ok().map(|own| own.member));
+        if let Some(id) = actual.filter(|id| is_replacement_id(*id))
+            && let Some(address) = members.remove(first)
         {
-            config.raft.members.remove(&other);
-            config.raft.members.insert(replacement, address);
+            members.insert(id, address);
         }
     }
-    Ok(id)
 }
 
 /// The ID for an empty store, or that of the member whose store is lost.

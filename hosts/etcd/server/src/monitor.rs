@@ -11,6 +11,7 @@ use tracing::{info, warn};
 
 use crate::compactor::Compactor;
 use crate::config::Config;
+use crate::data_dir::JOINING;
 use crate::engine::Engine;
 use crate::service::Service;
 use crate::{Failure, identity};
@@ -93,7 +94,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             health = service.health();
         }
         if health.is_ok() && !service.was_healthy() && engine.backups.is_some() {
-            save_token(&service.config).await;
+            note_first_health(&service.config).await;
         }
         match health {
             _ if health == service.health() => {}
@@ -106,10 +107,13 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
     }
 }
 
-/// The cluster has accepted it, so later starts need no flag.
-async fn save_token(config: &Config) {
+/// The cluster has accepted this member and its token, so later starts need no flag for either.
+async fn note_first_health(config: &Config) {
     let (directory, token) = (config.data_dir.clone(), config.raft.group.clone());
-    let save = move || directory.save_token(&token).unwrap_or_else(|error| warn!("{error}"));
+    let save = move || {
+        let saved = directory.save_token(&token).and_then(|()| directory.set(JOINING, None));
+        saved.unwrap_or_else(|error| warn!("{error}"));
+    };
     config.platform.run_blocking(Box::new(save)).await;
 }
 

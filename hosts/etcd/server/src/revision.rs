@@ -7,21 +7,17 @@ const LIMIT: u64 = 100_000_000_000_000;
 const EPOCH: u64 = 1_735_689_600_000_000;
 /// No cluster sustains 100,000 revisions a second.
 const MICROS_PER_REVISION: u64 = 10;
-/// For a store that is ahead of the clock; etcd's guide to restoring suggests as much.
-const BUMP: u64 = 1_000_000_000;
 
 /// `now` is in microseconds since 1970, and so is `index`, unless the operator chose it.
 pub(crate) fn after_recovery(stored: i64, index: u64, now: u64, is_alone: bool) -> i64 {
     // Of several founders the one with the highest index leads, so no other may start at a higher revision.
     let time = if is_alone || index < EPOCH { index.max(now) } else { index };
-    let stored = stored.unsigned_abs();
-    let by_clock = match stored {
+    let by_clock = match stored.unsigned_abs() {
         ..LIMIT => time.saturating_sub(EPOCH) / MICROS_PER_REVISION,
         // Release 0.1.2 has set it to the microseconds.
         _ => time,
     };
-    let revision = if by_clock > stored { by_clock } else { stored + BUMP };
-    revision.max(if index < LIMIT { index } else { 0 }).try_into().unwrap_or(i64::MAX)
+    by_clock.max(if index < LIMIT { index } else { 0 }).try_into().unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -39,7 +35,6 @@ mod tests {
 
     #[test]
     fn wrong_clock() {
-        assert_eq!(after_recovery(7, 9, 0, true), 1_000_000_007);
         assert_eq!(after_recovery(7, 5_000_000_000, 0, true), 5_000_000_000);
     }
 }

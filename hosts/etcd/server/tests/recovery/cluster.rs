@@ -249,7 +249,7 @@ impl Cluster {
         keys
     }
 
-    fn flags(&self, machine: &Arc<Machine>, start: Start) -> String {
+    pub(crate) fn flags(&self, machine: &Arc<Machine>, start: Start) -> String {
         let alone = std::slice::from_ref(machine);
         let (how, members, extra) = match start {
             Start::Usual => ("", &self.members[..], ""),

@@ -26,6 +26,9 @@ pub(crate) async fn run(world: &Arc<World>) {
         if cluster.members.len() > 1 && world.one_in(8) {
             cluster.restore_at_one_by_mistake().await;
         }
+        if cluster.members.len() > 1 && world.one_in(8) {
+            cluster.reuse_removed_store().await;
+        }
         let (roster, is_idle) = (cluster.settle().await, world.one_in(6));
         if is_idle {
             cluster.idle().await
@@ -258,6 +261,19 @@ impl Cluster {
         self.must_restore(&self.world.pick(&self.backups), &machine).await;
         self.spawn(&machine, Start::Usual);
         sleep(Duration::from_secs(4)).await;
+        self.replace(&machine, id).await;
+    }
+
+    /// A removed member's store serves other clients at its old address. The cluster must go on.
+    async fn reuse_removed_store(&self) {
+        let (roster, machine) = (self.settle().await, self.world.pick(&self.members));
+        let id = id_of(&roster, &machine);
+        self.crash(&machine).await;
+        self.remove(&machine, id).await;
+        sleep(Duration::from_secs(1)).await;
+        machine.start_server(self.flags(&machine, Start::Forced));
+        sleep(Duration::from_secs(3)).await;
+        machine.process().kill();
         self.replace(&machine, id).await;
     }
 

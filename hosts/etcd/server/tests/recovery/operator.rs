@@ -109,6 +109,11 @@ impl Cluster {
 
     pub(crate) async fn add_joiners(&self, founder: &Machine) {
         for machine in self.others(founder) {
+            if self.world.one_in(4) {
+                self.world.wait_up_to(500).await;
+                self.crash(&machine).await;
+                self.must_start(&machine, Start::Existing).await;
+            }
             self.add(&machine).await;
         }
     }
