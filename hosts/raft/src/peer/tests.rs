@@ -24,7 +24,7 @@ fn open(settings: &Settings, saved: Option<Saved>, applied: u64) -> Peer {
     let limits = Limits { log: 4 << 10 };
     Peer::new(
         settings.clone(),
-        Founding::default(),
+        super::Founding::default(),
         limits,
         Spools::default(),
         saved,
@@ -134,7 +134,9 @@ impl World {
         let machine = self.machines.get_mut(&member).unwrap();
         while let Some(output) = machine.peer.poll_output().unwrap() {
             match output {
-                Output::Send(to, message) | Output::SendBulk(to, message) => {
+                Output::Send(to, message)
+                | Output::SendBulk(to, message)
+                | Output::Reply(to, message) => {
                     self.network.push((member, to.0, message));
                 }
                 Output::Job(job) => machine.jobs.push_back(*job),

@@ -226,3 +226,50 @@ fn checksum(number: u32, content: &[u8]) -> u32 {
     hasher.update(content);
     hasher.finalize()
 }
+
+#[cfg(test)]
+mod tests {
+    use redb::backends::InMemoryBackend;
+
+    use super::*;
+
+    /// Fails each read that includes one offset.
+    #[derive(Debug)]
+    struct BadSector(Box<dyn StorageBackend>, u64);
+
+    impl StorageBackend for BadSector {
+        fn len(&self) -> io::Result<u64> {
+            self.0.len()
+        }
+
+        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            let is_hit = (offset..offset + out.len() as u64).contains(&self.1);
+            if is_hit { Err(io::Error::other("bad sector")) } else { self.0.read(offset, out) }
+        }
+
+        fn set_len(&self, len: u64) -> io::Result<()> {
+            self.0.set_len(len)
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            self.0.sync_data()
+        }
+
+        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            self.0.write(offset, data)
+        }
+    }
+
+    #[test]
+    fn unreadable_sector() {
+        for (block, is_harmless, kept) in [(3, true, 2), (1, false, 1)] {
+            let storage = Box::new(InMemoryBackend::new());
+            storage.set_len(4 << 12).unwrap();
+            let mut journal = Journal::create(storage, 7).unwrap();
+            let (label, mut records) = (journal.restart(), Vec::new());
+            assert!(journal.append(b"one").unwrap() && journal.append(b"two").unwrap());
+            let result = read(&BadSector(journal.storage, block << 12), label, &mut records);
+            assert_eq!((result.is_ok(), records.len()), (is_harmless, kept));
+        }
+    }
+}
