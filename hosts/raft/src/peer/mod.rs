@@ -190,7 +190,10 @@ impl Peer {
             self.disconnect_removed();
             self.warn_of_absent_founders();
         }
-        if self.stored_at.take_if(|at| now - *at >= IDLE_CHECKPOINT_TICKS).is_some() {
+        // A slow save makes a leader append a no-op, which would need the next checkpoint.
+        let would_probe = self.leads() && self.persistence.last_duration() >= timeout.div_ceil(2);
+        if self.stored_at.take_if(|at| now - *at >= IDLE_CHECKPOINT_TICKS && !would_probe).is_some()
+        {
             // A batch without entries is a checkpoint.
             self.persistence.write();
         }

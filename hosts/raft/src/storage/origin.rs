@@ -13,8 +13,9 @@ use crate::codec::to_postcard;
 
 const FORMAT: u8 = 1;
 const TABLE: TableDefinition<(), &[u8]> = TableDefinition::new("raft.origin");
-/// The bits of a group ID that all groups share which were recovered from it.
-const LINEAGE: u64 = !0 << 32;
+/// The ID of a recovered group has these bits from its ancestor, and a checksum that tells it from a configured ID.
+const LINEAGE: u64 = !0 << 40;
+const CHECKSUM: u64 = 0xfff;
 
 /// Stored in this layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -47,7 +48,7 @@ impl Origin {
     pub(crate) fn group_id(&self, configured: u64, is_alone: bool) -> u64 {
         let own = hash(&(configured, self.parent, self.backup, is_alone.then_some(self.index)));
         let ancestor = if self.parent == 0 { configured } else { self.parent };
-        (ancestor & LINEAGE | own & !LINEAGE).max(1)
+        with_checksum(lineage(ancestor) | own & !LINEAGE).max(1)
     }
 
     /// Whether a related group is older, given the index of its last change of a member or an address. Every group
@@ -72,7 +73,16 @@ impl Origin {
 
 /// Whether two groups go back to the same bootstrap.
 pub(crate) fn are_related(one: u64, other: u64) -> bool {
-    other != 0 && one & LINEAGE == other & LINEAGE
+    other != 0 && (one == other || lineage(one) == lineage(other))
+}
+
+/// Configured IDs may be as close as 1 and 2.
+fn lineage(group: u64) -> u64 {
+    LINEAGE & if group == with_checksum(group) { group } else { hash(&group) }
+}
+
+fn with_checksum(group: u64) -> u64 {
+    group & !CHECKSUM | hash(&(group & !CHECKSUM)) & CHECKSUM
 }
 
 /// Members compare these, so the algorithm must not change.
@@ -87,13 +97,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn related_groups() {
+        let child =
+            |parent| Origin { parent, index: 9, backup: None, is_advanced: true }.group_id(5, true);
+        assert!(are_related(child(1), 1) && are_related(child(child(1)), 1));
+        assert!(
+            !are_related(1, 2) && !are_related(child(1), 2) && !are_related(child(1), child(2))
+        );
+    }
+
+    #[test]
     fn format_1() {
         let origin = Origin::decode(include_bytes!("../../tests/fixtures/origin-1")).unwrap();
         assert_eq!(
             origin,
             Origin { parent: 1 << 35, index: 300, backup: Some(7), is_advanced: true }
         );
-        assert!(are_related(origin.group_id(9, true), origin.parent));
         assert!(matches!(Origin::decode(&[2, 0]), Err(RaftError::Unsupported(_))));
         assert!(matches!(Origin::decode(&[1, 0]), Err(RaftError::Corrupt(_))));
     }
