@@ -47,7 +47,8 @@ fn force_new_cluster(config: &Config) -> Result<(), String> {
         Recovery { files: config.platform.files(), min_index, salvages: config.salvages };
     let wrap = |store| KeyStore::new(store, Replica::new());
     let left = recovery.leave_with_backend(&config.raft.path, with_tables, wrap);
-    warn!("{}", left.map_err(|error| open_failure(&error))?);
+    let left = left.map_err(|error| open_failure(&error))?;
+    warn!("{left}");
     config.data_dir.set(FORCED, Some(""))
 }
 
