@@ -23,7 +23,9 @@ use crate::compat::successor;
 use crate::host::{Options, Testbed};
 use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
+use crate::scenario::Need;
 use crate::scenario::Scenario;
+use crate::world::REQUIREMENTS;
 
 /// The seeds and options of a campaign.
 #[derive(Clone, Debug)]
@@ -492,8 +494,10 @@ impl Tally {
         }
         let large = self.seeds.len() >= ENOUGH_FOR_MARKS;
         let shown = |name: &String| !self.hidden.contains(name);
-        let expected =
-            |name: &String| shown(name) && (large || RARE.split(' ').all(|rare| rare != name));
+        let is_rare = |name: &str| {
+            REQUIREMENTS.iter().any(|(of, needs)| *of == name && needs.contains(&Need::ManySeeds))
+        };
+        let expected = |name: &String| shown(name) && (large || !is_rare(name));
         let faults = self.faults.iter().filter(|(_, injected)| injected.effective == 0);
         let faults = faults.filter(|(kind, _)| expected(kind));
         let faults = faults.map(|(kind, injected)| {
@@ -540,10 +544,6 @@ const VERIFIED: u64 = 20;
 const ENOUGH_SEEDS: usize = 100;
 /// A campaign of at least this many seeds must reach every mark.
 const ENOUGH_FOR_MARKS: usize = 5_000;
-/// What fewer than about ten seeds in a hundred reach, so that a small campaign may miss it by chance.
-const RARE: &str = "S4d S19 S25 S26 S27 S28 S28a S29 S30 S30a S31 S33 S34 S37 \
-                    L11 L13 L14 L15 L16 L17 L18 L19 L21 L22 refuse-deletion join leave \
-                    descriptors drift edit-store full-disk open-again put-back replace-disk restore rot subscribe";
 
 #[cfg(test)]
 mod tests {

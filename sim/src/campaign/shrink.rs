@@ -14,11 +14,13 @@ use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 use super::{deadline, fingerprint, pool};
 use crate::generate::recipe_steps;
 use crate::host::{Options, Testbed};
+use crate::scenario::operation::{Activity, Disruption, Operation, Workload};
 use crate::scenario::{
     Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault, Herd,
-    Injection, Instruction, NetworkSettings, PartName, Scenario, Script, Signed, Span, Unsynced,
-    Upkeep,
+    Instruction, NetworkSettings, PartName, Scenario, Script, Signed, Span, Unsynced, Upkeep,
 };
+
+mod operation;
 
 /// The time and threads that a search may use.
 #[derive(Clone, Debug)]
@@ -235,8 +237,11 @@ impl<'a> Search<'a> {
 
 /// A `recipes` step replaced by the operations that it draws, which can then be removed one by one.
 fn explicit_recipes(scenario: &Script) -> Vec<Script> {
-    let drawn =
-        scenario.steps.iter().enumerate().filter(|(_, step)| step.action.injects("recipes"));
+    let drawn = scenario
+        .steps
+        .iter()
+        .enumerate()
+        .filter(|(_, step)| step.action.workload() == Some(&Workload::Recipes {}));
     let explicit = drawn.map(|(position, step)| {
         let mut candidate = scenario.clone();
         candidate.steps.splice(position..=position, recipe_steps(scenario, step.at));
@@ -259,10 +264,19 @@ fn one_workload(scenario: &Script) -> Vec<Script> {
     };
     let requests = |action: &Instruction| matches!(action, Instruction::Request { .. });
     vec![
-        without(|action| action.injects("recipe") || action.injects("client")),
+        without(|action| {
+            matches!(action.workload(), Some(Workload::Recipe(_))) || is_client_fault(action)
+        }),
         Script { herds: Vec::new(), ..without(requests) },
-        without(|action| action.injects("client")),
+        without(is_client_fault),
     ]
+}
+
+fn is_client_fault(action: &Instruction) -> bool {
+    matches!(
+        action.operation(),
+        Some(Operation { what: Activity::Fault(Disruption::Client(_)), .. })
+    )
 }
 
 /// Fewer client groups, with fewer clients that do less.
@@ -358,12 +372,9 @@ fn weaker(scenario: &Script, position: usize) -> Vec<Script> {
 fn weaker_than(action: &Instruction) -> Vec<Instruction> {
     let fault = |fault| vec![Instruction::Fault(fault)];
     match action {
-        Instruction::Inject(injection) => {
-            let mut simpler = injection.simpler();
-            if action.injects("recipe") || action.injects("client") {
-                simpler.extend(with_a_shorter_span(injection));
-            }
-            simpler.into_iter().map(Instruction::Inject).collect()
+        Instruction::Inject(it) => it.simpler().into_iter().map(Instruction::Inject).collect(),
+        Instruction::Operation(it) => {
+            operation::simpler(it).into_iter().map(Instruction::Operation).collect()
         }
         Instruction::Request {
             request,
@@ -427,17 +438,6 @@ fn weaker_than(action: &Instruction) -> Vec<Instruction> {
             weaker_fault(fault).into_iter().map(Instruction::Fault).collect()
         }
     }
-}
-
-/// A client's operation or fault with one of its times halved.
-fn with_a_shorter_span(injection: &Injection) -> impl Iterator<Item = Injection> {
-    ["hold", "cancel", "lasts"].into_iter().filter_map(|name| {
-        let Span(span) = injection.parameters.get(name)?.clone().try_into().ok()?;
-        let half = u64::try_from(span.as_millis() / 2).ok().filter(|half| *half > 0)?;
-        let mut shorter = injection.clone();
-        shorter.parameters[name] = Span(Duration::from_millis(half)).to_string().into();
-        Some(shorter)
-    })
 }
 
 /// A request with only one of its items. Any of the first few may be the one that matters.
@@ -534,6 +534,11 @@ fn settings(scenario: &Script) -> Vec<Script> {
     if scenario.log_name == PartName::RAFT {
         change(&|s| s.log_name = PartName::MODELLED);
     }
+    change(&|s| s.deployment.custom_storage = false);
+    change(&|s| s.deployment.defers_commits &= s.log_name != PartName::RAFT);
+    change(&|s| s.deployment.linger = false);
+    change(&|s| s.deployment.legacy = None);
+    change(&|s| s.deployment.datagrams = false);
     change(&|s| s.clocks = Clocks::default());
     change(&|s| s.disks = Disks::default());
     change(&|s| s.network = NetworkSettings::default());

@@ -111,7 +111,7 @@ pub(crate) fn run(tool: &Tool, args: &ReplayArgs) -> u8 {
 
 fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     let mut scenario = generate_or_load(tool, &args.what)?;
-    scenario.seed = args.seed.unwrap_or(scenario.seed);
+    scenario = scenario.with_seed(args.seed.unwrap_or(scenario.seed));
     if args.scenario {
         print(&scenario.to_toml());
         return Ok(0);

@@ -144,7 +144,7 @@ fn finish(
 
 /// Describes a scenario's size.
 fn size(scenario: &Scenario) -> String {
-    let steps = count(scenario.steps.len(), "step", "steps");
+    let steps = count(Script::from(scenario).steps.len(), "step", "steps");
     let leases: usize = scenario.herds.iter().map(|herd| herd.leases as usize).sum();
     match scenario.herds.len() {
         0 => steps,

@@ -48,7 +48,12 @@ impl Property {
 
 impl From<Property> for PropertyDef {
     fn from(property: Property) -> Self {
-        Self { id: property.id(), title: property.title(), is_liveness: property.is_liveness() }
+        Self {
+            id: property.id(),
+            title: property.title(),
+            is_liveness: property.is_liveness(),
+            needs: property.requirements(),
+        }
     }
 }
 

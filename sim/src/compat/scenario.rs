@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 
+use crate::scenario::deployment::{Keys, Settings};
+use crate::scenario::operation::{Fields, Operation};
 use crate::scenario::{
     AnswerKind, Clocks, Configs, Delays, Disks, Ending, Expect, Fault, Herd, Injection,
     Instruction, NetworkSettings, PartName, ScenarioError, Script, ScriptStep, Span, Upkeep,
@@ -72,7 +74,8 @@ pub struct Step {
     pub action: Action,
 }
 
-/// What a step does. An `inject` step appears as an [`Ask`](Self::Ask) whose fields are opaque, except for `member`.
+/// What a step does. Any other step appears as an [`Ask`](Self::Ask) whose fields are opaque, except for `member`. So does
+/// a `[deployment]` that the seed does not imply, after the last step.
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
@@ -120,6 +123,12 @@ impl Scenario {
     #[must_use]
     pub fn on_log(self, name: PartName) -> Self {
         Self::from(&Script::from(&self).on_log(name))
+    }
+
+    /// With another seed, but the same `[deployment]`.
+    #[cfg(not(lessor_sim_no_cli))]
+    pub(crate) fn with_seed(&self, seed: u64) -> Self {
+        Self::from(&Script { seed, ..self.into() })
     }
 
     /// Serialises the scenario as TOML, omitting default settings.
@@ -171,28 +180,105 @@ impl Action {
     }
 }
 
-/// Converts both ways between types that differ only in how they hold actions.
+impl From<&Step> for ScriptStep {
+    fn from(Step { at, line, action }: &Step) -> Self {
+        Self { at: *at, line: *line, action: action.into() }
+    }
+}
+
+impl From<&ScriptStep> for Step {
+    fn from(ScriptStep { at, line, action }: &ScriptStep) -> Self {
+        Self { at: *at, line: *line, action: action.into() }
+    }
+}
+
+/// Builds a scenario or a script from the fields that both have.
 macro_rules! convert {
-    ($one:ident <=> $other:ident, $($rest:tt)*) => {
-        convert!($one => $other, $($rest)*);
-        convert!($other => $one, $($rest)*);
+    ($from:ident $(, $own:ident)?) => {
+        convert!($from $(, $own)?; name story seed may_miss twins commits_twice forwards members duration store host
+            config log_name log upkeep disks network clocks ending herds expects)
     };
-    ($from:ident => $to:ident, $($same:ident)*, $field:ident: $value:expr) => {
-        impl From<&$from> for $to {
-            fn from($from { $($same,)* $field }: &$from) -> Self {
-                Self { $($same: $same.clone(),)* $field: $value }
-            }
-        }
+    ($from:ident $(, $own:ident)?; $($same:ident)*) => {
+        Self { $($same: $from.$same.to_owned(),)* steps: $from.steps.iter().map(Into::into).collect(), $($own)? }
     };
 }
 
-convert!(Step <=> ScriptStep, at line, action: action.into());
-convert!(
-    Scenario <=> Script,
-    name story seed may_miss twins commits_twice forwards members duration store host
-    config log_name log upkeep disks network clocks ending herds expects,
-    steps: steps.iter().map(Into::into).collect()
-);
+impl From<&Script> for Scenario {
+    fn from(script: &Script) -> Self {
+        let (mut scenario, keys) = (convert!(script), script.deployment.keys(script));
+        if keys != Settings::of_seed(script.seed).keys(script) {
+            let keys = toml::Table::try_from(keys).expect("it is a struct");
+            let at = script.steps.last().map_or(Duration::ZERO, |step| step.at);
+            let action = (&inject(TUNE, MemberId(1), None, keys)).into();
+            scenario.steps.push(Step { at, line: 0, action });
+        }
+        scenario
+    }
+}
+
+impl From<&Scenario> for Script {
+    fn from(scenario: &Scenario) -> Self {
+        let deployment = Settings::of_seed(scenario.seed);
+        let mut script = convert!(scenario, deployment);
+        script.take_settings_from_steps();
+        script
+    }
+}
+
+/// The step that holds the `[deployment]` in a [`Scenario`], and in schema 2.
+pub(crate) const TUNE: &str = "tune";
+
+impl Script {
+    /// An invalid step stays, for a testbed to reject. In a file, one after the start has no effect.
+    pub(crate) fn take_settings_from_steps(&mut self) {
+        self.steps.retain(|step| {
+            let tune = step.action.injection().filter(|it| it.fault.as_str() == TUNE);
+            let Some(Ok(keys)) = tune.map(|it| it.parameters.clone().try_into()) else {
+                return true;
+            };
+            if step.line == 0 || step.at.is_zero() {
+                self.deployment = Settings::new(self.seed, keys);
+            }
+            false
+        });
+    }
+}
+
+/// Schema 2 writes each operation as an `inject` step.
+impl From<Injection> for Instruction {
+    fn from(injection: Injection) -> Self {
+        injection
+            .as_operation()
+            .and_then(Result::ok)
+            .map_or(Self::Inject(injection), Self::Operation)
+    }
+}
+
+impl Injection {
+    /// Why a step with a built-in name has stayed an injection.
+    pub(crate) fn built_in_error(&self) -> Option<toml::de::Error> {
+        if self.fault.as_str() == TUNE {
+            self.parameters.clone().try_into::<Keys>().err()
+        } else {
+            self.as_operation()?.err()
+        }
+    }
+
+    fn as_operation(&self) -> Option<Result<Operation, toml::de::Error>> {
+        let Self { fault, member, span, parameters } = self.clone();
+        Operation::read(fault.as_str(), Fields { member: Some(member), span, parameters })
+    }
+}
+
+fn inject(
+    name: &str,
+    member: MemberId,
+    span: Option<Span>,
+    parameters: toml::Table,
+) -> Instruction {
+    let fault = PartName::new(name).expect("it is a valid name");
+    Instruction::Inject(Injection { fault, member, span, parameters })
+}
 
 /// An `inject` step is encoded as a read by a client with this reserved prefix. A caller's code that moves, drops or
 /// copies steps, or renumbers their members, works on it unchanged.
@@ -205,6 +291,10 @@ impl From<&Instruction> for Action {
                 Self::Ask { request, member, lessee: client, answer: expected, patience: timeout }
             }
             Instruction::Fault(fault) => Self::Fault(fault),
+            Instruction::Operation(operation) => {
+                let Operation { member, span, ref what } = operation;
+                Self::from(&inject(what.name(), member, span, operation.fields().parameters))
+            }
             Instruction::Inject(Injection { fault, member, span, parameters }) => Self::Ask {
                 request: Request::LeaseOf { item: parameters.to_string().into() },
                 member: Some(member),
@@ -218,7 +308,7 @@ impl From<&Instruction> for Action {
 
 impl From<&Action> for Instruction {
     fn from(action: &Action) -> Self {
-        decode_injection(action).map(Self::Inject).unwrap_or_else(|| match action.clone() {
+        decode_injection(action).map(Self::from).unwrap_or_else(|| match action.clone() {
             Action::Ask { request, member, lessee, answer, patience } => Self::Request {
                 request,
                 member,

@@ -13,4 +13,4 @@ pub mod packet;
 pub(crate) mod probe;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod raft;
-pub(crate) mod store_edit;
+mod store_edit;

@@ -1,14 +1,11 @@
 //! Changes to a store's rows through redb. Unlike flipped bits they leave its checksums valid, so only the engine's own
 //! validation can reject them.
 
-use lessor::MemberId;
 use lessor::backend::RedbBackend;
 use redb::{Builder, TableDefinition, WriteTransaction};
-use serde::{Deserialize, Serialize};
-use strum::VariantArray;
 
 use super::disk::FaultyDisk;
-use crate::scenario::{Fault, PartName, Script};
+use crate::scenario::operation::{Edit, LogEdit};
 
 /// The tables of lease store format 1.
 const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
@@ -19,39 +16,6 @@ const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries"
 const NO_CHECKPOINT: u64 = u64::MAX;
 /// A lease ID that scenarios are unlikely to grant. The edits are invalid even if one does.
 const LEASE: i64 = i64::MAX - 1;
-
-/// An edit that makes a store invalid.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, VariantArray)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Edit {
-    NewerFormat,
-    ZeroFormat,
-    MissingIndex,
-    MissingMeta,
-    MissingTable,
-    ZeroId,
-    ZeroTtl,
-    LongCheckpoint,
-    ExtraLease,
-    OrphanItem,
-}
-
-/// An edit that makes a Raft log invalid.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum LogEdit {
-    NewerFormat,
-    MissingVote,
-    MalformedIndex,
-    MalformedEntry,
-    MissingTable,
-}
-
-/// Whether the members have redb stores that can be replaced once they are rejected.
-pub(crate) fn is_editable(scenario: &Script) -> bool {
-    [PartName::REDB, PartName::REDB_KEYS].contains(&scenario.store)
-        && Fault::ReplaceDisk { member: MemberId(1) }.is_possible_on(&scenario.log_name)
-}
 
 impl Edit {
     /// Edits the store on a disk that is not mounted. Returns false if it has no complete store.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 
-use super::Operation;
 use crate::env::active_faults::Link;
 use crate::env::packet::Packet;
 use crate::generate::draw::Draw;
 use crate::judge::Event;
+use crate::scenario::operation::Edit;
 use crate::scenario::{Fault, Instruction, Scenario};
 
 /// A fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault); docs/TESTBED.md
@@ -54,8 +54,16 @@ pub struct Context {
     /// Whether the events include the members' inputs and outputs.
     pub(crate) has_tap: bool,
     pub(crate) actions: Vec<Instruction>,
-    pub(crate) operation: Option<Operation>,
+    pub(crate) effect: Option<(MemberId, Effect)>,
     pub(crate) wake_after: Option<Duration>,
+}
+
+/// What a built-in injector does to a member, if no primitive fault does it.
+#[derive(Debug)]
+pub(crate) enum Effect {
+    EditStore(Edit),
+    /// The modelled log delivers its next entries as a snapshot.
+    SendSnapshot,
 }
 
 impl Context {

@@ -1,7 +1,7 @@
-//! Parses and generates registered faults.
+//! Parses and generates users' faults.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,10 +9,11 @@ use strum::VariantNames;
 use toml::Table;
 
 use super::injector::{Injector, Rng};
+use crate::compat::scenario::TUNE;
 use crate::generate::draw::Draw;
-use crate::scenario::{
-    Fault, Injection, Instruction, PartName, Scenario, Script, ScriptStep, Span,
-};
+use crate::generate::place;
+use crate::scenario::operation::Activity;
+use crate::scenario::{Fault, Injection, Instruction, PartName, Scenario, Script, unknown_member};
 
 /// The faults that `inject` steps may name.
 #[derive(Clone, Default)]
@@ -41,13 +42,16 @@ impl Registry {
                 Some(parameters.expect("a fault must be a struct with named fields"))
             },
         };
-        let is_new = self.0.insert(key, entry).is_none() && !Fault::VARIANTS.contains(&name);
-        assert!(is_new, "fault name {name} is already in use");
+        let is_used = Fault::VARIANTS.contains(&name) || self.names().iter().any(|it| it == name);
+        assert!(!is_used, "fault name {name} is already in use");
+        self.0.insert(key, entry);
         self
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
-        self.0.keys().map(ToString::to_string).collect()
+        let built_in = Activity::NAMES.concat().into_iter().chain([TUNE]);
+        let names = BTreeSet::from_iter(self.0.values().map(|entry| entry.name).chain(built_in));
+        names.into_iter().map(str::to_owned).collect()
     }
 
     /// Returns the fault's name and a fresh instance.
@@ -56,25 +60,31 @@ impl Registry {
         injection: &Injection,
     ) -> Result<(&'static str, Box<dyn Injector>), String> {
         let Injection { fault, parameters, .. } = injection;
+        let invalid = |error: toml::de::Error| {
+            let error = error.to_string().trim().replace('\n', " ");
+            format!("invalid parameters for \"{fault}\": {error}")
+        };
+        injection.built_in_error().map(invalid).map_or(Ok(()), Err)?;
         let entry = self.0.get(fault).ok_or_else(|| {
             format!("unknown fault \"{fault}\"; this program has: {}", self.names().join(", "))
         })?;
-        let injector = (entry.parse)(parameters.clone()).map_err(|error| {
-            format!(
-                "invalid parameters for \"{fault}\": {}",
-                error.to_string().trim().replace('\n', " ")
-            )
-        })?;
-        Ok((entry.name, injector))
+        Ok((entry.name, (entry.parse)(parameters.clone()).map_err(invalid)?))
     }
 
-    /// Checks the names and parameters of all `inject` steps.
+    /// Checks the names and parameters of all steps, and what depends on the number of members.
     pub(crate) fn validate(&self, scenario: &Script) -> Result<(), String> {
+        let Script { name, members, deployment, .. } = scenario;
+        if let Some(legacy) =
+            deployment.legacy.filter(|it| !(1..=u64::from(*members)).contains(&it.0))
+        {
+            return Err(format!("{name}: `legacy`: {}", unknown_member(legacy, *members)));
+        }
         let released = LazyCell::new(|| Scenario::from(scenario));
         for step in &scenario.steps {
             let validate = |injection| self.build(injection)?.1.validate(&released);
-            if let Some(Err(error)) = step.action.injection().map(validate) {
-                return Err(format!("{}: {}: {error}", scenario.name, step.location()));
+            let mistake = step.action.operation().and_then(|it| it.what.mistake(*members));
+            if let Some(error) = mistake.or_else(|| step.action.injection().map(validate)?.err()) {
+                return Err(format!("{name}: {}: {error}", step.location()));
             }
         }
         Ok(())
@@ -82,19 +92,16 @@ impl Registry {
 
     /// Adds `inject` steps to a generated scenario, unless it was meant to have no faults but elections.
     pub(crate) fn generate(&self, scenario: &mut Script) {
-        if scenario.is_calm() {
+        if self.0.is_empty() || scenario.is_calm() {
             return;
         }
-        let until = scenario.ending.as_ref().map_or(scenario.duration, |ending| ending.at);
         let mut released = Scenario::from(&*scenario);
         for (fault, entry) in &self.0 {
             let mut rng = Rng(Draw::stream(scenario.seed, &format!("inject/{fault}")));
             let Some(parameters) = (entry.generate)(&mut rng, &released) else { continue };
-            let (at, member) = (rng.0.moment(until), rng.0.member(scenario.members));
-            let span = Some(Span(rng.millis(2_000, 30_000)));
-            let action =
-                Instruction::Inject(Injection { fault: fault.clone(), member, span, parameters });
-            let step = ScriptStep { at, line: 0, action };
+            let step = place(&mut rng.0, scenario, |member, span| {
+                Instruction::Inject(Injection { fault: fault.clone(), member, span, parameters })
+            });
             released.steps.push((&step).into());
             scenario.steps.push(step);
         }

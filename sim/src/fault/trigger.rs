@@ -10,20 +10,15 @@ use lessor::{
     Ttl,
 };
 use lessor_raft::simulation::Activity;
-use serde::{Deserialize, Serialize};
 
-use super::Operation;
-use super::injector::{Context, Injector};
+use super::injector::{Context, Effect, Injector};
 use crate::judge::{Event, Kind};
 use crate::model::text;
 use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
 use crate::scenario::{Fault, Span};
 
-#[derive(Serialize, Deserialize)]
-#[serde(transparent)]
-pub(super) struct Trigger {
+pub(crate) struct Trigger {
     spec: TriggerSpec,
-    #[serde(skip)]
     state: State,
 }
 
@@ -39,6 +34,12 @@ struct State {
     primaries: BTreeSet<MemberId>,
     /// The term of the last entry that each member has applied.
     terms: BTreeMap<MemberId, Term>,
+}
+
+impl Trigger {
+    pub(crate) fn new(spec: TriggerSpec) -> Self {
+        Self { spec, state: State::default() }
+    }
 }
 
 impl Injector for Trigger {
@@ -67,7 +68,7 @@ impl Injector for Trigger {
             }
             self.on_wake(context);
             if self.spec.snapshot {
-                context.operation = Some(Operation::SendSnapshot(member));
+                context.effect = Some((member, Effect::SendSnapshot));
                 // So that there is a next entry.
                 context.request_at(None, self.state.request(Related::GrantNew));
             }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use lessor::MemberId;
-
 use super::clients::{client_faults, client_step, longest_fault_ms};
 use super::draw::Draw;
 use super::faults::Limits;
 use super::servers::add_server_faults;
-use super::{inject, step};
-use crate::scenario::client_fault::{AWAIT_LEADER, ClientAction, ClientFault, ClientWindow};
+use super::step;
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::deployment::Settings;
+use crate::scenario::operation::{Activity, Workload};
 use crate::scenario::{Ending, FaultKind, PartName, Script, ScriptStep, Span};
 
 /// Adds faults to the first two thirds of an empty scenario. All are within what the engine tolerates: no lost disk,
@@ -26,6 +26,7 @@ pub(crate) fn for_application(
     let mut scenario = Script {
         name: format!("seed-{seed}"),
         seed,
+        deployment: Settings::of_seed(seed),
         may_miss: true,
         forwards: empty.members > 1,
         ending: Some(Ending { at: until, core: Vec::new() }),
@@ -79,7 +80,7 @@ impl Environment<'_> {
             Delay, Disconnect, FailCalls, HangCalls, Kill, LoseResponses, Partition, Pause, Stop,
         };
         if self.draw.chance(90) {
-            let action = inject(AWAIT_LEADER, MemberId(1), None, toml::Table::new());
+            let action = Activity::Client(Workload::AwaitLeader {}).once();
             self.steps.insert(0, step(Duration::ZERO, action));
         }
         self.some(None, &[Stop]);

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use lessor::MemberId;
-
 use super::draw::Draw;
-use super::{inject, recipe_steps, step};
+use super::{recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::{Ending, PartName, Script, ScriptStep, Span};
 
 /// Gives some generated scenarios the built-in clients, which need the product's handle.
@@ -95,8 +94,7 @@ fn quotas(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
 }
 
 pub(super) fn client_step(at: Duration, fault: &ClientFault) -> ScriptStep {
-    let parameters = toml::Table::try_from(fault).expect("it is a struct");
-    step(at, inject("client", MemberId(1), None, parameters))
+    step(at, Activity::Fault(Disruption::Client(fault.clone())).once())
 }
 
 /// For faults that end by `until`.

@@ -370,7 +370,10 @@ pub(super) fn during_transitions(draw: &mut Draw, limits: &Limits, steps: &mut V
         Instruction::Fault(Fault::Elect { member } | Fault::Stop { member }) => {
             Some((step.at, *member))
         }
-        Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => None,
+        Instruction::Fault(_)
+        | Instruction::Request { .. }
+        | Instruction::Operation(_)
+        | Instruction::Inject(_) => None,
     };
     for (at, member) in steps.iter().filter_map(passes).collect::<Vec<_>>() {
         let mut drawn = Vec::new();

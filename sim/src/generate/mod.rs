@@ -12,9 +12,10 @@ use lessor::{Config, MemberId, Request};
 
 use self::draw::Draw;
 use self::faults::Limits;
+use crate::scenario::deployment::Settings;
 use crate::scenario::{
-    Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Injection, Instruction, MemberClock,
-    NetworkSettings, PartName, Scenario, Script, ScriptStep, Span, Upkeep,
+    Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Instruction, MemberClock,
+    NetworkSettings, PartName, Scenario, Script, ScriptStep, Upkeep,
 };
 
 mod application;
@@ -25,6 +26,7 @@ mod interrupted_writes;
 mod operations;
 mod recipes;
 mod servers;
+mod staged;
 mod standalone;
 mod succession;
 mod triggers;
@@ -35,6 +37,7 @@ pub(crate) use self::clients::add_recipes;
 pub(crate) use self::interrupted_writes::add_interrupted_writes;
 pub(crate) use self::operations::{is_raft_seed, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
+pub(crate) use self::staged::{add_staged, place};
 pub(crate) use self::triggers::add_triggers;
 
 /// Generates a seed's scenario, named `seed-` and the number.
@@ -104,6 +107,7 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
             PartName::JOURNAL
         },
         host: PartName::DRIVER,
+        deployment: Settings::of_seed(seed),
         config: Configs {
             all: config(&mut stream("config")).with_queue(queue(&mut stream("queue"))),
             own: BTreeMap::new(),
@@ -341,16 +345,6 @@ fn delays(draw: &mut Draw) -> Delays {
 
 fn step(at: Duration, action: Instruction) -> ScriptStep {
     ScriptStep { at, line: 0, action }
-}
-
-fn inject(
-    fault: &str,
-    member: MemberId,
-    span: Option<Duration>,
-    parameters: toml::Table,
-) -> Instruction {
-    let fault = PartName::new(fault).expect("it is a valid name");
-    Instruction::Inject(Injection { fault, member, span: span.map(Span), parameters })
 }
 
 /// A request to the leader, without a timeout.

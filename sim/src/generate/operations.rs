@@ -1,19 +1,21 @@
 //! Scenarios for the Raft host. Some have the usual swarm of faults. Most have one or two incidents or
 //! procedures on an otherwise healthy cluster, which then owes availability.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use lessor::{Config, LeaseId, MemberId, Request, Ttl};
-use toml::{Table, toml};
+use strum::VariantArray as _;
 
 use super::draw::Draw;
 use super::faults::Limits;
 use super::triggers::{abort_at_reconfiguration, aim_at};
-use super::{faults, inject, step, to_leader, workload};
+use super::{faults, step, to_leader, workload};
+use crate::scenario::operation::{Activity, Disruption, LogEdit, Procedure, Rebuild, Workload};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
-    Crash, CrashWhen, Ending, Fault, Injection, Instruction, NetworkSettings, PartName, Script,
-    ScriptStep, Span, Unsynced,
+    Crash, CrashWhen, Ending, Fault, Instruction, NetworkSettings, PartName, Script, ScriptStep,
+    Span, Unsynced,
 };
 
 /// Whether a campaign without `--log` runs this scenario on Raft.
@@ -49,18 +51,18 @@ fn swarm(draw: &mut Draw, scenario: &mut Script) {
         disturb_bootstrap(draw, scenario);
     }
     let datagrams = draw.chance(30) || !scenario.runs_raft_host();
-    let transport = if datagrams { custom_transport(draw, scenario.members) } else { Table::new() };
-    scenario.steps.push(tune((256 << 10) << draw.below(8), 20 + draw.below(200), transport));
+    deploy(draw, scenario, datagrams);
+    scenario.deployment.max_log_bytes = (256 << 10) << draw.below(8);
+    scenario.deployment.keep = (20 + draw.below(200)).into();
     for _ in 0..if datagrams { 0 } else { draw.below(6) } {
-        let (fault, parameters) = match draw.below(4) {
-            0 => ("refuse", Table::new()),
-            1 => ("throttle", rate(4_000 << draw.below(8))),
-            _ => ("reset", Table::new()),
+        let fault = match draw.below(4) {
+            0 => Disruption::Refuse {},
+            1 => Disruption::Throttle { bytes_per_second: rate(4_000 << draw.below(8)) },
+            _ => Disruption::Reset {},
         };
         let (member, span) = (draw.member(scenario.members), draw.span_ms(200, 8_000));
-        scenario
-            .steps
-            .push(step(draw.moment(until), inject(fault, member, Some(span), parameters)));
+        let span = (fault != Disruption::Reset {}).then_some(Span(span));
+        scenario.steps.push(step(draw.moment(until), Activity::Fault(fault).at(member, span)));
     }
 }
 
@@ -84,12 +86,14 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
     let members = draw.weighted(&[(10, 3), (2, 4), (1, 5)]);
     let max_log_bytes = (32 << 10) << draw.below(3);
     let datagrams = draw.chance(12);
-    let transport = if datagrams { custom_transport(draw, members) } else { Table::new() };
-    let steps = vec![tune(max_log_bytes, draw.pick(&[5, 20, 10_000]), transport)];
+    scenario.members = members;
+    deploy(draw, scenario, datagrams);
+    scenario.deployment.max_log_bytes = max_log_bytes.into();
+    scenario.deployment.keep = draw.pick(&[5, 20, 10_000]);
     let start = draw.span_ms(500, 2_500);
     // An idle cluster hides what only an entry would reveal.
     let is_idle = draw.chance(15);
-    let mut plan = Plan { draw, members, max_log_bytes, start, steps, is_idle };
+    let mut plan = Plan { draw, members, max_log_bytes, start, steps: Vec::new(), is_idle };
     match plan.draw.below(10) {
         0 => plan.incident(),
         1..4 => plan.routine(),
@@ -102,8 +106,7 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
         _ => plan.procedure(),
     }
     let Plan { start: until, mut steps, is_idle, members, .. } = plan;
-    let needs_streams = |it: &Injection| NEED_STREAMS.contains(&it.fault.as_str());
-    steps.retain(|step| !datagrams || !step.action.injection().is_some_and(needs_streams));
+    steps.retain(|step| step.action.operation().is_none_or(|it| scenario.offers(it.what.needs())));
 
     scenario.story = format!(
         "Drawn from seed {}. A healthy cluster meets an incident or an operator.",
@@ -162,10 +165,10 @@ impl Plan<'_> {
         let (leader, follower) = self.settle();
         if self.draw.chance(50) {
             let member = self.draw.pick(&[leader, follower]);
-            self.add(0, inject("descriptors", member, Some(EPISODE), toml! { limit = 100 }));
+            self.disrupt(0, member, EPISODE, Disruption::Descriptors { limit: 100 });
         }
-        self.add(0, inject("mistakes", leader, None, Table::new()));
-        self.add(1_500, inject("mistakes", follower, None, Table::new()));
+        self.admin(0, leader, Procedure::Mistakes {});
+        self.admin(1_500, follower, Procedure::Mistakes {});
         self.start += Duration::from_secs(3);
     }
 
@@ -187,8 +190,8 @@ impl Plan<'_> {
                 (self.draw.pick(&[leader, follower]), self.draw.span_ms(100, 2_000));
             let (from, to) = self.draw.pick(&[(leader, follower), (follower, leader)]);
             match self.draw.below(6) {
-                0 => self.add(at_ms, inject("reset", member, None, Table::new())),
-                1 => self.add(3_900, inject("full-spool", leader, Some(span), Table::new())),
+                0 => self.add(at_ms, Activity::Fault(Disruption::Reset {}).at(member, None)),
+                1 => self.disrupt(3_900, leader, span, Disruption::FullSpool {}),
                 2 => self.add(at_ms, to_leader(Request::Demote)),
                 3 => self.fault(at_ms, Fault::Block { from, to, span: Some(Span(span)) }),
                 4 => {
@@ -285,11 +288,11 @@ impl Plan<'_> {
             }
             8 => {
                 self.add(0, to_leader(Request::Demote));
-                self.add(3_000, inject("oversized", member, None, Table::new()));
+                self.add(3_000, Activity::Client(Workload::Oversized {}).at(member, None));
             }
             _ => {
-                let parameters = rate(20_000 << self.draw.below(6));
-                self.add(0, inject("throttle-disk", member, Some(EPISODE / 2), parameters));
+                let bytes_per_second = rate(20_000 << self.draw.below(6));
+                self.disrupt(0, member, EPISODE / 2, Disruption::ThrottleDisk { bytes_per_second });
                 self.load(0);
             }
         }
@@ -373,8 +376,8 @@ impl Plan<'_> {
                 self.fault(4_000, leave(member));
             }
             2 => {
-                self.add(0, inject("move", second, None, Table::new()));
-                self.add(5_000, inject("move", last, None, Table::new()));
+                self.admin(0, second, Procedure::Move {});
+                self.admin(5_000, last, Procedure::Move {});
                 self.add(10_000, Instruction::request(Some(last), Request::Promote));
                 if self.draw.chance(60) {
                     // Restarted together, the two know each other's addresses only from the log.
@@ -388,10 +391,8 @@ impl Plan<'_> {
             }
             _ => {
                 let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(50));
-                self.add(
-                    6_000,
-                    inject("rebuild", member, None, toml! { from_backup = from_backup }),
-                );
+                let how = Rebuild { from_backup, dry_run: false, edit_log: None };
+                self.admin(6_000, member, Procedure::Rebuild(how));
             }
         }
         self.end_episode();
@@ -401,15 +402,13 @@ impl Plan<'_> {
     fn rehearse_rebuild(&mut self) {
         if self.draw.chance(50) {
             let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(30));
-            let mut parameters = toml! {
-                from_backup = from_backup
-                dry_run = true
-            };
-            if self.draw.chance(50) {
-                parameters.insert("edit_log".to_owned(), self.draw.pick(&LOG_EDITS).into());
-            }
+            let edit_log = self.draw.chance(50).then(|| self.draw.pick(LogEdit::VARIANTS));
             let at_ms = self.draw.below(6_000).into();
-            self.add(at_ms, inject("rebuild", member, None, parameters));
+            self.admin(
+                at_ms,
+                member,
+                Procedure::Rebuild(Rebuild { from_backup, dry_run: true, edit_log }),
+            );
         }
     }
 
@@ -439,18 +438,20 @@ impl Plan<'_> {
     fn load_for(&mut self, at_ms: u64, span: Duration) {
         let (lease, keys) = (960_000 + i64::from(self.draw.below(1_000)), self.draw.pick(&[4, 40]));
         let key_bytes = self.max_log_bytes / self.draw.pick(&[20, 400]);
-        let parameters = toml! {
-            lease = lease
-            every = "100ms"
-            keys = keys
-            key_bytes = key_bytes
+        let (lease, every) =
+            (LeaseId::new(lease).expect("it is not 0"), Span(Duration::from_millis(100)));
+        let load = Workload::Load {
+            lease,
+            every,
+            keys,
+            key_bytes: key_bytes.try_into().expect("the log is small"),
         };
-        self.add(at_ms, inject("load", MemberId(1), Some(span), parameters));
+        self.add(at_ms, Activity::Client(load).at(MemberId(1), Some(Span(span))));
     }
 
     fn throttle(&mut self, member: MemberId) {
-        let parameters = rate((self.max_log_bytes / 8) << self.draw.below(3));
-        self.add(0, inject("throttle", member, Some(EPISODE), parameters));
+        let bytes_per_second = rate((self.max_log_bytes / 8) << self.draw.below(3));
+        self.disrupt(0, member, EPISODE, Disruption::Throttle { bytes_per_second });
     }
 
     fn all(&self) -> impl Iterator<Item = MemberId> + use<> {
@@ -459,6 +460,14 @@ impl Plan<'_> {
 
     fn fault(&mut self, at_ms: u64, fault: Fault) {
         self.add(at_ms, Instruction::Fault(fault));
+    }
+
+    fn disrupt(&mut self, at_ms: u64, member: MemberId, span: Duration, fault: Disruption) {
+        self.add(at_ms, Activity::Fault(fault).at(member, Some(Span(span))));
+    }
+
+    fn admin(&mut self, at_ms: u64, member: MemberId, procedure: Procedure) {
+        self.add(at_ms, Activity::Admin(procedure).at(member, None));
     }
 
     fn add(&mut self, at_ms: u64, action: Instruction) {
@@ -470,33 +479,16 @@ fn limits(members: u8) -> Limits {
     Limits { members, until: EPISODE, operations: 24 }
 }
 
-fn tune(max_log_bytes: u32, keep: u32, transport: Table) -> ScriptStep {
-    let mut parameters = toml! {
-        max_log_bytes = max_log_bytes
-        keep = keep
-        linger = true
-    };
-    parameters.extend(transport);
-    step(Duration::ZERO, inject("tune", MemberId(1), None, parameters))
+/// Half of the clusters on datagrams have a member of protocol 4.
+fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
+    let legacy = datagrams.then(|| draw.member(scenario.members)).filter(|_| draw.chance(50));
+    let settings = &mut scenario.deployment;
+    (settings.linger, settings.datagrams, settings.legacy) = (true, datagrams, legacy);
 }
 
-/// Datagrams, in half of the cases with a member of protocol 4.
-fn custom_transport(draw: &mut Draw, members: u8) -> Table {
-    let legacy = 1 + draw.below(members.into());
-    if draw.chance(50) {
-        toml! { legacy = legacy }
-    } else {
-        toml! { datagrams = true }
-    }
+fn rate(bytes_per_second: u32) -> NonZeroU32 {
+    NonZeroU32::new(bytes_per_second).expect("it is not 0")
 }
 
-fn rate(bytes_per_second: u32) -> Table {
-    toml! { bytes_per_second = bytes_per_second }
-}
-
-const LOG_EDITS: [&str; 5] =
-    ["newer-format", "missing-vote", "malformed-index", "malformed-entry", "missing-table"];
-const NEED_STREAMS: [&str; 6] =
-    ["descriptors", "mistakes", "oversized", "rebuild", "reset", "throttle"];
 /// Twice as long as a failover may take.
 const EPISODE: Duration = Duration::from_secs(8);

@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use lessor::MemberId;
-
 use super::draw::Draw;
-use super::{inject, step};
+use super::step;
+use crate::scenario::operation::{Activity, Workload};
 use crate::scenario::recipe::{CLIENTS, Op, Recipe, Release};
 use crate::scenario::{Script, ScriptStep, Span};
 
 /// [`draw_recipes`] as `recipe` steps.
 pub(crate) fn recipe_steps(scenario: &Script, from: Duration) -> Vec<ScriptStep> {
-    let to_step = |(at, recipe)| {
-        let parameters = toml::Table::try_from(recipe).expect("it is a struct");
-        step(at, inject("recipe", MemberId(1), None, parameters))
-    };
+    let to_step = |(at, recipe)| step(at, Activity::Client(Workload::Recipe(recipe)).once());
     draw_recipes(scenario, from).into_iter().map(to_step).collect()
 }
 

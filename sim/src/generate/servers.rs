@@ -7,8 +7,9 @@ use lessor::MemberId;
 use super::clients::{client_step, longest_fault_ms};
 use super::draw::Draw;
 use super::faults::Limits;
-use super::{inject, step};
-use crate::scenario::client_fault::{COMPACT, ClientAction, ClientFault};
+use super::step;
+use crate::scenario::client_fault::{ClientAction, ClientFault};
+use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::{Fault, FaultKind, Instruction, ScriptStep, Span};
 
 pub(super) fn add_server_faults(
@@ -60,6 +61,6 @@ fn broken_streams(
     ));
     if draw.chance(60) {
         let at = (at + lasts).min(until).saturating_sub(Duration::from_millis(100));
-        steps.push(step(at, inject(COMPACT, MemberId(1), None, toml::Table::new())));
+        steps.push(step(at, Activity::Admin(Procedure::Compact {}).once()));
     }
 }

@@ -8,7 +8,8 @@ use strum::VariantArray;
 
 use super::draw::Draw;
 use super::faults::Limits;
-use super::{inject, step};
+use super::step;
+use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
 use crate::scenario::{
     Crash, CrashWhen, Fault, FaultKind, Instruction, PartName, Script, ScriptStep, Span, Unsynced,
@@ -33,9 +34,8 @@ pub(crate) fn add_triggers(scenario: &mut Script) {
         spec.snapshot =
             scenario.log_name == PartName::MODELLED && limits.members > 1 && draw.chance(12);
         spec.faults.retain(|fault| fault.is_possible_on(&scenario.log_name));
-        let parameters = toml::Table::try_from(spec).expect("it is a struct");
         let at = if draw.chance(30) { Duration::ZERO } else { draw.moment(until) };
-        scenario.steps.push(step(at, inject("trigger", MemberId(1), None, parameters)));
+        scenario.steps.push(step(at, arm(MemberId(1), spec)));
     }
     if count > 0 && draw.chance(25) {
         scenario.steps.extend(torn_commits(draw, &limits));
@@ -64,7 +64,11 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Instructio
         spec.times = Some(2 + draw.below(6));
     }
     spec.faults.retain(|fault| fault.is_possible_on(&PartName::RAFT));
-    inject("trigger", member, None, toml::Table::try_from(spec).expect("it is a struct"))
+    arm(member, spec)
+}
+
+fn arm(member: MemberId, spec: TriggerSpec) -> Instruction {
+    Activity::Fault(Disruption::Trigger(spec)).at(member, None)
 }
 
 /// A trigger that aborts this member whenever it has applied a membership change, before it can save that.
@@ -80,7 +84,7 @@ pub(super) fn abort_at_reconfiguration(draw: &mut Draw, member: MemberId) -> Ins
         requests: Vec::new(),
         faults: vec![Fault::Abort { member, by_handle: false }],
     };
-    inject("trigger", member, None, toml::Table::try_from(spec).expect("it is a struct"))
+    arm(member, spec)
 }
 
 fn window(draw: &mut Draw, log: &PartName) -> Window {
@@ -147,9 +151,8 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [ScriptStep; 2] {
         requests: Vec::new(),
         faults: vec![Fault::Crash(crash)],
     };
-    let parameters = toml::Table::try_from(spec).expect("it is a struct");
     [
-        step(draw.moment(limits.until / 4), inject("trigger", member, None, parameters)),
+        step(draw.moment(limits.until / 4), arm(member, spec)),
         step(limits.until - draw.span_ms(1, 500), Instruction::Fault(Fault::Kill { member })),
     ]
 }

@@ -184,7 +184,10 @@ pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
     let pauses: Vec<_> = scenario.steps.iter().filter(|step| pauses(step)).collect();
     let granted = |step: &ScriptStep| match &step.action {
         Instruction::Request { request: Request::Grant { id, .. }, .. } => *id,
-        Instruction::Request { .. } | Instruction::Fault(_) | Instruction::Inject(_) => None,
+        Instruction::Request { .. }
+        | Instruction::Fault(_)
+        | Instruction::Operation(_)
+        | Instruction::Inject(_) => None,
     };
     let mut renews = Vec::new();
     for pause in pauses {
@@ -203,7 +206,10 @@ pub(super) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
 pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
     let starves = |step: &ScriptStep| match &step.action {
         Instruction::Fault(Fault::Starve { span: Some(Span(span)), .. }) => Some((step.at, *span)),
-        Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => None,
+        Instruction::Fault(_)
+        | Instruction::Request { .. }
+        | Instruction::Operation(_)
+        | Instruction::Inject(_) => None,
     };
     let mut starved: Vec<_> = scenario.steps.iter().filter_map(starves).collect();
     starved.dedup();

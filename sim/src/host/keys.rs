@@ -87,7 +87,7 @@ impl KeyHost {
     fn open_file(&self, mount: &Mount) -> Result<RedbBackend, BackendError> {
         let salt = || self.shared.world().draw_for_store();
         let disk = self.shared.world().disk(self.member);
-        if self.shared.world().scenario().opens_custom_storage() {
+        if self.shared.world().scenario().deployment.custom_storage {
             return RedbBackend::with_storage(disk.mount());
         }
         if mount.len().is_ok_and(|len| len == 0) && salt().is_multiple_of(8) {

@@ -11,9 +11,9 @@ use super::platform::SimPlatform;
 use super::seat::{Service, Services};
 use super::{HostError, Shared, data, lock};
 use crate::env::disk::FaultyDisk;
-use crate::fault::Rebuild;
 use crate::judge::{Broken, Property};
 use crate::model::HostData;
+use crate::scenario::operation::Rebuild;
 use crate::world::Restored;
 
 #[derive(Clone)]
@@ -54,8 +54,7 @@ impl Operator {
             let admin = self.admin(at);
             let status = admin.status().await.ok().filter(|status| status.leader == Some(at));
             let Some(status) = status else { return Change::Failed };
-            // On even seeds the operator registers the address first, as `etcdctl member add` does.
-            if joins && self.shared.world().scenario().seed.is_multiple_of(2) {
+            if joins && self.shared.world().scenario().deployment.registers_addresses {
                 let address = self.shared.world().address(member);
                 if admin.register(member, &address).await.is_err() {
                     return Change::Failed;

@@ -21,8 +21,8 @@ use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::{
-    add_interrupted_writes, add_recipes, add_triggers, for_cluster, for_standalone, is_raft_seed,
-    on_raft,
+    add_interrupted_writes, add_recipes, add_staged, add_triggers, for_cluster, for_standalone,
+    is_raft_seed, on_raft,
 };
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario, Script};
@@ -161,7 +161,7 @@ impl Testbed {
             store: None,
             host: None,
             log: None,
-            faults: fault::registry(),
+            faults: fault::Registry::default(),
             command: None,
             arguments: Vec::new(),
             checkers: registry(),
@@ -376,6 +376,7 @@ impl Testbed {
         }
         add_triggers(&mut scenario);
         add_recipes(&mut scenario, &self.application.names());
+        add_staged(&mut scenario);
         self.faults.generate(&mut scenario);
         Scenario::from(&scenario)
     }

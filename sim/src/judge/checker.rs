@@ -7,6 +7,7 @@ use lessor::{LeaseId, MemberId};
 
 use super::history::{Call, History};
 use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene};
+use crate::scenario::Need;
 
 /// Checks one property during one run. Register it with
 /// [`Testbed::with_checker`](crate::host::Testbed::with_checker); docs/TESTBED.md has an example.
@@ -56,6 +57,7 @@ pub struct PropertyDef {
     pub(crate) id: &'static str,
     pub(crate) title: &'static str,
     pub(crate) is_liveness: bool,
+    pub(crate) needs: &'static [Need],
 }
 
 impl PropertyDef {
@@ -65,13 +67,21 @@ impl PropertyDef {
     /// followed by letters, digits or `-`. `title` is a short name without `]`.
     #[must_use]
     pub const fn safety(id: &'static str, title: &'static str) -> Self {
-        Self { id, title, is_liveness: false }
+        Self { id, title, is_liveness: false, needs: &[] }
     }
 
     /// Like [`safety`](Self::safety), but a violation exits with code 3.
     #[must_use]
     pub const fn liveness(id: &'static str, title: &'static str) -> Self {
-        Self { id, title, is_liveness: true }
+        Self { id, title, is_liveness: true, needs: &[] }
+    }
+
+    pub(crate) const fn needing(self, needs: &'static [Need]) -> Self {
+        Self { needs, ..self }
+    }
+
+    pub(crate) const fn rare(self) -> Self {
+        self.needing(&[Need::ManySeeds])
     }
 }
 

@@ -1,7 +1,9 @@
 //! The catalogue of built-in properties: ID, name, preconditions and known violations.
 
+use crate::scenario::Need;
+
 macro_rules! catalogue {
-    ($($id:ident $title:literal $needs:literal $broken_by:literal)*) => {
+    ($($id:ident $title:literal $needs:literal $broken_by:literal $([$($need:ident)*])?)*) => {
         /// A built-in property, as listed in docs/PROPERTIES.md. A [`Checker`](super::Checker)
         /// defines its own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,6 +48,12 @@ macro_rules! catalogue {
                 }
             }
 
+            pub(crate) fn requirements(self) -> &'static [Need] {
+                match self {
+                    $(Self::$id => &[$($(Need::$need),*)?],)*
+                }
+            }
+
             /// Known violations: etcd issues unless stated otherwise, and numbers of known bugs.
             #[must_use]
             pub fn broken_by(self) -> &'static str {
@@ -87,7 +95,7 @@ catalogue! {
     S4a "durability" "no corruption" "bug 32, 33"
     S4b "recovery" "no corruption" "#13508; bug 26, 30; ZOOKEEPER-4837"
     S4c "log replay" "few leases" "bug 33, 35"
-    S4d "corruption detection" "corruption" "bug 38"
+    S4d "corruption detection" "corruption" "bug 38" [LogDisk ManySeeds]
     S5 "agreement" "" "#13508; bug 30"
     S5a "replicated state" "few leases" "bug 30"
     S6 "primary only" "" "bug 25"
@@ -115,13 +123,13 @@ catalogue! {
     S16 "backward clock step" "few leases" "bug 36, 37"
     S17 "exclusive claim" "" "a lock by attaching"
     S17a "fencing token" "" "a lock without a token"
-    S18 "keep-alive" "" "a guard that noticed an end after a third of its ttl"
-    S18a "keep-alive guarantee" "bounded clock drift" "renews of late lessees, a disk that stalls"
-    S19 "subscription" "" "unreported backpressure"
-    S20 "host keys" "a host with keys" "a late deletion of a key that a lease has again"
+    S18 "keep-alive" "" "a guard that noticed an end after a third of its ttl" [Handle]
+    S18a "keep-alive guarantee" "bounded clock drift" "renews of late lessees, a disk that stalls" [Handle]
+    S19 "subscription" "" "unreported backpressure" [Handle ManySeeds]
+    S20 "host keys" "a host with keys" "a late deletion of a key that a lease has again" [HostData]
     S21 "flight recording" "" "an input that a recording lacks"
-    S22 "forwarding" "members that forward" "a weak handle that forgets to forward"
-    S23 "metrics" "a host with metrics" "a counter that leaves out leases without items"
+    S22 "forwarding" "members that forward" "a weak handle that forgets to forward" [Peers Handle]
+    S23 "metrics" "a host with metrics" "a counter that leaves out leases without items" [Handle]
     S24 "display text" "" "a text that leaves out its lease"
     L1 "timely revoke" "a healthy majority" "#9935, #10686; ZOOKEEPER-2355"
     L2 "lease survival" "a healthy majority, bounded drift after the faults" "#2660; Keeper #111102"
@@ -134,7 +142,7 @@ catalogue! {
     L8 "expiry order" "few leases" "#9360"
     L9 "timer rate" "" "bug 29, 48"
     L10 "start-up and shutdown" "a healthy majority" "ZOOKEEPER-2355"
-    L11 "deletion retry" "host keys, a healthy majority, steady clocks" "a failed deletion forgotten at a restart"
+    L11 "deletion retry" "host keys, a healthy majority, steady clocks" "a failed deletion forgotten at a restart" [HostKeys ManySeeds]
     L12 "request progress" "a healthy majority" "a log that loses what is proposed"
     SPEC "specification" "at most 256 leases" "any deviation that violates no other property"
 }

@@ -56,7 +56,7 @@ pub(crate) struct Finding {
 
 impl Finding {
     pub(crate) fn new(
-        PropertyDef { id, title, is_liveness }: PropertyDef,
+        PropertyDef { id, title, is_liveness, .. }: PropertyDef,
         message: String,
     ) -> Self {
         Self { id: id.into(), title: title.into(), is_liveness, message, member: None, lease: None }

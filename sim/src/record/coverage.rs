@@ -19,10 +19,10 @@ use crate::judge::oracle::Oracle;
 use crate::judge::{Disturbance, Doing, Event, Exchange, GuardNews, Kind, Situation};
 use crate::model::State;
 use crate::record::reach::{Reach, number_of};
-use crate::scenario::{Configs, CrashWhen, Fault, FaultKind, Signed};
+use crate::scenario::{Configs, CrashWhen, Fault, FaultKind, Need, Signed};
 
 macro_rules! marks {
-    ($($mark:ident $name:literal $what:literal)*) => {
+    ($($mark:ident $name:literal $what:literal $([$($need:ident)*])?)*) => {
         /// A situation that a campaign must reach.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Mark {
@@ -31,26 +31,29 @@ macro_rules! marks {
 
         /// All marks, with their names and descriptions.
         pub const MARKS: [(Mark, &str, &str); [$($name),*].len()] = [$((Mark::$mark, $name, $what),)*];
+
+        /// What each of them needs.
+        pub(crate) const MARK_NEEDS: [&[Need]; MARKS.len()] = [$(&[$($(Need::$need),*)?],)*];
     };
 }
 
 marks! {
-    TwoLeaders "two-leaders" "two members believed that they lead"
-    FencedRevoke "fenced-revoke" "a stale leader's revoke was rejected or overwritten"
-    Overwritten "overwritten" "a newer leader overwrote uncommitted entries"
-    Survived "survived" "entries of an earlier term were still to commit when a leader was elected"
-    NotElected "not-elected" "a candidate was not elected"
-    TookOver "took-over" "a different member was promoted"
-    GroupGrew "group-grew" "a new member became a voter"
-    GroupShrank "group-shrank" "a removed member was shut down"
-    Installed "installed" "a member installed a snapshot"
-    InstalledWithLeases "installed-with-leases" "a member with leases installed a snapshot"
-    InstalledInPart "installed-in-part" "a member installed a snapshot during a large command"
-    Blocked "blocked" "a message was lost on a blocked link"
-    Lost "lost" "a message was dropped at random"
-    Slowed "slowed" "a message was overtaken on a slow link"
-    Doubled "doubled" "a message was duplicated"
-    EntryAgain "entry-again" "a member was handed an entry that it had applied"
+    TwoLeaders "two-leaders" "two members believed that they lead" [Peers]
+    FencedRevoke "fenced-revoke" "a stale leader's revoke was rejected or overwritten" [ModelledLog]
+    Overwritten "overwritten" "a newer leader overwrote uncommitted entries" [ModelledLog]
+    Survived "survived" "entries of an earlier term were still to commit when a leader was elected" [ModelledLog]
+    NotElected "not-elected" "a candidate was not elected" [ModelledLog]
+    TookOver "took-over" "a different member was promoted" [Peers]
+    GroupGrew "group-grew" "a new member became a voter" [Raft]
+    GroupShrank "group-shrank" "a removed member was shut down" [Raft]
+    Installed "installed" "a member installed a snapshot" [Peers]
+    InstalledWithLeases "installed-with-leases" "a member with leases installed a snapshot" [Peers]
+    InstalledInPart "installed-in-part" "a member installed a snapshot during a large command" [Peers]
+    Blocked "blocked" "a message was lost on a blocked link" [Peers Datagrams]
+    Lost "lost" "a message was dropped at random" [Peers Datagrams]
+    Slowed "slowed" "a message was overtaken on a slow link" [Peers]
+    Doubled "doubled" "a message was duplicated" [Peers Datagrams]
+    EntryAgain "entry-again" "a member was handed an entry that it had applied" [ModelledLog]
     TornWrite "torn-write" "a power cut tore a write"
     DroppedWrites "dropped-writes" "a power cut dropped writes"
     KeptWrites "kept-writes" "a power cut kept everything that was not synced"
@@ -59,23 +62,23 @@ marks! {
     CutDuringCommit "cut-during-commit" "power was lost during a commit"
     CutAfterCommit "cut-after-commit" "power was lost between a commit and its acknowledgement"
     StoreBehind "store-behind" "a store opened behind the last commit that was handed to it"
-    CommitGone "commit-gone" "a commit that the log had yet to make durable was lost"
+    CommitGone "commit-gone" "a commit that the log had yet to make durable was lost" [LogInStore]
     FailedSync "failed-sync" "a failed fsync stopped a member"
     FullDisk "full-disk" "a full disk stopped a member"
-    RotRefused "rot-refused" "a corrupt store was rejected"
-    RotHarmless "rot-harmless" "flipped bits left a store's content intact"
-    EmptyDisk "empty-disk" "a member came back with an empty disk"
-    OldDisk "old-disk" "a member came back with a store that was older"
-    Restored "restored" "all members were restored from a copy of the disk of one"
+    RotRefused "rot-refused" "a corrupt store was rejected" [LogDisk]
+    RotHarmless "rot-harmless" "flipped bits left a store's content intact" [LogDisk]
+    EmptyDisk "empty-disk" "a member came back with an empty disk" [Replication]
+    OldDisk "old-disk" "a member came back with a store that was older" [Replication]
+    Restored "restored" "all members were restored from a copy of the disk of one" [ModelledLog]
     AbortedInCommit "aborted-in-commit" "an engine was aborted with a commit in flight"
     LockedOut "locked-out" "a store was locked by another engine"
     CreatedAtOnce "created-at-once" "engines created the same store concurrently"
-    HeldBySubscriber "held-by-subscriber" "a full subscriber held back expired batches"
-    Missed "missed" "a slow subscriber was notified of missed batches"
+    HeldBySubscriber "held-by-subscriber" "a full subscriber held back expired batches" [Handle]
+    Missed "missed" "a slow subscriber was notified of missed batches" [Handle]
     HeldByHost "held-by-host" "a commit waited for a transaction of the host"
-    KeysKept "keys-kept" "a host did not delete the keys of a lease that ended"
-    KeysDeletedLater "keys-deleted-later" "a host deleted keys of a lease that had ended before"
-    AllDown "all-down" "all members were down"
+    KeysKept "keys-kept" "a host did not delete the keys of a lease that ended" [HostKeys]
+    KeysDeletedLater "keys-deleted-later" "a host deleted keys of a lease that had ended before" [HostKeys]
+    AllDown "all-down" "all members were down" [Peers]
     PrimaryPaused "primary-paused" "a primary was paused"
     PrimaryBack "primary-back" "the clock of a primary stepped back"
     PrimaryAhead "primary-ahead" "the clock of a primary stepped ahead"
@@ -83,10 +86,10 @@ marks! {
     PromotedWithLeases "promoted-with-leases" "a member with leases was promoted"
     PromotedByOwnSettings "promoted-by-own-settings" "a member with settings of its own was promoted"
     PromotedFromCheckpoint "promoted-from-checkpoint" "a promotion started from what a checkpoint left"
-    WaitedForBarrier "waited-for-barrier" "a leader had entries to apply before it could be promoted"
+    WaitedForBarrier "waited-for-barrier" "a leader had entries to apply before it could be promoted" [Peers]
     PromotedAgain "promoted-again" "a primary got a promote request"
     DemotedByLog "demoted-by-log" "a primary learnt of another leader"
-    DemotedInDoubt "demoted-in-doubt" "a failed ReadIndex demoted a primary"
+    DemotedInDoubt "demoted-in-doubt" "a failed ReadIndex demoted a primary" [ModelledLog]
     WaitingRenewDemoted "waiting-renew-demoted" "a renew waited, and was answered by demotion"
     RenewTooLate "renew-too-late" "a renew waited for the revoke of its lease"
     ExpiredAgain "expired-again" "an expired lease came again, as its revoke was lost"
@@ -104,8 +107,8 @@ marks! {
     ClaimedAgain "claimed-again" "a lease claimed an item that it held already"
     ClaimRefused "claim-refused" "an item that was claimed was held by another lease"
     ClaimedFromRevoked "claimed-from-revoked" "an item was claimed that a revoked lease had held"
-    HostCommand "host-command" "a host command was applied"
-    HostCommandRefused "host-command-refused" "a host command named a lease that was gone"
+    HostCommand "host-command" "a host command was applied" [HostCommands]
+    HostCommandRefused "host-command-refused" "a host command named a lease that was gone" [HostCommands]
     FoundAgain "found-again" "a repeated idempotent grant found its lease"
     ExistsRefused "exists-refused" "a grant of an id in use was refused"
     GrantedAnew "granted-anew" "an id was granted again after its revoke"
@@ -114,17 +117,17 @@ marks! {
     ExtremeId "extreme-id" "a lease had the minimum or the maximum ID"
     AnsweredUnknown "answered-unknown" "a request's outcome was unknown"
     AskedElsewhere "asked-elsewhere" "a client contacted a non-primary"
-    Forwarded "forwarded" "a member forwarded a request to the leader"
+    Forwarded "forwarded" "a member forwarded a request to the leader" [Peers Handle]
     GaveUp "gave-up" "a client timed out"
     RequestLost "request-lost" "a request was lost in transit"
     AnswerLost "answer-lost" "a successful response was lost in transit"
     ServedElsewhere "served-elsewhere" "a client's retry succeeded at another member"
-    GuardLost "guard-lost" "a guard lost its lease"
-    GuardOutlived "guard-outlived" "a guard survived a commit of 1 s or longer"
+    GuardLost "guard-lost" "a guard lost its lease" [Handle]
+    GuardOutlived "guard-outlived" "a guard survived a commit of 1 s or longer" [Handle]
     Stalled "stalled" "a commit of a primary took 5 s or longer"
     Crowded "crowded" "a member's request queue was full"
     ThousandLeases "thousand-leases" "a member held a thousand leases"
-    CoreEnding "core-ending" "only a majority healed"
+    CoreEnding "core-ending" "only a majority healed" [Peers]
 }
 
 /// Counts how often a run reaches each of [`MARKS`].

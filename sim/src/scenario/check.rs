@@ -10,9 +10,11 @@ use lessor::{
 };
 use toml::Spanned;
 
+use super::deployment::Settings;
 use super::error::sentence;
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
+use super::operation::Operation;
 use super::settings::Delays;
 use super::span::Span;
 use super::{
@@ -56,6 +58,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         duration: checker.duration,
         store: file.store,
         host: file.host,
+        deployment: Settings::new(file.seed, file.deployment),
         config: checker.configs(&file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
         upkeep: checker.upkeep(&log).map_err(diagnostic)?,
@@ -93,6 +96,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         scenario.steps.push(ScriptStep { at, line, action });
     }
     scenario.steps.sort_by_key(|step| step.at);
+    scenario.take_settings_from_steps();
     changes_of_the_group(&scenario).map_err(|(line, message)| invalid(line, message))?;
     let mut taken = BTreeMap::new();
     for herd in file.herd {
@@ -133,7 +137,10 @@ fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
                     "all members join the cluster, so it has no initial member; remove one `join`";
                 return Err((step.line, message.to_owned()));
             }
-            Instruction::Fault(_) | Instruction::Request { .. } | Instruction::Inject(_) => {}
+            Instruction::Fault(_)
+            | Instruction::Request { .. }
+            | Instruction::Operation(_)
+            | Instruction::Inject(_) => {}
         }
     }
     Ok(())
@@ -202,7 +209,23 @@ impl Checker {
                 if !(1..=self.members.into()).contains(&injection.member.0) {
                     return Err(diagnostic(named, unknown_member(injection.member, self.members)));
                 }
-                Instruction::Inject(injection)
+                injection.into()
+            }
+            step::Action::Operation(name, fields) => {
+                let (invalid, member) =
+                    (|message| diagnostic(named.clone(), message), fields.member);
+                let operation = Operation::read(name, fields).expect("the name is known");
+                let operation = operation.map_err(|error| invalid(sentence(&error)))?;
+                let mistake = match member {
+                    Some(_) if !operation.what.has_member() => {
+                        Some(format!("`{name}` takes no `member`; remove it"))
+                    }
+                    Some(id) if !(1..=self.members.into()).contains(&id.0) => {
+                        Some(unknown_member(id, self.members))
+                    }
+                    _ => operation.what.mistake(self.members),
+                };
+                mistake.map_or(Ok(Instruction::Operation(operation)), |it| Err(invalid(it)))?
             }
             step::Action::Fault(fault) => match fault.mistake(self.members) {
                 Some(message) => return Err(diagnostic(named, message)),

@@ -5,13 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Span;
 
-/// The name of the step that delays the start of an application's clients.
-pub(crate) const AWAIT_LEADER: &str = "await-leader";
-/// The name of the step that compacts the history of the members' servers.
-pub(crate) const COMPACT: &str = "compact";
-
 /// A fault of an application's process.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientFault {
     pub(crate) action: ClientAction,

@@ -6,6 +6,7 @@ use lessor::MemberId;
 use serde::{Deserialize, Deserializer, Serialize};
 use strum::{EnumDiscriminants, IntoStaticStr, VariantArray, VariantNames};
 
+use super::Need;
 use super::part::PartName;
 use super::settings::{Loss, Unsynced};
 use super::span::{Signed, Span};
@@ -222,6 +223,21 @@ impl FaultKind {
     #[must_use]
     pub fn name(self) -> &'static str {
         self.into()
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum cannot grow")]
+    pub(crate) fn needs(self) -> &'static [Need] {
+        use FaultKind::{
+            Drift, FullDisk, Join, Leave, OpenAgain, PutBack, ReplaceDisk, Restore, Rot,
+        };
+        match self {
+            Self::RefuseDeletion => &[Need::HostKeys, Need::ManySeeds],
+            Self::Subscribe => &[Need::Handle, Need::ManySeeds],
+            Drift | FullDisk | Join | Leave | OpenAgain | PutBack | ReplaceDisk | Restore | Rot => {
+                &[Need::ManySeeds]
+            }
+            _ => &[],
+        }
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) struct File {
     #[serde(default = "driver")]
     pub(super) host: PartName,
     #[serde(default)]
+    pub(super) deployment: super::deployment::Keys,
+    #[serde(default)]
     pub(super) config: Config,
     pub(super) log: Option<Spanned<Log>>,
     #[serde(default)]

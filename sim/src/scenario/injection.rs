@@ -1,4 +1,4 @@
-//! The step that starts a registered fault.
+//! The step that starts a user's fault.
 
 use std::time::Duration;
 

@@ -10,13 +10,17 @@ use std::time::Duration;
 use lessor::{Error, Item, LeaseId, MemberId, RequestError, Response, Ttl};
 use serde::Deserialize;
 
+mod capability;
 mod check;
 pub(crate) mod client_fault;
+pub(crate) mod deployment;
 mod error;
 mod expect;
 mod fault;
 mod file;
 mod injection;
+mod narration;
+pub(crate) mod operation;
 mod part;
 pub(crate) mod recipe;
 mod script;
@@ -28,6 +32,7 @@ mod tests;
 pub(crate) mod trigger;
 mod write;
 
+pub(crate) use self::capability::Need;
 pub use self::check::DELAYS;
 pub(crate) use self::check::MOST_MEMBERS;
 pub use self::error::ScenarioError;
@@ -262,4 +267,4 @@ impl AnswerKind {
 }
 
 /// The version of the format that this simulator writes. It reads all earlier ones too.
-pub const SCHEMA: u64 = 2;
+pub const SCHEMA: u64 = 3;

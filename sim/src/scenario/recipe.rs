@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::operation::Workload;
 use super::{Script, Span};
 
 /// The names of the built-in clients.
 pub(crate) const CLIENTS: [&str; 3] = ["app-1", "app-2", "app-3"];
 
 /// One operation of a built-in client. Each default is the simplest case, so the shrinker can drop any parameter.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Recipe {
     pub(crate) op: Op,
@@ -101,8 +102,7 @@ impl Script {
 
     /// Whether a step gives the built-in clients something to do.
     pub(crate) fn has_recipes(&self) -> bool {
-        self.steps
-            .iter()
-            .any(|step| step.action.injects("recipe") || step.action.injects("recipes"))
+        let mut workloads = self.steps.iter().filter_map(|step| step.action.workload());
+        workloads.any(|it| matches!(it, Workload::Recipe(_) | Workload::Recipes {}))
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 
+use super::deployment::Settings;
+use super::operation::{Activity, Operation, Workload};
 use super::{
     AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Expect, Fault, FaultKind, Herd,
     Injection, NetworkSettings, PartName, ScenarioError, Upkeep, check, error, read, write,
@@ -24,6 +26,7 @@ pub(crate) struct Script {
     pub(crate) duration: Duration,
     pub(crate) store: PartName,
     pub(crate) host: PartName,
+    pub(crate) deployment: Settings,
     pub(crate) config: Configs,
     pub(crate) log_name: PartName,
     pub(crate) log: Delays,
@@ -60,7 +63,8 @@ pub(crate) enum Instruction {
     },
     /// A primitive fault.
     Fault(Fault),
-    /// Starts a registered fault, which acts through primitive faults and requests.
+    Operation(Operation),
+    /// Starts a user's fault, which acts through primitive faults and requests.
     Inject(Injection),
 }
 
@@ -86,11 +90,11 @@ impl Script {
         check::parse(label.as_ref(), text)
     }
 
-    /// Whether its file loads as the same scenario, apart from name and story.
+    /// Whether its file loads as the same scenario, apart from name, story and settings that have no effect.
     pub(crate) fn round_trips(&self) -> bool {
-        let (name, story) = (self.name.clone(), self.story.clone());
+        let (name, story, deployment) = (self.name.clone(), self.story.clone(), self.deployment);
         Self::from_toml("", &self.to_toml())
-            .is_ok_and(|loaded| Self { name, story, ..loaded } == *self)
+            .is_ok_and(|loaded| Self { name, story, deployment, ..loaded } == *self)
     }
 
     /// Whether its only primitive faults are elections.
@@ -126,14 +130,15 @@ impl Script {
             && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
     }
 
-    /// Whether hosts open redb on storage of their own instead of a file, as one seed in four does.
-    pub(crate) fn opens_custom_storage(&self) -> bool {
-        self.seed.is_multiple_of(4)
+    /// Whether the members have redb stores that can be replaced once they are rejected.
+    pub(crate) fn has_editable_stores(&self) -> bool {
+        [PartName::REDB, PartName::REDB_KEYS].contains(&self.store)
+            && Fault::ReplaceDisk { member: MemberId(1) }.is_possible_on(&self.log_name)
     }
 
-    /// Whether the built-in store defers commits, as that of `lessor-server` does. One Raft seed in three does so.
+    /// Whether the built-in store defers commits, as that of `lessor-server` does.
     pub(crate) fn defers_commits(&self) -> bool {
-        self.runs_raft_host() && self.store == PartName::REDB && self.seed % 3 == 1
+        self.runs_raft_host() && self.store == PartName::REDB && self.deployment.defers_commits
     }
 
     /// Whether members consist of the parts that `lessor_raft::open` uses.
@@ -208,9 +213,12 @@ impl Instruction {
         if let Self::Inject(injection) = self { Some(injection) } else { None }
     }
 
-    /// Whether it starts the registered fault of this name.
-    pub(crate) fn injects(&self, name: &str) -> bool {
-        self.injection().is_some_and(|injection| injection.fault.as_str() == name)
+    pub(crate) fn operation(&self) -> Option<&Operation> {
+        if let Self::Operation(operation) = self { Some(operation) } else { None }
+    }
+
+    pub(crate) fn workload(&self) -> Option<&Workload> {
+        if let Activity::Client(workload) = &self.operation()?.what { Some(workload) } else { None }
     }
 
     pub(crate) fn is_host_command(&self) -> bool {
@@ -226,6 +234,7 @@ impl Instruction {
         match self {
             Self::Request { member, .. } => member.iter_mut().collect(),
             Self::Fault(fault) => fault.members_mut(),
+            Self::Operation(it) => Vec::from_iter(it.what.has_member().then_some(&mut it.member)),
             Self::Inject(injection) => vec![&mut injection.member],
         }
     }

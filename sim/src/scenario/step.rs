@@ -12,6 +12,7 @@ use strum::VariantNames;
 use toml::Spanned;
 
 use super::file::Ask;
+use super::operation::{self, Activity};
 use super::span::Span;
 use super::{Fault, Injection};
 
@@ -25,6 +26,7 @@ pub(super) struct Step {
 pub(super) enum Action {
     Ask(Ask),
     Fault(Fault),
+    Operation(&'static str, operation::Fields),
     Inject(Injection),
 }
 
@@ -33,8 +35,9 @@ pub(super) fn actions() -> &'static [&'static str] {
     &FIELDS[1..]
 }
 
-static FIELDS: LazyLock<Vec<&'static str>> =
-    LazyLock::new(|| [&["at"], Ask::VARIANTS, Fault::VARIANTS, &["inject"]].concat());
+static FIELDS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+    [&["at"], Ask::VARIANTS, Fault::VARIANTS, &Activity::NAMES.concat(), &["inject"]].concat()
+});
 
 impl<'de> Deserialize<'de> for Step {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -61,8 +64,10 @@ impl<'de> Visitor<'de> for StepVisitor {
                 Action::Inject(map.next_value()?)
             } else if Ask::VARIANTS.contains(&name) {
                 Action::Ask(map.next_value_seed(Named(name, PhantomData))?)
-            } else {
+            } else if Fault::VARIANTS.contains(&name) {
                 Action::Fault(map.next_value_seed(Named(name, PhantomData))?)
+            } else {
+                Action::Operation(name, map.next_value()?)
             };
             actions.push((action, location));
         }

@@ -386,8 +386,8 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 3\nnew_field = 1",
-            "x.toml:1: the scenario has schema 3, but this version replays schemas 1 to 2; use the lessor-sim that it was written for",
+            "schema = 4\nnew_field = 1",
+            "x.toml:1: the scenario has schema 4, but this version replays schemas 1 to 3; use the lessor-sim that it was written for",
         ),
         ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 1"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
@@ -407,7 +407,7 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 3");
+    let other = Scenario::parse("x.toml", "schema = 4");
     assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 3, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));

@@ -1,12 +1,12 @@
 //! The parameters of the `trigger` fault.
 
 use serde::{Deserialize, Serialize};
-use strum::VariantArray;
+use strum::{Display, VariantArray};
 
 use super::{Fault, Span};
 
 /// When a window opens, holds it open and runs a burst of requests and faults.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TriggerSpec {
     pub(crate) on: Window,
@@ -29,8 +29,9 @@ pub(crate) struct TriggerSpec {
 }
 
 /// An activity of a member that takes several steps.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray, Display)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Window {
     Open,
     Election,
@@ -76,8 +77,9 @@ impl Window {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Display)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum RoleFilter {
     Any,
     Primary,
@@ -87,8 +89,9 @@ pub(crate) enum RoleFilter {
 }
 
 /// A request about the lease and the items that the member last handled.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray, Display)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Related {
     Grant,
     GrantNew,

@@ -37,7 +37,9 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .maybe("store", part(&scenario.store, &PartName::REDB))
         .maybe("host", part(&scenario.host, &PartName::DRIVER));
     text.push_str(&head.lines());
+    let deployment = toml::to_string(&scenario.deployment.keys(scenario)).expect("it is a struct");
     let tables = [
+        ("[deployment]", Fields(deployment.lines().map(str::to_owned).collect())),
         ("[config]", config(&scenario.config.all, &Config::default())),
         ("[log]", log(scenario)),
         ("[disk]", disks(scenario.disks)),
@@ -70,6 +72,26 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[expect]]", &expectation(&expect.what));
     }
     text
+}
+
+/// A line for each group of settings that are not all defaults.
+pub(super) fn settings_in_words(scenario: &Script) -> impl Iterator<Item = String> {
+    let all = &scenario.config.all;
+    let own = scenario
+        .config
+        .own
+        .iter()
+        .map(|(member, own)| (format!("member {member}"), config(own, all)));
+    let shared = [
+        ("network", network(scenario.network)),
+        ("disks", disks(scenario.disks)),
+        ("engines", config(all, &Config::default())),
+    ];
+    let groups = shared.into_iter().map(|(name, fields)| (name.to_owned(), fields)).chain(own);
+    let groups = groups.filter(|(_, fields)| !fields.0.is_empty());
+    groups.map(|(name, fields)| {
+        format!("{name}: {}", fields.0.join(", ").replace(" =", "").replace('"', ""))
+    })
 }
 
 /// A part's quoted name, unless it is the default.
@@ -164,6 +186,7 @@ pub(super) fn action(action: &Instruction) -> String {
             format!("{name} = {}", fields.inline())
         }
         Instruction::Fault(fault) => self::fault(fault),
+        Instruction::Operation(it) => fault(&BTreeMap::from([(it.what.name(), it.fields())])),
         Instruction::Inject(injection) => fault(&BTreeMap::from([("inject", injection)])),
     }
 }

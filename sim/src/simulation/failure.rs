@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use crate::record::report::{Panic, Report};
 use crate::record::trace::{Line, shortened};
-use crate::scenario::client_fault::COMPACT;
 
 /// Why a [`Simulation`](crate::Simulation) failed. Its text has the last events and the command that replays it.
 pub struct Failure {
@@ -102,9 +101,7 @@ fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
 pub(super) fn last_events(report: &Report) -> String {
     let lines =
         report.trace.lines().iter().filter(|line| line.kind == "client" || line.kind == "fault");
-    let lines: Vec<_> = lines
-        .filter(|line| !line.words.starts_with("inject") || line.words.contains(COMPACT))
-        .collect();
+    let lines: Vec<_> = lines.filter(|line| !line.words.starts_with("inject")).collect();
     // A client that has long been stuck must not be crowded out.
     let is_among_its_last = |position: usize| {
         let client =

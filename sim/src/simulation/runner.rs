@@ -16,7 +16,7 @@ use crate::host::{Options, Testbed};
 use crate::record::events::Detail;
 use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
-use crate::scenario::client_fault::AWAIT_LEADER;
+use crate::scenario::operation::Workload;
 use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
 
@@ -113,10 +113,9 @@ impl Runner {
         self.testbed
             .validate_script(&scenario)
             .map_err(|error| format!("{}: {error}", file.display()))?;
-        for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
-            let name = injection.parameters.get("client").and_then(toml::Value::as_str);
-            if let Some(name) = name.filter(|name| self.clients.iter().all(|client| client != name))
-            {
+        for name in scenario.steps.iter().filter_map(|step| step.action.operation()?.what.client())
+        {
+            if !self.clients.contains(name) {
                 let (file, clients) = (file.display(), &self.clients);
                 return Err(format!(
                     "{file} names the client {name:?}, but the test has {clients:?}; edit or delete it"
@@ -219,7 +218,11 @@ impl Runner {
 
 /// The step that makes the clients wait for a leader. It is no fault, and without it a trace begins with their errors.
 fn start(scenario: &Script) -> Option<&Instruction> {
-    scenario.steps.iter().map(|step| &step.action).find(|action| action.injects(AWAIT_LEADER))
+    scenario
+        .steps
+        .iter()
+        .map(|step| &step.action)
+        .find(|action| action.workload() == Some(&Workload::AwaitLeader {}))
 }
 
 fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {

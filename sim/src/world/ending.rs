@@ -22,6 +22,7 @@ impl World {
 
     pub(super) fn begin_ending(&mut self) {
         let core = self.core();
+        self.report_unfired_faults();
         self.run.heal();
         self.emit(None, Kind::Healed { core: &core, all: core.len() >= self.machines.len() });
         self.heal_core();

@@ -119,6 +119,15 @@ impl World {
             self.record_unmet(&found, unmet);
         }
         self.check_expired();
+        if self.allows_faults()
+            || self.scenario.ending.as_ref().is_none_or(|it| self.steps.has_fault_after(it.at))
+        {
+            self.report_unfired_faults();
+        }
+    }
+
+    /// Call it before the ending disarms them.
+    pub(super) fn report_unfired_faults(&mut self) {
         for step in self.machines.ids().filter_map(|id| self.machines.storage(id).pending_crash()) {
             let location = self.steps.location(step);
             self.faults.had_no_effect(format!("{location}: no commit triggered the crash"));

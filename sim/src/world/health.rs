@@ -7,10 +7,10 @@ use lessor::{Entry, MemberId};
 use super::World;
 use super::parts::process::ProcessState;
 use crate::env::active_faults::Link;
-use crate::fault::Condition;
 use crate::judge::health::{Part, parts_of};
 use crate::judge::{ClusterEvent, Health, entry_bytes, message_bytes};
 use crate::scenario::FaultKind;
+use crate::scenario::operation::{DisruptionKind, Impaired};
 
 impl World {
     /// Call it after each change of the active faults.
@@ -33,6 +33,21 @@ impl World {
         }
     }
 
+    /// Records what an operation impairs as it starts.
+    pub(super) fn impair_at(&mut self, member: MemberId, impaired: Impaired) {
+        let links =
+            |other| [(member, other), (other, member)].map(|(from, to)| Part::Link { from, to });
+        let parts = match impaired {
+            Impaired::Process => vec![Part::Process(member)],
+            Impaired::Disk => vec![Part::Disk(member)],
+            Impaired::Bandwidth => vec![Part::Bandwidth(member)],
+            Impaired::Links => self.members().filter(|it| *it != member).flat_map(links).collect(),
+            Impaired::Cluster => return self.disturb_cluster(),
+        };
+        parts.into_iter().for_each(|part| self.health.record_mut().impair(part, self.run.now()));
+        self.update_health();
+    }
+
     /// Records a fault that affects the whole cluster.
     pub(super) fn disturb_cluster(&mut self) {
         self.health.record_mut().disturb(self.run.now());
@@ -41,13 +56,16 @@ impl World {
 
     pub(super) fn count_committed(&mut self, entry: &Entry) {
         if self.scenario.runs_raft_host() {
-            let message_bytes = message_bytes(self.tuning().max_log_bytes);
+            let message_bytes = message_bytes(self.scenario.deployment.max_log_bytes);
             self.health.count_committed(entry_bytes(entry.proposal.as_ref()), message_bytes);
         }
     }
 
     fn is_faulty(&self, part: Part) -> bool {
         let lasting = self.faults.active();
+        let has = |member, part| {
+            self.conditions(member).any(|it| DisruptionKind::from(it).impairs() == Some(part))
+        };
         match part {
             Part::Process(member) => {
                 let process = self.machines.process(member);
@@ -57,19 +75,20 @@ impl World {
                     || process.is_paused()
                     || self.machines.storage(member).has_lost_log()
                     || !self.machines.clock_deficit(self.now(), member).is_zero()
-                    || self.refuses_connections(member)
+                    || has(member, Impaired::Process)
                     || PROCESS_FAULTS.iter().any(|kind| lasting.has(*kind, member))
             }
             Part::Disk(member) => {
                 lasting.has(FaultKind::SlowDisk, member)
                     || lasting.has(FaultKind::HoldStore, member)
-                    || self.cannot_spool(member)
-                    || self.conditions(member).any(|it| matches!(it, Condition::DiskThroughput(_)))
+                    || has(member, Impaired::Disk)
             }
-            Part::Bandwidth(member) => {
-                self.conditions(member).any(|it| matches!(it, Condition::Bandwidth(_)))
+            Part::Bandwidth(member) => has(member, Impaired::Bandwidth),
+            Part::Link { from, to } => {
+                lasting.link(from, to) != Link::default()
+                    || has(from, Impaired::Links)
+                    || has(to, Impaired::Links)
             }
-            Part::Link { from, to } => lasting.link(from, to) != Link::default(),
         }
     }
 
@@ -91,8 +110,8 @@ impl World {
             cut_off: voters.iter().copied().filter(is_alone).collect(),
             voters: voters.len(),
             changing: changing.len(),
-            max_log_bytes: self.tuning().max_log_bytes,
-            is_mixed: self.tuning().legacy.is_some(),
+            max_log_bytes: self.scenario.deployment.max_log_bytes,
+            is_mixed: self.scenario.deployment.legacy.is_some(),
             ..Health::default()
         };
         let any_stopping = members.iter().any(|member| self.is_stopping(*member));

@@ -1,4 +1,4 @@
-//! Injects the built-in faults, and runs the injectors of registered ones.
+//! Injects the primitive faults.
 
 use std::time::Duration;
 
@@ -10,13 +10,10 @@ use super::parts::storage::Medium;
 use super::{HostAction, World};
 use crate::env::creation::create_at_once;
 use crate::env::raft::Raft;
-use crate::fault::{Context, Injector, Operation, Registry};
 use crate::judge::health::Part;
 use crate::judge::{Doing, Exchange, Kind, OverBy, Situation};
 use crate::model::text;
-use crate::scenario::{
-    Crash, CrashWhen, Fault, FaultKind, Injection, PartName, Signed, Span, Then,
-};
+use crate::scenario::{Crash, CrashWhen, Fault, FaultKind, PartName, Signed, Span, Then};
 
 /// When a fault has an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -443,70 +440,6 @@ impl World {
         self.emit(Some(member), Kind::ClockSet { ppm, step });
         self.emit(Some(member), Kind::ClockUnsteady { ahead: !back });
         if self.machines.is_up(member) { HasEffect::Now } else { HasEffect::Never }
-    }
-
-    // Registered faults.
-
-    pub(crate) fn set_faults(&mut self, registry: Registry, wake_host: impl Fn() + Send + 'static) {
-        self.faults.set_registry(registry);
-        self.agenda.set_waker(wake_host);
-    }
-
-    pub(super) fn start_injector(&mut self, step: usize, injection: &Injection) {
-        self.faults.start_injector(self.now(), step, injection, self.steps.no_effect(step));
-        let (text, role) = (self.steps.describe(step), self.with_role(injection.member));
-        self.observers.recorder_mut().record(self.run.now(), Some(role), "fault", text);
-        self.wake_injector(step);
-    }
-
-    pub(super) fn wake_injector(&mut self, step: usize) {
-        self.call_injectors(Some(step), |injector, context| {
-            injector.on_wake(context);
-            false
-        });
-    }
-
-    /// Calls the injector of one step, or all. `call` returns whether it had an effect besides its actions.
-    pub(super) fn call_injectors(
-        &mut self,
-        step: Option<usize>,
-        mut call: impl FnMut(&mut dyn Injector, &mut Context) -> bool,
-    ) {
-        if !self.faults.has_injectors() || !self.allows_faults() {
-            return;
-        }
-        let now = self.now();
-        let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
-        let mut all = self.faults.take_injectors(now);
-        for running in all.iter_mut().filter(|it| step.is_none_or(|step| step == it.step())) {
-            let (mut has_effect, context) =
-                running.call(now, self.scenario.members, has_tap, &mut call);
-            let is_harmless = context.operation.as_ref().is_some_and(Operation::is_harmless);
-            if let Some(operation) = context.operation {
-                has_effect |= self.operate(context.member, operation, running.until());
-            }
-            if has_effect && !is_harmless {
-                self.disturb_cluster();
-            }
-            for action in context.actions {
-                if let Some(added) = self.steps.add(now, &self.scenario, running.step(), action) {
-                    self.agenda.plan_and_wake(now, Due::Step(added));
-                    has_effect = true;
-                }
-            }
-            if let Some(delay) = context.wake_after {
-                self.agenda.plan_and_wake(now.saturating_add(delay), Due::Injector(running.step()));
-            }
-            if has_effect {
-                self.faults.injector_had_effect(running);
-            }
-        }
-        self.faults.return_injectors(all);
-    }
-
-    /// Whether an injector's action has yet to run. Members wait for it, so that it lands in the window it aims at.
-    pub(crate) fn has_pending_injection(&self) -> bool {
-        self.steps.has_pending() && !self.has_ended()
     }
 }
 

@@ -36,6 +36,7 @@ mod ending;
 mod expect;
 mod health;
 mod inject;
+mod injectors;
 mod lifecycle;
 mod member;
 mod messages;
@@ -59,6 +60,8 @@ pub(crate) use self::parts::pipe::{Pipe, Readable, Written};
 pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
+#[cfg(not(lessor_sim_no_cli))]
+pub(crate) use self::report::REQUIREMENTS;
 
 /// A scenario that is being run.
 pub(crate) struct World {
@@ -99,6 +102,9 @@ impl World {
             health: HealthMonitor::new(scenario),
             observers: Observers::new(scenario),
         };
+        for line in scenario.summary() {
+            world.observers.recorder_mut().show_line(Duration::ZERO, "setup", line);
+        }
         world.plan_scenario();
         for member in world.members() {
             world.boot(member);
@@ -285,7 +291,8 @@ impl World {
     fn step(&mut self, step: usize) {
         match self.steps.start(step, self.allows_faults()) {
             None => return,
-            Some(Task::Inject(injection)) => return self.start_injector(step, &injection),
+            Some(Task::Inject(injection)) => return self.start_custom(step, &injection),
+            Some(Task::Operation(operation)) => return self.start_operation(step, &operation),
             Some(Task::Request(to)) => {
                 self.send_request(Caller::Step(step), to, self.steps.request(step), false);
             }

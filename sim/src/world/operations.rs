@@ -8,11 +8,10 @@ use lessor::{LogIndex, MemberId};
 use super::inject::HasEffect;
 use super::parts::process::ProcessState;
 use super::{HostAction, World};
-use crate::env::store_edit::is_editable;
-use crate::fault::{Condition, Operation, Tuning};
 use crate::judge::{ClusterEvent, Exchange, Kind};
 use crate::model::HostData;
-use crate::scenario::{Fault, FaultKind, PartName};
+use crate::scenario::operation::Disruption;
+use crate::scenario::{Fault, FaultKind, Need, PartName};
 
 /// A store from which a cluster can be bootstrapped.
 pub(crate) struct Restored {
@@ -26,10 +25,6 @@ pub(crate) struct Restored {
 }
 
 impl World {
-    pub(crate) fn tuning(&self) -> Tuning {
-        self.deployment.tuning()
-    }
-
     /// The members that bootstrap the group.
     pub(crate) fn founders(&self) -> Vec<MemberId> {
         self.deployment.founders().to_vec()
@@ -37,13 +32,13 @@ impl World {
 
     /// Whether members run the transport and RPC of `lessor-raft`. Otherwise their logs exchange datagrams.
     pub(crate) fn has_streams(&self) -> bool {
-        self.scenario.runs_raft_host() && !self.tuning().datagrams && self.tuning().legacy.is_none()
+        self.scenario.offers(&[Need::Streams])
     }
 
     /// Whether a member that was just removed may stay up for a moment, without changing what the cluster owes.
     pub(crate) fn lets_removed_member_linger(&self) -> bool {
         let is_unimpaired = self.health.last_sample().unimpaired_since.is_some();
-        self.tuning().linger && is_unimpaired && self.allows_faults()
+        self.scenario.deployment.linger && is_unimpaired && self.allows_faults()
     }
 
     pub(crate) fn address(&self, member: MemberId) -> String {
@@ -54,74 +49,32 @@ impl World {
         self.deployment.configured_members(member, self.machines.ids())
     }
 
-    pub(super) fn conditions(&self, member: MemberId) -> impl Iterator<Item = Condition> {
+    /// The lasting faults of a member, besides the primitive ones.
+    pub(crate) fn conditions(&self, member: MemberId) -> impl Iterator<Item = &Disruption> {
         self.deployment.conditions(self.now(), member)
     }
 
     pub(crate) fn refuses_connections(&self, member: MemberId) -> bool {
-        self.conditions(member).any(|condition| condition == Condition::Refusing)
+        self.conditions(member).any(|it| matches!(it, Disruption::Refuse {}))
     }
 
     pub(crate) fn cannot_spool(&self, member: MemberId) -> bool {
-        self.conditions(member).any(|condition| condition == Condition::SpoolFull)
+        self.conditions(member).any(|it| matches!(it, Disruption::FullSpool {}))
     }
 
     pub(crate) fn descriptor_limit(&self, member: MemberId) -> Option<usize> {
-        let limit = |it| if let Condition::Descriptors(limit) = it { Some(limit) } else { None };
+        let limit =
+            |it: &_| if let &Disruption::Descriptors { limit } = it { Some(limit) } else { None };
         self.conditions(member).filter_map(limit).min()
     }
 
     /// In bytes per second and connection.
     pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
-        let limit = |it| if let Condition::Bandwidth(rate) = it { Some(rate.get()) } else { None };
+        let limit = |it: &Disruption| {
+            let Disruption::Throttle { bytes_per_second } = it else { return None };
+            Some(bytes_per_second.get())
+        };
         self.conditions(member).filter_map(limit).min().unwrap_or(100 << 20)
-    }
-
-    /// Returns whether it applies to this run.
-    pub(super) fn operate(
-        &mut self,
-        member: MemberId,
-        operation: Operation,
-        until: Duration,
-    ) -> bool {
-        match operation {
-            Operation::DrawRecipes => return self.start_recipes(),
-            Operation::Recipe(recipe) => return self.start_recipe(recipe),
-            Operation::Client(fault) => return self.inject_at_clients(fault),
-            Operation::AwaitLeader => return self.clients.await_leader(),
-            Operation::Compact => self.push_task(super::ClientTask::Compact),
-            // All members must agree, so only before the first one starts.
-            Operation::Tune(tuning) if self.agenda.armed().is_zero() => {
-                self.deployment.tune(tuning);
-            }
-            Operation::Tune(_) => return false,
-            Operation::Impose(condition)
-                if self.has_streams()
-                    || matches!(condition, Condition::DiskThroughput(_) | Condition::SpoolFull) =>
-            {
-                self.machines.storage_mut(member).take_written();
-                self.deployment.impose(member, condition, until);
-            }
-            Operation::Impose(_) => return false,
-            Operation::SendSnapshot(to) => {
-                return self.log.modelled().map(|raft| raft.send_snapshot_next(to)).is_some();
-            }
-            Operation::EditStore(edit) => {
-                let oracle = self.observers.oracle();
-                return is_editable(&self.scenario)
-                    && oracle.uses_store()
-                    && oracle.uses_log()
-                    && self.machines.disk_is_free(member)
-                    && self.machines.storage_mut(member).edit(edit);
-            }
-            _ if !self.has_streams() => return false,
-            Operation::ResetConnections => self.network.reset_connections(self.now(), member),
-            Operation::Move => self.deployment.change_address(member),
-            Operation::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
-            Operation::MakeMistakes => self.agenda.push_action(HostAction::MakeMistakes(member)),
-            Operation::SendOversized => self.agenda.push_action(HostAction::SendOversized(member)),
-        }
-        true
     }
 
     // Membership.

@@ -1,6 +1,7 @@
 //! The report of a run: violations, unmet expectations, and what could not be checked.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use lessor::LeaseId;
 use strum::VariantArray as _;
@@ -8,11 +9,11 @@ use strum::VariantArray as _;
 use super::World;
 use super::parts::observers::Unseen;
 use crate::compat;
-use crate::judge::obligation::WAKE_UP;
-use crate::judge::{HISTORY_PROPERTIES, Property};
-use crate::record::coverage::MARKS;
+use crate::judge::{HISTORY_PROPERTIES, registry};
+use crate::record::coverage::{MARK_NEEDS, MARKS};
 use crate::record::report::Report;
-use crate::scenario::{FaultKind, PartName};
+use crate::scenario::operation::DisruptionKind;
+use crate::scenario::{FaultKind, Need};
 
 impl World {
     pub(crate) fn report(&self) -> Report {
@@ -40,23 +41,13 @@ impl World {
     /// The properties, marks and faults that this run's host, log or store cannot show.
     fn hidden(&self, report: &Report) -> BTreeSet<&'static str> {
         let unseen = self.unobserved(report).filter(|_| !self.shows_state());
-        let no_handle = !self.observers.sees(Unseen::Handle);
-        let other_log = self.scenario.log_name != PartName::MODELLED;
-        let same_disk = self.scenario.log_name.is_beside_the_leases();
+        let has_handle = self.observers.sees(Unseen::Handle);
+        let is_met = |needs: &[Need]| {
+            self.scenario.offers(needs) && (has_handle || !needs.contains(&Need::Handle))
+        };
         unseen
             .chain(self.observers.oracle().inapplicable())
-            .chain(NEEDS_HANDLE.into_iter().filter(|_| no_handle))
-            .chain(NEEDS_COMMANDS.into_iter().filter(|_| !self.scenario.carries_out_commands()))
-            .chain(NEEDS_MODELLED_LOG.into_iter().filter(|_| other_log))
-            .chain(NEEDS_ANOTHER_DISK.into_iter().filter(|_| same_disk))
-            .chain(NEEDS_A_GROUP.into_iter().filter(|_| self.scenario.log_name == PartName::LOCAL))
-            .chain(NEEDS_KEYS.into_iter().filter(|_| self.scenario.store != PartName::REDB_KEYS))
-            .filter(|name| *name != Property::S20.id() || !self.scenario.has_host_commands())
-            .chain(["commit-gone"].into_iter().filter(|_| !self.scenario.log_is_in_store()))
-            .chain(["blocked", "doubled", "lost"].into_iter().filter(|_| self.has_streams()))
-            .chain(NEEDS_RAFT.into_iter().filter(|_| self.scenario.log_name != PartName::RAFT))
-            .chain([WAKE_UP.id].into_iter().filter(|_| !self.scenario.has_recipes()))
-            .chain(NEEDS_OTHERS.into_iter().filter(|_| self.machines.len() == 1))
+            .chain(REQUIREMENTS.iter().filter(|(_, needs)| !is_met(needs)).map(|(name, _)| *name))
             .filter(|name| HISTORY_PROPERTIES.iter().all(|property| property.id != *name))
             .filter(|name| report.violations.iter().all(|violation| violation.id() != *name))
             .collect()
@@ -84,61 +75,11 @@ impl World {
     }
 }
 
-/// Marks that only the modelled log reaches.
-const NEEDS_MODELLED_LOG: [&str; 7] = [
-    "demoted-in-doubt",
-    "entry-again",
-    "fenced-revoke",
-    "not-elected",
-    "overwritten",
-    "restored",
-    "survived",
-];
-
-/// Marks of membership changes.
-const NEEDS_RAFT: [&str; 2] = ["group-grew", "group-shrank"];
-
-/// These need a log that survives the loss of the store's disk.
-const NEEDS_ANOTHER_DISK: [&str; 3] = ["S4d", "rot-harmless", "rot-refused"];
-
-/// A standalone member never loses its disk, which has its only copy.
-const NEEDS_A_GROUP: [&str; 2] = ["empty-disk", "old-disk"];
-
-/// Marks of host commands, which only the built-in host and stores execute.
-const NEEDS_COMMANDS: [&str; 2] = ["host-command", "host-command-refused"];
-
-/// These need a host with keys of its own.
-const NEEDS_KEYS: [&str; 5] = ["S20", "L11", "refuse-deletion", "keys-kept", "keys-deleted-later"];
-
-/// These need more than one member.
-const NEEDS_OTHERS: [&str; 14] = [
-    "S22",
-    "all-down",
-    "blocked",
-    "core-ending",
-    "doubled",
-    "forwarded",
-    "installed",
-    "installed-in-part",
-    "installed-with-leases",
-    "lost",
-    "slowed",
-    "took-over",
-    "two-leaders",
-    "waited-for-barrier",
-];
-
-/// These concern guards, subscribers, forwarding and metrics, which need the driver's handle.
-pub(super) const NEEDS_HANDLE: [&str; 11] = [
-    "S18",
-    "S18a",
-    "S19",
-    "S22",
-    "S23",
-    "forwarded",
-    "guard-lost",
-    "guard-outlived",
-    "held-by-subscriber",
-    "missed",
-    "subscribe",
-];
+/// What each built-in property, mark and fault needs, by name.
+pub(crate) static REQUIREMENTS: LazyLock<Vec<(&str, &[Need])>> = LazyLock::new(|| {
+    let mut all = Vec::from_iter(registry().properties().map(|it| (it.id, it.needs)));
+    all.extend(MARKS.iter().map(|(_, name, _)| *name).zip(MARK_NEEDS));
+    all.extend(FaultKind::VARIANTS.iter().map(|kind| (kind.name(), kind.needs())));
+    all.extend(DisruptionKind::VARIANTS.iter().map(|kind| (kind.into(), kind.needs())));
+    all
+});

@@ -9,11 +9,11 @@ use super::World;
 use super::parts::observers::Unseen;
 use super::parts::storage::Medium;
 use crate::env::disk::{Counters, FaultyDisk};
-use crate::fault::Condition;
 use crate::judge::health::Part;
 use crate::judge::{Broken, Exchange, Kind, Property};
 use crate::model::HostData;
 use crate::scenario::FaultKind;
+use crate::scenario::operation::Disruption;
 
 impl World {
     pub(crate) fn disk(&self, member: MemberId) -> FaultyDisk {
@@ -62,7 +62,10 @@ impl World {
 
     /// How long a throttled disk takes for the bytes written since the last call.
     fn write_time(&mut self, member: MemberId) -> Duration {
-        let limit = |it| if let Condition::DiskThroughput(rate) = it { Some(rate) } else { None };
+        let limit = |it: &Disruption| {
+            let Disruption::ThrottleDisk { bytes_per_second } = it else { return None };
+            Some(*bytes_per_second)
+        };
         let Some(rate) = self.conditions(member).filter_map(limit).min() else {
             return Duration::ZERO;
         };

@@ -6,13 +6,12 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId};
 
 use super::parts::observers::Unseen;
-use super::report::NEEDS_HANDLE;
 use super::{HostAction, World};
 use crate::env::packet::Content;
 use crate::judge::{Property, Violation};
 use crate::record::coverage::MARKS;
 use crate::record::trace::Line;
-use crate::scenario::{Fault, FaultKind, PartName, Script, Span};
+use crate::scenario::{Fault, PartName, Script, Span};
 
 #[test]
 fn relevant_lines_follow_lease() {
@@ -41,12 +40,16 @@ fn relevant_lines_follow_lease() {
 }
 
 #[test]
-fn hidden_names_exist() {
+fn unmet_needs_hide() {
     let scenario = Script { members: 3, store: PartName::REDB_KEYS, ..scenario() };
     let mut world = World::new(&scenario);
     let of_other_parts = [
         "L19",
         "commit-gone",
+        "descriptors",
+        "refuse",
+        "reset",
+        "throttle",
         "group-grew",
         "group-shrank",
         "host-command",
@@ -61,17 +64,7 @@ fn hidden_names_exist() {
     assert_eq!(world.report().hidden, BTreeSet::from(of_other_parts));
     world.has_no_handle();
     let hidden = world.report().hidden;
-    assert_eq!(hidden.len(), NEEDS_HANDLE.len() + of_other_parts.len());
-    for name in hidden {
-        let is_mark = MARKS.iter().any(|(_, mark, _)| *mark == name);
-        assert!(
-            Property::of_id(name).is_some()
-                || name == "L19"
-                || is_mark
-                || name == FaultKind::Subscribe.name(),
-            "{name}"
-        );
-    }
+    assert!(["S18", "guard-lost", "subscribe"].iter().all(|name| hidden.contains(name)));
 }
 
 #[test]

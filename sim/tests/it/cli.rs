@@ -71,9 +71,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 3\n");
+    let (code, message) = refused("schema = 4\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 3, but this version replays schemas 1 to 2"), "{message}");
+    assert!(message.contains("schema 4, but this version replays schemas 1 to 3"), "{message}");
 }
 
 #[test]

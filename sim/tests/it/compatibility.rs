@@ -37,9 +37,12 @@ fn scenarios_load() {
 }
 
 #[test]
-fn schema_2_round_trips() {
-    let text = include_str!("../fixtures/scenario-2.toml");
-    assert_eq!(lessor_sim::scenario::Scenario::parse("x", text).unwrap().to_toml(), text);
+fn schemas_round_trip() {
+    let rewrite = |text| lessor_sim::scenario::Scenario::parse("x", text).unwrap().to_toml();
+    let (two, three) =
+        (include_str!("../fixtures/scenario-2.toml"), include_str!("../fixtures/scenario-3.toml"));
+    assert_same_scenario(&rewrite(two), two);
+    assert_eq!(rewrite(three), three);
 }
 
 #[test]
@@ -171,14 +174,40 @@ fn parse(json: &str) -> Value {
 }
 
 fn assert_same_scenario(actual: &str, expected: &str) {
-    let migrated = expected
-        .replace("schema = 1", "schema = 2")
-        .replace("patience = ", "timeout = ")
-        .replace("piece = ", "chunk_size = ");
-    assert_eq!(actual.parse::<toml::Table>().unwrap(), migrated.parse().unwrap());
+    let migrated =
+        expected.replace("patience = ", "timeout = ").replace("piece = ", "chunk_size = ");
+    let (mut migrated, mut loaded): (Value, Value) =
+        (toml::from_str(&migrated).unwrap(), toml::from_str(actual).unwrap());
+    let tuning = to_schema_3(&mut migrated);
+    let deployment = loaded.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
+    assert_includes(&deployment, &tuning, "deployment");
+    assert_eq!(loaded, migrated);
     assert!(
         expected.lines().filter(|line| line.starts_with('#')).all(|line| actual.contains(line))
     );
+}
+
+/// Gives each `inject` step its own name. Returns the settings of a `tune` step, which it removes.
+fn to_schema_3(scenario: &mut Value) -> Value {
+    let mut tuning = json!({});
+    scenario["schema"] = 3.into();
+    scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
+        let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {
+            return true;
+        };
+        let name = fields.remove("fault").unwrap();
+        let name = name.as_str().unwrap();
+        if ["client", "load", "recipe", "recipes", "tune"].contains(&name) {
+            fields.remove("member");
+        }
+        // They are the defaults.
+        fields.retain(|key, value| {
+            *value != false || !["datagrams", "dry_run", "linger"].contains(&&**key)
+        });
+        *(if name == "tune" { &mut tuning } else { &mut step[name] }) = fields.into();
+        name != "tune"
+    });
+    tuning
 }
 
 /// Equality, except that objects in `actual` may have gained fields.

@@ -34,6 +34,8 @@ mod installed;
 mod laws;
 mod layering;
 #[cfg(madsim)]
+mod operations;
+#[cfg(madsim)]
 mod recipes;
 #[cfg(madsim)]
 mod recording;

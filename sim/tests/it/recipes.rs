@@ -103,7 +103,7 @@ fn bare_recipes_step_shrinks_to_one_operation() {
     let shrunk = shrink_by(&drawn, &budget, acquires, |_| {}).scenario;
     let [step] = &shrunk.steps[..] else { panic!("{}", shrunk.to_toml()) };
     let text = step.action_in_words();
-    assert!(text.contains("\"recipe\"") && text.matches(" = ").count() == 4, "{text}");
+    assert!(text.starts_with("recipe = ") && text.matches(" = ").count() == 2, "{text}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::driver::LogEvent;
 use lessor::{Item, LeaseId, MemberId, Request, RequestError, Response};
 
-use crate::fault::Rebuild;
+use crate::scenario::operation::Rebuild;
 
 #[derive(Debug)]
 pub(crate) enum HostAction {

@@ -4,14 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::MemberId;
-use rand_chacha::rand_core::Rng;
 
-use super::random::Stream;
-use crate::fault::{Condition, Tuning};
 use crate::scenario::Script;
+use crate::scenario::operation::Disruption;
 
 pub(crate) struct Deployment {
-    tuning: Tuning,
     founders: Vec<MemberId>,
     /// Those known to vote: founders and added members whose removal was not requested.
     voters: BTreeSet<MemberId>,
@@ -20,7 +17,7 @@ pub(crate) struct Deployment {
     /// Those whose removal was requested.
     leaving: BTreeSet<MemberId>,
     /// Each with its end.
-    conditions: Vec<(MemberId, Condition, Duration)>,
+    conditions: Vec<(MemberId, Disruption, Duration)>,
     /// How often each member's address has changed.
     moves: BTreeMap<MemberId, u32>,
     /// Whether an address may be unreplicated, because the cluster has not been healthy for long since it changed.
@@ -31,12 +28,7 @@ pub(crate) struct Deployment {
 
 impl Deployment {
     pub(crate) fn new(scenario: &Script) -> Self {
-        let mut random = Stream::Tuning.of(scenario.seed);
-        // So low that small runs split messages, fill windows and need snapshots.
-        let (keep, max_log_bytes) =
-            (20 + random.next_u64() % 200, (256 << 10) << (random.next_u64() % 8));
         Self {
-            tuning: Tuning { max_log_bytes, keep, datagrams: false, legacy: None, linger: false },
             founders: scenario.founders().collect(),
             voters: scenario.founders().collect(),
             changing: Vec::new(),
@@ -46,14 +38,6 @@ impl Deployment {
             has_new_address: true,
             is_restoring: false,
         }
-    }
-
-    pub(crate) fn tuning(&self) -> Tuning {
-        self.tuning
-    }
-
-    pub(crate) fn tune(&mut self, tuning: Tuning) {
-        self.tuning = tuning;
     }
 
     pub(crate) fn founders(&self) -> &[MemberId] {
@@ -139,7 +123,7 @@ impl Deployment {
             .collect()
     }
 
-    pub(crate) fn impose(&mut self, member: MemberId, condition: Condition, until: Duration) {
+    pub(crate) fn impose(&mut self, member: MemberId, condition: Disruption, until: Duration) {
         self.conditions.push((member, condition, until));
     }
 
@@ -151,10 +135,10 @@ impl Deployment {
         &self,
         now: Duration,
         member: MemberId,
-    ) -> impl Iterator<Item = Condition> {
+    ) -> impl Iterator<Item = &Disruption> {
         let active =
             self.conditions.iter().filter(move |(of, _, until)| *of == member && now < *until);
-        active.map(|(_, condition, _)| *condition)
+        active.map(|(_, condition, _)| condition)
     }
 }
 

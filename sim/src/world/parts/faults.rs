@@ -6,9 +6,9 @@ use std::time::Duration;
 use lessor::MemberId;
 
 use crate::env::active_faults::Lasting;
-use crate::fault::{Context, Injector, Operation, Registry};
+use crate::fault::{Context, Injector, Registry};
 use crate::record::report::FaultCount;
-use crate::scenario::{Fault, FaultKind, Injection};
+use crate::scenario::{Fault, FaultKind};
 
 #[derive(Default)]
 pub(crate) struct Faults {
@@ -101,28 +101,36 @@ impl Faults {
         self.registry = registry;
     }
 
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// The step is reported with the line `no_effect` until its injector has an effect.
     pub(crate) fn start_injector(
         &mut self,
-        now: Duration,
         step: usize,
-        injection: &Injection,
+        (name, injector): (&'static str, Box<dyn Injector>),
+        member: MemberId,
+        until: Duration,
         no_effect: String,
     ) {
-        let (name, injector) = self.registry.build(injection).expect("it was validated");
-        let until = injection.span.map_or(Duration::MAX, |span| now.saturating_add(span.0));
-        self.count(name).ordered += 1;
-        self.had_no_effect(no_effect.clone());
-        let (member, no_effect) = (injection.member, Some(no_effect));
+        let (no_effect, actions) = (Some(no_effect), 0);
+        self.count_operation(name, no_effect.clone());
         self.injectors.push(RunningInjector {
             step,
             name,
             member,
             until,
-            actions: 0,
+            actions,
             no_effect,
             injector,
         });
+    }
+
+    pub(crate) fn count_operation(&mut self, name: &'static str, no_effect: Option<String>) {
+        self.count(name).ordered += 1;
+        self.count(name).effective += u64::from(no_effect.is_none());
+        self.without_effect.extend(no_effect);
     }
 
     pub(crate) fn has_injectors(&self) -> bool {
@@ -156,10 +164,6 @@ impl RunningInjector {
         self.step
     }
 
-    pub(crate) fn until(&self) -> Duration {
-        self.until
-    }
-
     /// Returns the result of `call`, and the context with what the injector wants done.
     pub(crate) fn call(
         &mut self,
@@ -170,12 +174,8 @@ impl RunningInjector {
     ) -> (bool, Context) {
         let (member, actions) = (self.member, Vec::new());
         let mut context =
-            Context { now, member, members, has_tap, actions, operation: None, wake_after: None };
+            Context { now, member, members, has_tap, actions, effect: None, wake_after: None };
         let result = call(&mut *self.injector, &mut context);
-        if let Some(Operation::Recipe(_)) = context.operation {
-            // A run has dozens, and each running injector is called with every event.
-            self.until = now;
-        }
         self.actions += context.actions.len();
         (result, context)
     }

@@ -3,7 +3,7 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-/// The numbers are part of what a seed means.
+/// The numbers are part of what a seed means. Stream 7 draws the `[deployment]`.
 #[derive(Clone, Copy)]
 pub(super) enum Stream {
     Raft = 1,
@@ -12,7 +12,6 @@ pub(super) enum Stream {
     Network = 4,
     Logs = 5,
     Stores = 6,
-    Tuning = 7,
 }
 
 impl Stream {

@@ -8,6 +8,7 @@ use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 use super::calls::Origin;
 use crate::env::lessee::{self, Whom};
 use crate::record::report::Unmet;
+use crate::scenario::operation::Operation;
 use crate::scenario::{AnswerKind, Fault, Injection, Instruction, Script, ScriptStep};
 
 pub(crate) struct Steps {
@@ -33,6 +34,7 @@ pub(crate) enum Task {
     /// Sends its [request](Steps::request) to this member, or to the leader.
     Request(Option<MemberId>),
     Fault(Fault),
+    Operation(Operation),
     Inject(Injection),
 }
 
@@ -81,7 +83,7 @@ impl Steps {
             request @ Instruction::Request { .. } => {
                 !request.is_host_command() || scenario.has_host_commands()
             }
-            Instruction::Inject(_) => false,
+            Instruction::Operation(_) | Instruction::Inject(_) => false,
         };
         is_valid.then(|| {
             self.all.push(step);
@@ -101,6 +103,7 @@ impl Steps {
         }
         Some(match action {
             Instruction::Fault(fault) => Task::Fault(fault.clone()),
+            Instruction::Operation(operation) => Task::Operation(operation.clone()),
             Instruction::Inject(injection) => Task::Inject(injection.clone()),
             Instruction::Request { member, timeout, .. } => {
                 if timeout.is_some() {

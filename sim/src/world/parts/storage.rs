@@ -8,8 +8,8 @@ use lessor_raft::simulation::saved_starts;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::journal::last_record_offset;
-use crate::env::store_edit::Edit;
 use crate::judge::Exchange;
+use crate::scenario::operation::Edit;
 use crate::scenario::{Crash, CrashWhen, Unsynced};
 
 #[derive(Default)]

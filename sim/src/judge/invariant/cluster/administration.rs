@@ -92,7 +92,7 @@ impl Administration {
 }
 
 impl Checker for Administration {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S34", "administration");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S34", "administration").rare();
 
     fn applies(&self) -> bool {
         self.applies

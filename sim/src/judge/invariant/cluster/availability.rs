@@ -58,7 +58,7 @@ impl Availability {
 }
 
 impl Checker for Availability {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L13", "availability");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L13", "availability").rare();
 
     fn applies(&self) -> bool {
         self.applies
@@ -118,7 +118,7 @@ impl Service {
 }
 
 impl Checker for Service {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L14", "service");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L14", "service").rare();
 
     fn applies(&self) -> bool {
         self.applies

@@ -25,7 +25,7 @@ impl Backup {
 }
 
 impl Checker for Backup {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S27", "backup");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S27", "backup").rare();
 
     fn applies(&self) -> bool {
         self.applies

@@ -32,7 +32,7 @@ impl CatchUp {
 }
 
 impl Checker for CatchUp {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L17", "catch-up");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L17", "catch-up").rare();
 
     fn applies(&self) -> bool {
         self.applies

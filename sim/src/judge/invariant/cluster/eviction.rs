@@ -32,7 +32,7 @@ impl Eviction {
 }
 
 impl Checker for Eviction {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L22", "eviction");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L22", "eviction").rare();
 
     fn applies(&self) -> bool {
         self.applies

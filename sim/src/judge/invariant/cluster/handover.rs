@@ -39,7 +39,7 @@ impl Handover {
 }
 
 impl Checker for Handover {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L15", "handover");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L15", "handover").rare();
 
     fn applies(&self) -> bool {
         self.applies

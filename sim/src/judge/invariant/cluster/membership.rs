@@ -26,7 +26,7 @@ impl Membership {
 }
 
 impl Checker for Membership {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S26", "safe membership change");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S26", "safe membership change").rare();
 
     fn applies(&self) -> bool {
         self.applies

@@ -26,7 +26,7 @@ impl Redirect {
 }
 
 impl Checker for Redirect {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L18", "forward release");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L18", "forward release").rare();
 
     fn applies(&self) -> bool {
         self.applies

@@ -27,7 +27,7 @@ impl Resources {
 }
 
 impl Checker for Resources {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S25", "resource bounds");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S25", "resource bounds").rare();
 
     fn applies(&self) -> bool {
         self.applies

@@ -20,7 +20,7 @@ impl Stability {
 }
 
 impl Checker for Stability {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L16", "stable leader");
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L16", "stable leader").rare();
 
     fn applies(&self) -> bool {
         self.applies

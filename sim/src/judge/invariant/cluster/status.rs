@@ -89,7 +89,7 @@ impl TruthfulStatus {
 }
 
 impl Checker for TruthfulStatus {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S33", "truthful status");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S33", "truthful status").rare();
 
     fn applies(&self) -> bool {
         self.applies

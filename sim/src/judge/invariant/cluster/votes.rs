@@ -23,7 +23,7 @@ impl Votes {
 }
 
 impl Checker for Votes {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S37", "durable vote");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S37", "durable vote").rare();
 
     fn applies(&self) -> bool {
         self.applies

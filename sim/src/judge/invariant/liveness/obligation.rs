@@ -18,11 +18,13 @@ use lessor::{LeaseId, MemberId};
 
 use crate::judge::{Finding, Property, PropertyDef};
 use crate::model::text;
+use crate::scenario::Need;
 
-pub(crate) const WAKE_UP: PropertyDef = PropertyDef::liveness("L19", "wake-up");
+pub(crate) const WAKE_UP: PropertyDef =
+    PropertyDef::liveness("L19", "wake-up").needing(&[Need::Recipes, Need::ManySeeds]);
 pub(crate) const EVENTUAL_EXPIRY: PropertyDef = PropertyDef::liveness("L23", "eventual expiry");
 pub(crate) const MEMBERSHIP_PROGRESS: PropertyDef =
-    PropertyDef::liveness("L21", "membership progress");
+    PropertyDef::liveness("L21", "membership progress").rare();
 
 /// Pending work that must complete within the bound.
 #[derive(Clone, Debug)]

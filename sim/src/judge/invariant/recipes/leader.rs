@@ -18,7 +18,7 @@ pub(crate) struct CurrentLeader {
 }
 
 impl Rule for CurrentLeader {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S28a", "current leader");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S28a", "current leader").rare();
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let (queue, leader) = match (&call.call.method, outcome, call.call.lease) {

@@ -19,7 +19,7 @@ use crate::model::recipe::{Method, Outcome};
 pub(crate) struct Exclusion;
 
 impl Rule for Exclusion {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S28", "mutual exclusion");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S28", "mutual exclusion").rare();
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let conflict = match (&call.call.method, outcome) {
@@ -56,7 +56,7 @@ pub(crate) struct Tokens {
 }
 
 impl Rule for Tokens {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S29", "rising tokens");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S29", "rising tokens").rare();
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let (token, last) = match (&call.call.method, outcome, acquired(calls, call, outcome)) {
@@ -82,7 +82,7 @@ impl Rule for Tokens {
 pub(crate) struct Fairness;
 
 impl Rule for Fairness {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S30", "fairness");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S30", "fairness").rare();
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let Some((queue, _)) = acquired(calls, call, outcome) else { return Check::skip() };

@@ -15,7 +15,7 @@ use crate::model::recipe::{Method, Outcome};
 pub(crate) struct JustifiedResults;
 
 impl Rule for JustifiedResults {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S30a", "justified results");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S30a", "justified results").rare();
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let (method, lease) = (&call.call.method, call.call.lease);

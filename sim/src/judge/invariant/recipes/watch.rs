@@ -24,7 +24,7 @@ pub(crate) struct WatchOrder {
 }
 
 impl Rule for WatchOrder {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S31", "watch order");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S31", "watch order").rare();
 
     fn on_entry(&mut self, _: Duration, entry: &Entry) {
         let items = match entry.proposal.as_ref().map(|proposal| &proposal.command) {

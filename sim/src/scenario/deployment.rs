@@ -1,0 +1,78 @@
+//! How the members are built and operated: the `[deployment]` table.
+
+use lessor::MemberId;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use serde::{Deserialize, Serialize};
+
+use super::{PartName, Script};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Settings {
+    /// Whether hosts open redb on storage of their own instead of a file.
+    pub(crate) custom_storage: bool,
+    /// Whether the built-in store defers commits on the Raft host, as that of `lessor-server` does.
+    pub(crate) defers_commits: bool,
+    /// Whether the operator registers a member's address before adding it, as `etcdctl member add` does.
+    pub(crate) registers_addresses: bool,
+    /// Whether the operator leaves a removed member running for a second, to verify its removal.
+    pub(crate) linger: bool,
+    pub(crate) max_log_bytes: u64,
+    pub(crate) keep: u64,
+    /// Uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
+    pub(crate) datagrams: bool,
+    /// This member sends and reads only what protocol 4 has. It implies `datagrams`.
+    pub(crate) legacy: Option<MemberId>,
+}
+
+/// The settings in a file. The seed decides those that are absent.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Keys {
+    custom_storage: Option<bool>,
+    defers_commits: Option<bool>,
+    registers_addresses: Option<bool>,
+    linger: Option<bool>,
+    max_log_bytes: Option<u64>,
+    keep: Option<u64>,
+    datagrams: Option<bool>,
+    legacy: Option<MemberId>,
+}
+
+impl Settings {
+    /// Files without these keys rely on this rule, so it must not change.
+    pub(crate) fn new(seed: u64, keys: Keys) -> Self {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        random.set_stream(7);
+        Self {
+            custom_storage: keys.custom_storage.unwrap_or(seed.is_multiple_of(4)),
+            defers_commits: keys.defers_commits.unwrap_or(seed % 3 == 1),
+            registers_addresses: keys.registers_addresses.unwrap_or(seed.is_multiple_of(2)),
+            linger: keys.linger.unwrap_or(false),
+            // So low that small runs split messages, fill windows and need snapshots.
+            keep: keys.keep.unwrap_or(20 + random.next_u64() % 200),
+            max_log_bytes: keys.max_log_bytes.unwrap_or((256 << 10) << (random.next_u64() % 8)),
+            datagrams: keys.datagrams.unwrap_or(false),
+            legacy: keys.legacy,
+        }
+    }
+
+    pub(crate) fn of_seed(seed: u64) -> Self {
+        Self::new(seed, Keys::default())
+    }
+
+    /// All that make a difference on the scenario's store and log.
+    pub(crate) fn keys(self, scenario: &Script) -> Keys {
+        let is_raft = scenario.log_name == PartName::RAFT;
+        Keys {
+            custom_storage: (scenario.store != PartName::JOURNAL).then_some(self.custom_storage),
+            defers_commits: is_raft.then_some(self.defers_commits),
+            registers_addresses: is_raft.then_some(self.registers_addresses),
+            linger: self.linger.then_some(true),
+            max_log_bytes: is_raft.then_some(self.max_log_bytes),
+            keep: is_raft.then_some(self.keep),
+            datagrams: self.datagrams.then_some(true),
+            legacy: self.legacy,
+        }
+    }
+}

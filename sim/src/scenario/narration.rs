@@ -1,0 +1,120 @@
+//! A scenario's settings and operations, as sentences for its trace.
+
+use super::operation::{Activity, Disruption, Operation, Procedure, Rebuild, Workload};
+use super::trigger::{RoleFilter, TriggerSpec};
+use super::{Need, PartName, Script, Span, write};
+use crate::model::text::list;
+
+impl Script {
+    /// The opening lines.
+    pub(crate) fn summary(&self) -> Vec<String> {
+        let Self { members, log_name, store, host, deployment, .. } = self;
+        let traits = [
+            (self.forwards, ", forwarding"),
+            (self.defers_commits(), ", deferred commits"),
+            (deployment.custom_storage && *store != PartName::JOURNAL, ", custom storage"),
+        ];
+        let traits: String =
+            traits.iter().filter_map(|(has, words)| has.then_some(*words)).collect();
+        let mut lines = vec![format!(
+            "a cluster of {members}: log {log_name}, store {store}, host {host}{traits}"
+        )];
+        if self.offers(&[Need::Raft]) {
+            let transport = if self.offers(&[Need::Streams]) { "TCP" } else { "datagrams" };
+            let legacy =
+                deployment.legacy.map(|member| format!("; member {member} speaks protocol 4"));
+            let (keep, bytes, legacy) =
+                (deployment.keep, deployment.max_log_bytes, legacy.unwrap_or_default());
+            lines.push(format!(
+                "Raft runs over {transport}, and keeps {keep} entries or {bytes} bytes{legacy}"
+            ));
+        }
+        lines.extend(write::settings_in_words(self));
+        for step in &self.steps {
+            if let Some(Operation {
+                member,
+                what: Activity::Fault(Disruption::Trigger(spec)),
+                ..
+            }) = step.action.operation()
+            {
+                let who = match spec.role {
+                    None => format!("member {member}"),
+                    Some(RoleFilter::Any) => "any member".to_owned(),
+                    Some(role) => format!("a {role}"),
+                };
+                lines.push(format!(
+                    "trigger from {}, on {} at {who}: {}",
+                    Span(step.at),
+                    spec.on,
+                    burst(spec)
+                ));
+            }
+        }
+        lines
+    }
+}
+
+fn burst(spec: &TriggerSpec) -> String {
+    let mut parts = Vec::from_iter(spec.hold.map(|span| format!("hold for {span}")));
+    parts.extend(spec.requests.iter().map(ToString::to_string));
+    parts.extend(spec.snapshot.then(|| "snapshot".to_owned()));
+    parts.extend(spec.faults.iter().map(|fault| fault.kind().name().to_owned()));
+    parts.extend(spec.restart_after.map(|span| format!("restart after {span}")));
+    parts.extend(spec.times.filter(|times| *times > 1).map(|times| format!("up to {times} times")));
+    list(&parts, "nothing").to_string()
+}
+
+impl Operation {
+    /// The kind and the text of its line. `None` if only its effects have lines.
+    pub(crate) fn narrate(&self) -> Option<(&'static str, String)> {
+        let (kind, words) = match &self.what {
+            Activity::Client(workload) => ("client", client(workload)?),
+            Activity::Admin(procedure) => ("admin", format!("an operator {}", admin(procedure))),
+            Activity::Fault(fault) => ("fault", self::fault(fault)?),
+        };
+        Some((kind, words + &self.span.map(|span| format!(", for {span}")).unwrap_or_default()))
+    }
+}
+
+fn client(workload: &Workload) -> Option<String> {
+    Some(match workload {
+        Workload::Recipe(_) | Workload::Recipes {} | Workload::AwaitLeader {} => return None,
+        Workload::Load { lease, every, key_bytes, .. } => {
+            format!("a client attaches {key_bytes} bytes to lease {lease} every {every}")
+        }
+        Workload::Retry { lease, attempts } => {
+            format!("a client grants lease {lease} up to {attempts} times, without backoff")
+        }
+        Workload::Oversized {} => "a client sends a request over the size limit".into(),
+    })
+}
+
+fn admin(procedure: &Procedure) -> String {
+    match procedure {
+        Procedure::Compact {} => "compacts the history".into(),
+        Procedure::Mistakes {} => "makes calls that must change nothing".into(),
+        Procedure::Move {} => "moves it to a new address".into(),
+        Procedure::Rebuild(Rebuild { from_backup, dry_run, .. }) => {
+            let verb = if *dry_run { "rehearses a rebuild" } else { "rebuilds the cluster" };
+            format!("{verb} from its {}", if *from_backup { "backup" } else { "store" })
+        }
+    }
+}
+
+fn fault(fault: &Disruption) -> Option<String> {
+    Some(match fault {
+        Disruption::Client(_) | Disruption::Trigger(_) => return None,
+        Disruption::Descriptors { limit } => format!("can accept only {limit} connections"),
+        Disruption::EditStore { edit } => format!("another program edits its store: {edit}"),
+        Disruption::Flap { down, up } => format!("its network flaps, {down} down and {up} up"),
+        Disruption::FullSpool {} => "has no room to spool a snapshot".into(),
+        Disruption::Refuse {} => "refuses new connections".into(),
+        Disruption::Reset {} => "its connections break at their next write".into(),
+        Disruption::Throttle { bytes_per_second } => {
+            format!("its connections carry {bytes_per_second} bytes/s")
+        }
+        Disruption::ThrottleDisk { bytes_per_second } => {
+            format!("its disk writes {bytes_per_second} bytes/s")
+        }
+    })
+}

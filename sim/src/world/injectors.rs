@@ -1,0 +1,210 @@
+//! Starts the built-in operations and users' faults, and runs the injectors of those that have several stages.
+
+use std::time::Duration;
+
+use lessor::{MemberId, Request, Ttl};
+
+use super::parts::agenda::Due;
+use super::{ClientTask, HostAction, World};
+use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, Retry, Trigger};
+use crate::scenario::operation::{Activity, Disruption, Impaired, Operation, Procedure, Workload};
+use crate::scenario::{Fault, Injection, Instruction, PartName, Span};
+
+enum Started {
+    /// With whether it had an effect.
+    Done(bool),
+    Running(Box<dyn Injector>),
+}
+
+impl World {
+    pub(crate) fn set_faults(&mut self, registry: Registry, wake_host: impl Fn() + Send + 'static) {
+        self.faults.set_registry(registry);
+        self.agenda.set_waker(wake_host);
+    }
+
+    pub(super) fn start_custom(&mut self, step: usize, injection: &Injection) {
+        let (words, role) =
+            (format!("{} starts", injection.fault), self.with_role(injection.member));
+        self.observers.recorder_mut().record(self.run.now(), Some(role), "fault", words);
+        let injector = self.faults.registry().build(injection).expect("it was validated");
+        self.start_injector(step, injector, injection.member, injection.span);
+    }
+
+    pub(super) fn start_operation(&mut self, step: usize, operation: &Operation) {
+        let Operation { member, span, ref what } = *operation;
+        let applies = self.allows_faults() && self.scenario.offers(what.needs());
+        if let Some((kind, words)) = operation.narrate().filter(|_| applies) {
+            let role = what.has_member().then(|| self.with_role(member));
+            self.observers.recorder_mut().record(self.run.now(), role, kind, words);
+        }
+        let started = match what.clone() {
+            _ if !applies => Started::Done(false),
+            Activity::Client(workload) => self.start_workload(member, workload),
+            Activity::Admin(procedure) => self.start_procedure(step, member, &procedure),
+            Activity::Fault(fault) => self.start_disruption(member, span, fault),
+        };
+        match started {
+            Started::Running(injector) => {
+                self.start_injector(step, (what.name(), injector), member, span)
+            }
+            Started::Done(false) => {
+                self.faults.count_operation(what.name(), Some(self.steps.no_effect(step)))
+            }
+            Started::Done(true) => {
+                self.faults.count_operation(what.name(), None);
+                what.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
+            }
+        }
+    }
+
+    fn start_workload(&mut self, member: MemberId, workload: Workload) -> Started {
+        match workload {
+            Workload::Recipe(recipe) => Started::Done(self.start_recipe(recipe)),
+            Workload::Recipes {} => Started::Done(self.start_recipes()),
+            Workload::AwaitLeader {} => Started::Done(self.clients.await_leader()),
+            Workload::Load { lease, every, keys, key_bytes } => {
+                Started::Running(Box::new(Load { lease, every, keys, key_bytes, sent: 0 }))
+            }
+            Workload::Retry { lease, attempts } => {
+                let request = Request::Grant { id: Some(lease), ttl: Ttl::from_secs(2) };
+                Started::Running(Box::new(Retry { request, attempts }))
+            }
+            Workload::Oversized {} => {
+                self.agenda.push_action(HostAction::SendOversized(member));
+                Started::Done(true)
+            }
+        }
+    }
+
+    fn start_procedure(&mut self, step: usize, member: MemberId, procedure: &Procedure) -> Started {
+        match *procedure {
+            Procedure::Compact {} => self.push_task(ClientTask::Compact),
+            Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),
+            Procedure::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
+            Procedure::Move {} => {
+                self.deployment.change_address(member);
+                self.add_step(step, Instruction::Fault(Fault::Kill { member }));
+                self.add_step(step, Instruction::Fault(Fault::Restart { member }));
+            }
+        }
+        Started::Done(true)
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the simulated parts look the others up in `conditions`"
+    )]
+    fn start_disruption(
+        &mut self,
+        member: MemberId,
+        span: Option<Span>,
+        fault: Disruption,
+    ) -> Started {
+        match fault {
+            Disruption::Client(fault) => Started::Done(self.inject_at_clients(fault)),
+            Disruption::EditStore { edit } => {
+                Started::Running(Box::new(EditStore { edit, is_killed: false }))
+            }
+            Disruption::Flap { down, up } => Started::Running(Box::new(Flap { down, up })),
+            Disruption::Trigger(spec) => Started::Running(Box::new(Trigger::new(spec))),
+            Disruption::Reset {} => {
+                self.network.reset_connections(self.now(), member);
+                Started::Done(true)
+            }
+            lasting => {
+                self.machines.storage_mut(member).take_written();
+                self.deployment.impose(member, lasting, self.end_of(span));
+                Started::Done(true)
+            }
+        }
+    }
+
+    fn start_injector(
+        &mut self,
+        step: usize,
+        injector: (&'static str, Box<dyn Injector>),
+        member: MemberId,
+        span: Option<Span>,
+    ) {
+        let (until, no_effect) = (self.end_of(span), self.steps.no_effect(step));
+        self.faults.start_injector(step, injector, member, until, no_effect);
+        self.wake_injector(step);
+    }
+
+    fn end_of(&self, span: Option<Span>) -> Duration {
+        span.map_or(Duration::MAX, |span| self.now().saturating_add(span.0))
+    }
+
+    /// Returns whether the scenario can have it.
+    fn add_step(&mut self, parent: usize, action: Instruction) -> bool {
+        let added = self.steps.add(self.now(), &self.scenario, parent, action);
+        added.map(|step| self.agenda.plan_and_wake(self.run.now(), Due::Step(step))).is_some()
+    }
+
+    /// Returns whether it applies to this run.
+    fn apply_effect(&mut self, member: MemberId, effect: &Effect) -> bool {
+        match effect {
+            Effect::SendSnapshot => {
+                self.log.modelled().map(|raft| raft.send_snapshot_next(member)).is_some()
+            }
+            Effect::EditStore(edit) => {
+                let oracle = self.observers.oracle();
+                self.scenario.has_editable_stores()
+                    && oracle.uses_store()
+                    && oracle.uses_log()
+                    && self.machines.disk_is_free(member)
+                    && self.machines.storage_mut(member).edit(*edit)
+            }
+        }
+    }
+
+    pub(super) fn wake_injector(&mut self, step: usize) {
+        self.call_injectors(Some(step), |injector, context| {
+            injector.on_wake(context);
+            false
+        });
+    }
+
+    /// Calls the injector of one step, or all. `call` returns whether it had an effect besides its actions.
+    pub(super) fn call_injectors(
+        &mut self,
+        step: Option<usize>,
+        mut call: impl FnMut(&mut dyn Injector, &mut Context) -> bool,
+    ) {
+        if !self.faults.has_injectors() || !self.allows_faults() {
+            return;
+        }
+        let now = self.now();
+        let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
+        let mut all = self.faults.take_injectors(now);
+        for running in all.iter_mut().filter(|it| step.is_none_or(|step| step == it.step())) {
+            let (mut has_effect, context) =
+                running.call(now, self.scenario.members, has_tap, &mut call);
+            // A user's fault may have changed a message between any two members.
+            if has_effect {
+                self.disturb_cluster();
+            }
+            if let Some((member, effect)) = context.effect
+                && self.apply_effect(member, &effect)
+            {
+                self.impair_at(member, Impaired::Process);
+                has_effect = true;
+            }
+            for action in context.actions {
+                has_effect |= self.add_step(running.step(), action);
+            }
+            if let Some(delay) = context.wake_after {
+                self.agenda.plan_and_wake(now.saturating_add(delay), Due::Injector(running.step()));
+            }
+            if has_effect {
+                self.faults.injector_had_effect(running);
+            }
+        }
+        self.faults.return_injectors(all);
+    }
+
+    /// Whether an injector's action has yet to run. Members wait for it, so that it lands in the window it aims at.
+    pub(crate) fn has_pending_injection(&self) -> bool {
+        self.steps.has_pending() && !self.has_ended()
+    }
+}

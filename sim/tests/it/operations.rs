@@ -1,0 +1,85 @@
+//! Settings, clients' operations, operators' actions and faults, in files, traces and the shrinker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lessor_sim::campaign::shrink::{Budget, shrink_by};
+use lessor_sim::host::Testbed;
+use lessor_sim::record::report::Verdict;
+use lessor_sim::scenario::Scenario;
+
+const RAFT: &str = "schema = 3\nmembers = 3\nduration = '14s'\nlog.name = 'raft'\n";
+
+fn parse(text: &str) -> Scenario {
+    Scenario::parse("x.toml", text).unwrap_or_else(|error| panic!("{error}"))
+}
+
+#[test]
+fn trace_has_sentences() {
+    let report = Testbed::new().replay(&parse(include_str!("../fixtures/scenario-3.toml")));
+    let lines = report.trace.lines();
+    assert!(lines[0].words.ends_with("log raft, store redb, host driver, deferred commits"));
+    for line in [
+        ("setup", "trigger from 6s, on commit at member 1: kill, restart after 1s"),
+        ("fault", "its connections carry 8000 bytes/s, for 3s"),
+        ("admin", "an operator rehearses a rebuild from its backup"),
+    ] {
+        assert!(lines.iter().any(|it| (it.kind, &*it.words) == line), "{line:?}\n{}", report.trace);
+    }
+    assert!(lines.iter().all(|line| !line.words.contains(" = ")), "{}", report.trace);
+}
+
+#[test]
+fn shrinking_keeps_settings() {
+    // Seed 1 implies deferred commits, and seed 2 does not.
+    let original = parse(&format!("seed = 1\n{RAFT}"));
+    let fails =
+        |it: &Scenario, _: &_| it.seed == 2 && it.to_toml().contains("defers_commits = true");
+    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() };
+    let shrunk = shrink_by(&original, &budget, fails, |_| {}).scenario;
+    assert!(fails(&parse(&shrunk.to_toml()), &Arc::default()), "{}", shrunk.to_toml());
+}
+
+#[test]
+fn client_fault_excuses_no_member() {
+    let pause = |at| {
+        format!(
+            "[[step]]\nat = '{at}s'\nclient = {{ action = 'pause', client = 'app-1', lasts = '1s' }}\n"
+        )
+    };
+    let checks = |steps: String| {
+        let open = "[[step]]\nat = '0s'\nrecipe = { op = 'open' }\n";
+        let report = Testbed::new().replay(&parse(&format!("{RAFT}{open}{steps}")));
+        report.judged.by_id().find(|(id, _)| *id == "L13").unwrap().1
+    };
+    let (calm, paused) = (checks(String::new()), checks((1..14).step_by(2).map(pause).collect()));
+    assert!(
+        calm > 0 && 2 * paused > calm,
+        "{calm} checks without the pauses, and {paused} with them"
+    );
+}
+
+#[test]
+fn unfired_crash_is_vacuous() {
+    let crash = "[[step]]\nat = '2s'\ncrash = { member = 1, when = 'before-propose' }";
+    let head = "schema = 3\nduration = '5s'\nending.at = '4s'\n[[step]]\nat = '1s'\ngrant = { ttl = '1h' }\n";
+    let verdict = |text: &str| Testbed::new().replay(&parse(text)).verdict();
+    assert_eq!(verdict(head), Verdict::Clean);
+    assert_eq!(verdict(&format!("{head}{crash}")), Verdict::Vacuous);
+}
+
+#[test]
+fn invalid_operations() {
+    for (step, expected) in [
+        ("reset = {}", "`member`"),
+        ("reset = { member = 4 }", "there is no member 4"),
+        ("reset = { member = 1, often = true }", "often"),
+        ("recipe = { member = 1, op = 'lock' }", "takes no `member`"),
+        ("descriptors = { member = 1, limit = 5 }", "the members need 24"),
+    ] {
+        let error = Scenario::parse("x.toml", &format!("{RAFT}[[step]]\nat = '1s'\n{step}"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.starts_with("x.toml:7:") && error.contains(expected), "{error}");
+    }
+}
