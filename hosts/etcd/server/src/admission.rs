@@ -6,26 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tonic::Status;
 
 use crate::budget::Budget;
+use crate::class::{CLASSES, Class};
+use crate::status::{refuse, status};
 
 /// In each class of short calls. One connection can take half of them, and half of the bytes.
 const MAX_CALLS: usize = 8_192;
 /// Of request bodies, in each class.
 const MAX_BYTES: usize = 256 << 20;
 const MAX_ADMIN_CALLS: usize = 64;
-
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Class {
-    Request,
-    /// Frees keys or leases.
-    Release,
-    KeepAlive,
-    /// Lasts as long as the client wants.
-    Waiting,
-    /// Works while the engine is stopped for a defragmentation, or may take long.
-    Admin,
-}
-
-pub(crate) const CLASSES: usize = Class::Admin as usize + 1;
 
 pub(crate) struct Admission {
     pools: [Arc<Pool>; CLASSES],
@@ -100,12 +88,7 @@ impl Drop for Permit {
 }
 
 fn too_many_requests() -> Status {
-    refuse(crate::rpc::status(lessor_etcd::Error::TooManyRequests))
-}
-
-pub(crate) fn refuse(status: Status) -> Status {
-    metrics::counter!("lessor_server_calls_refused_total").increment(1);
-    status
+    refuse(status(lessor_etcd::Error::TooManyRequests))
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::admission::{CLASSES, refuse};
+use crate::class::CLASSES;
+use crate::status::refuse;
 
 const MAX_UNSENT_BYTES: usize = 128 << 20;
 /// Beyond this much in all connections, only those that have no backlog get large responses.

@@ -14,14 +14,13 @@ use lessor_raft::{ClientListener, Security, Tls, member_id};
 
 use crate::compactor::Retention;
 use crate::data_dir::{DataDir, FORCED, STORE};
-use crate::flags::{Args, ClusterState, Url};
+use crate::flags::{Args, ClusterState, DEFAULT_MAX_STREAMS, Url};
 use crate::peer_access;
 use crate::tls::ClientTls;
 
 const MIN_QUOTA: u64 = 1 << 20;
 /// The log keeps 32 MiB, and every member holds a write in memory several times.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
-pub(crate) const DEFAULT_MAX_STREAMS: u32 = 16_384;
 const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -198,6 +197,15 @@ impl Config {
     pub(crate) fn member_list(&self) -> String {
         Vec::from_iter(self.raft.members.iter().map(|(id, address)| format!("{id}={address}")))
             .join(" ")
+    }
+
+    /// Warns if the peer port accepts the certificates of clients.
+    pub(crate) fn check_authorities(&self) {
+        if !self.restricts_peers
+            && let Some(clients) = &self.tls
+        {
+            peer_access::check_authorities(&self.raft.security, clients);
+        }
     }
 }
 

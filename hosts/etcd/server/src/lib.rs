@@ -10,6 +10,7 @@ pub use self::program::main;
 mod admission;
 mod budget;
 mod certificate;
+mod class;
 mod compactor;
 mod config;
 mod connection;
@@ -32,7 +33,9 @@ mod renew_deadlines;
 mod revision;
 mod rpc;
 mod service;
+mod status;
 mod tls;
+mod tls_reload;
 
 /// Why the server exits.
 struct Failure {

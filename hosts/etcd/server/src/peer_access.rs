@@ -10,8 +10,8 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use tracing::warn;
 
 use crate::certificate::Certificate;
-use crate::config::Config;
 use crate::flags::Args;
+use crate::tls::ClientTls;
 
 const FLAGS: &str = "--peer-cert-allowed-cn or --peer-cert-allowed-hostname";
 
@@ -63,11 +63,10 @@ fn check_hosts(certificate: &CertificateDer<'_>, allowed: &[ServerName<'_>]) -> 
     ))
 }
 
-/// Warns if the peer port accepts the certificates of clients.
-pub(crate) fn check_authorities(config: &Config) {
-    if !config.restricts_peers
-        && let Security::Tls(peers) = &config.raft.security
-        && let Some(clients) = config.tls.as_ref().and_then(|tls| tls.certificate_files())
+/// Warns if a peer port without allowed names accepts the certificates of clients.
+pub(crate) fn check_authorities(peers: &Security, clients: &ClientTls) {
+    if let Security::Tls(peers) = peers
+        && let Some(clients) = clients.certificate_files()
         && is_trusted_by(&clients, &peers.certificate_files())
     {
         warn!(

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::lifecycle::{self, Running};
 use crate::listener::Listeners;
 use crate::service::{Defragmented, FAREWELL, Process, Service};
-use crate::{Failure, defrag, flags, logging, monitor, native, peer_access, prometheus, tls};
+use crate::{Failure, defrag, flags, logging, monitor, native, prometheus, rpc, tls_reload};
 
 /// Runs the program.
 #[must_use]
@@ -33,7 +33,7 @@ pub fn main() -> ExitCode {
         }
     };
     warnings.iter().for_each(|warning| warn!("{warning}"));
-    peer_access::check_authorities(&config);
+    config.check_authorities();
     let outcome = runtime.block_on(run(config));
     // A commit may hang on the disk.
     runtime.shutdown_background();
@@ -50,6 +50,7 @@ async fn run(mut config: Config) -> Result<(), Failure> {
     let mut terminated =
         pin!(termination().map_err(|error| format!("cannot handle signals: {error}"))?);
     let metrics = prometheus::install()?;
+    rpc::register_metrics();
     let listeners = Listeners::bind(&config).await?;
     config.data_dir.remove_unfinished_snapshots();
     tokio::select! {
@@ -70,7 +71,7 @@ async fn run(mut config: Config) -> Result<(), Failure> {
         biased;
         ended = run_engines(&service, defragmentations, terminated) => ended,
         never = listeners.serve(&service) => match never {},
-        never = tls::reload_loop(&service.config) => match never {},
+        never = tls_reload::run(&service.config) => match never {},
     };
     let stopped = running.stop(ended).await;
     sleep(FAREWELL).await;

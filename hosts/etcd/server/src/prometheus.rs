@@ -12,7 +12,7 @@ use metrics_exporter_prometheus::{
     Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,
 };
 
-use crate::admission::Class;
+use crate::class::Class;
 use crate::service::{ETCD_VERSION, Service};
 
 /// Ours, etcd's, and the label that etcd has for `peer`.
@@ -55,7 +55,6 @@ pub(crate) fn install() -> Result<PrometheusHandle, String> {
     let handle = recorder.handle();
     metrics::set_global_recorder(WithoutHiddenLease(recorder))
         .map_err(|error| format!("cannot record metrics: {error}"))?;
-    crate::rpc::register_metrics();
     Ok(handle)
 }
 

@@ -9,7 +9,8 @@ use lessor_raft::Status;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Notify, RwLock, Semaphore, mpsc, oneshot};
 
-use crate::admission::{Admission, Class};
+use crate::admission::Admission;
+use crate::class::Class;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::renew_deadlines::RenewDeadlines;

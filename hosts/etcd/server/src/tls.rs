@@ -1,23 +1,17 @@
-//! TLS for clients, and the reload of all certificates.
+//! TLS for clients.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
+use lessor_raft::TlsError;
 use lessor_raft::pem::{PemFile, provider};
-use lessor_raft::{Security, TlsError};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
-use tracing::{info, warn};
 
-use crate::config::Config;
 use crate::flags::{Args, TlsVersion};
-use crate::{blocking, lock, peer_access};
-
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+use crate::lock;
 
 pub(crate) struct ClientTls {
     /// Has the versions and cipher suites.
@@ -57,7 +51,7 @@ impl ClientTls {
     }
 
     /// As [`lessor_raft::Tls::reload`].
-    fn reload(&self) -> Result<bool, TlsError> {
+    pub(crate) fn reload(&self) -> Result<bool, TlsError> {
         let old = lock(&self.current).0.clone();
         let authorities = old.authorities.as_ref().map(PemFile::reread).transpose()?;
         let files =
@@ -107,42 +101,4 @@ fn builder(args: &Args) -> Result<Builder, String> {
     ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions).map_err(|_| {
         "--tls-min-version, --tls-max-version and --cipher-suites leave no cipher suite; allow TLS1.3".to_owned()
     })
-}
-
-/// Polls the files, since they are often replaced through symbolic links, which defeats notifications.
-pub(crate) async fn reload_loop(config: &Config) -> Infallible {
-    let tls_of = |security: &Security| {
-        if let Security::Tls(tls) = security { Some(tls.clone()) } else { None }
-    };
-    let (peers, native) =
-        (tls_of(&config.raft.security), config.native.as_ref().and_then(|it| tls_of(&it.security)));
-    let mut errors = [None, None, None];
-    while config.tls.is_some() || peers.is_some() {
-        tokio::time::sleep(RELOAD_INTERVAL).await;
-        let (clients, peers, native) = (config.tls.clone(), peers.clone(), native.clone());
-        let reload = move || {
-            [
-                clients.map(|it| it.reload()),
-                peers.map(|it| it.reload()),
-                native.map(|it| it.reload()),
-            ]
-        };
-        let results = blocking(reload).await;
-        if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
-            peer_access::check_authorities(config);
-        }
-        for ((result, logged), side) in
-            results.into_iter().zip(&mut errors).zip(["clients", "peers", "lessor's own clients"])
-        {
-            if let Some(Ok(true)) = result {
-                info!("reloaded the certificates for {side}");
-            }
-            let error = result.and_then(Result::err).map(|error| error.to_string());
-            if let Some(error) = error.as_ref().filter(|_| error != *logged) {
-                warn!(error, "keeping the old certificates for {side}");
-            }
-            *logged = error;
-        }
-    }
-    std::future::pending().await
 }

@@ -10,7 +10,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tracing::Level;
 
 use super::values::{Url, duration, host, level, member, number, quota};
-use crate::config::DEFAULT_MAX_STREAMS;
+
+pub(crate) const DEFAULT_MAX_STREAMS: u32 = 16_384;
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.
 #[derive(Parser)]

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 
-pub(crate) use self::args::{Args, ClusterState, CompactionMode, TlsVersion};
+pub(crate) use self::args::{Args, ClusterState, CompactionMode, DEFAULT_MAX_STREAMS, TlsVersion};
 use self::unused::Treatment;
 pub(crate) use self::values::{Url, duration};
 

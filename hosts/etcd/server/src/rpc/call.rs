@@ -14,13 +14,13 @@ use tokio::time::sleep;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::methods::{Method, Shape};
+use super::handler::{Context, Method, Requests, Responses, Shape, until};
 use super::statistics::Observed;
-use super::{Requests, Responses, status};
-use crate::admission::{Class, Permit};
+use crate::admission::Permit;
 use crate::budget::Budget;
-use crate::engine::Engine;
+use crate::class::Class;
 use crate::service::Service;
+use crate::status::status;
 
 /// A message may exceed the limit for writes by this, as in etcd, so that it gets the error that clients know.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
@@ -28,14 +28,6 @@ const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 const MAX_STREAMED_BYTES: usize = 64 << 10;
 /// How often a stream checks whether its connection has room again.
 const BACKPRESSURE_INTERVAL: Duration = Duration::from_millis(50);
-
-/// What a handler works with.
-#[derive(Clone)]
-pub(super) struct Context {
-    pub(super) service: Arc<Service>,
-    pub(super) engine: Arc<Engine>,
-    pub(super) budget: Arc<Budget>,
-}
 
 /// An admitted call.
 #[derive(Clone)]
@@ -166,18 +158,6 @@ async fn or_fail(
         responses = call => Ok(until(responses?, failed)),
         status = &mut failed => Err(status),
     }
-}
-
-/// Ends the responses with an error, if that comes before their own end.
-pub(super) fn until(
-    responses: Responses,
-    failed: impl Future<Output = Status> + Send + 'static,
-) -> Responses {
-    let responses = responses.map(Some).chain(stream::iter([None]));
-    // They take turns, so the response of a unary call comes first, and a busy stream still ends.
-    stream::select(responses, failed.map(|status| Some(Err(status))).into_stream())
-        .scan((), |(), response| ready(response))
-        .boxed()
 }
 
 /// Builds no response while the connection has no room for it.

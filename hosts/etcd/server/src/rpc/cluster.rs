@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::info;
 
-use super::call::Context;
-use super::status;
+use super::handler::Context;
 use crate::flags::Url;
+use crate::status::status;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// For asking whether a new member runs already.

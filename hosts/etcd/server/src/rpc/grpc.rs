@@ -15,10 +15,11 @@ use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
 use super::call::Call;
+use super::handler::Responses;
 use super::methods::METHODS;
-use super::{Responses, too_large, unimplemented};
 use crate::budget::Budget;
 use crate::service::Service;
+use crate::status::{too_large, unimplemented};
 
 pub(super) async fn serve(
     service: Arc<Service>,

@@ -18,11 +18,13 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::call::Call;
-use super::methods::{METHODS, Method};
-use super::{response, too_large, unimplemented};
+use super::handler::Method;
+use super::methods::METHODS;
+use super::response;
 use crate::blocking;
 use crate::budget::Budget;
 use crate::service::Service;
+use crate::status::{too_large, unimplemented};
 
 /// Larger messages are translated off the async threads.
 const INLINE_BYTES: usize = 32 << 10;
@@ -239,7 +241,7 @@ impl Splitter {
 
 #[cfg(test)]
 mod tests {
-    use super::super::methods::Shape;
+    use super::super::handler::Shape;
     use super::*;
 
     #[test]

@@ -20,11 +20,11 @@ use tokio::sync::oneshot;
 use tonic::Status;
 use tracing::info;
 
-use super::call::Context;
-use super::status;
+use super::handler::Context;
 use crate::blocking;
 use crate::data_dir::SNAPSHOT_PREFIX;
 use crate::service::ETCD_VERSION;
+use crate::status::status;
 
 const SNAPSHOT_CHUNK_BYTES: u64 = 256 << 10;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(500);

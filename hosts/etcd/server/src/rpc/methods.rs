@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, ready};
+use futures_util::future::ready;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
@@ -14,36 +14,16 @@ use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::call::{Context, until};
+use super::handler::{Context, Handler, Method, Requests, Responses, Running, Shape, until};
 use super::statistics::Proposal;
-use super::{Requests, Responses, status};
-use crate::admission::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
 use crate::budget::LARGE_BYTES;
+use crate::class::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
+use crate::status::status;
 
 /// Renews of one stream that are in flight together. They share a ReadIndex round.
 const PIPELINED_RENEWS: usize = 4_096;
 /// For the message of a call that has only one.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-
-pub(super) struct Method {
-    /// `/<package>.<service>/<method>`
-    pub(super) path: &'static str,
-    /// Below `/v3/`.
-    pub(super) json_paths: &'static [&'static str],
-    pub(super) class: Class,
-    pub(super) shape: Shape,
-    pub(super) call: Handler,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Shape {
-    Unary,
-    ServerStream,
-    Bidirectional,
-}
-
-type Handler = fn(Context, Requests) -> Running;
-type Running = BoxFuture<'static, Result<Responses, Status>>;
 
 /// A method of the node that changes nothing, so that its response can still be refused.
 macro_rules! read {

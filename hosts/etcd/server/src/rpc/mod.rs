@@ -3,17 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use lessor_etcd::Error;
 use serde_json::json;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 
-pub(crate) use self::statistics::register_metrics;
 use crate::budget::Budget;
 use crate::prometheus;
 use crate::service::{ETCD_VERSION, Service};
@@ -21,13 +19,16 @@ use crate::service::{ETCD_VERSION, Service};
 mod call;
 mod cluster;
 mod grpc;
+mod handler;
 mod json;
 mod maintenance;
 mod methods;
 mod statistics;
 
-type Requests = BoxStream<'static, Result<Bytes, Status>>;
-type Responses = BoxStream<'static, Result<Vec<u8>, Status>>;
+/// Call it after the recorder is installed.
+pub(crate) fn register_metrics() {
+    statistics::register(methods::METHODS);
+}
 
 pub(crate) async fn route(
     service: Arc<Service>,
@@ -80,32 +81,6 @@ async fn health(service: &Service, query: &str) -> Result<(), Error> {
         return Ok(());
     }
     service.engine().node.usage().await.map(drop)
-}
-
-pub(crate) fn status(error: Error) -> Status {
-    Status::new(Code::from_i32(error.code()), error.to_string())
-}
-
-/// `path` is that of gRPC or of JSON.
-fn unimplemented(path: &str) -> Status {
-    let alternatives = [
-        ("auth", "there are no users or roles; restrict access with --trusted-ca-file"),
-        ("promote", "a new member becomes a voter by itself when it has caught up"),
-        ("update", "restart the member with its new --initial-advertise-peer-urls"),
-        ("hash", "use HashKV (`etcdctl endpoint hashkv`)"),
-        ("downgrade", "restore a backup from before the upgrade"),
-        ("rangestream", "use Range with a limit"),
-    ];
-    let name = path.to_lowercase();
-    let alternative = alternatives.iter().find(|(word, _)| name.contains(word));
-    let alternative = alternative.map_or("docs/ETCD.md lists the methods", |(_, it)| it);
-    Status::unimplemented(format!("lessor-server does not implement {path}; {alternative}"))
-}
-
-fn too_large(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
-        "grpc: received message larger than max ({limit} bytes); send less at a time"
-    ))
 }
 
 fn response(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {

@@ -8,8 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use tonic::Code;
 
-use super::methods::{METHODS, Method, Shape};
-use super::{Requests, Responses};
+use super::handler::{Method, Requests, Responses, Shape};
 
 const STARTED: &str = "grpc_server_started_total";
 const HANDLED: &str = "grpc_server_handled_total";
@@ -23,7 +22,6 @@ static SERIES: OnceLock<Series> = OnceLock::new();
 
 /// The series that every call updates, so that it looks up none.
 struct Series {
-    /// In the order of `METHODS`.
     methods: Vec<MethodSeries>,
     received: Counter,
     sent: Counter,
@@ -31,6 +29,7 @@ struct Series {
 }
 
 struct MethodSeries {
+    method: &'static Method,
     started: Counter,
     succeeded: Counter,
     /// Only for methods that were called, since it has many buckets.
@@ -38,15 +37,16 @@ struct MethodSeries {
 }
 
 /// Queries for rates and differences need the series before the first call.
-pub(crate) fn register_metrics() {
+pub(super) fn register(methods: &'static [Method]) {
     let of_method = |method| MethodSeries {
+        method,
         started: counter!(STARTED, &labels(method)),
         succeeded: handled(method, Code::Ok),
         duration: OnceLock::new(),
     };
     counter!(FAILED).increment(0);
     SERIES.get_or_init(|| Series {
-        methods: METHODS.iter().map(of_method).collect(),
+        methods: methods.iter().map(of_method).collect(),
         received: counter!(RECEIVED),
         sent: counter!(SENT),
         pending: gauge!(PENDING),
@@ -66,8 +66,9 @@ pub(super) struct Proposal(());
 
 impl Observed {
     pub(super) fn start(method: &'static Method) -> Self {
-        let position = METHODS.iter().position(|other| std::ptr::eq(other, method));
-        let series = SERIES.get().zip(position).map(|(all, position)| &all.methods[position]);
+        let series = SERIES
+            .get()
+            .and_then(|all| all.methods.iter().find(|it| std::ptr::eq(it.method, method)));
         series.inspect(|series| series.started.increment(1));
         Self { method, series, began: Instant::now(), code: None }
     }

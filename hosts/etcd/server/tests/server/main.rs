@@ -6,6 +6,7 @@ mod cluster;
 mod config_file;
 mod defrag;
 mod flags;
+mod imports;
 mod limits;
 mod native;
 mod operation;

@@ -1,0 +1,36 @@
+//! The gRPC status of a call that fails.
+
+use lessor_etcd::Error;
+use tonic::{Code, Status};
+
+pub(crate) fn status(error: Error) -> Status {
+    Status::new(Code::from_i32(error.code()), error.to_string())
+}
+
+/// `path` is that of gRPC or of JSON.
+pub(crate) fn unimplemented(path: &str) -> Status {
+    let alternatives = [
+        ("auth", "there are no users or roles; restrict access with --trusted-ca-file"),
+        ("promote", "a new member becomes a voter by itself when it has caught up"),
+        ("update", "restart the member with its new --initial-advertise-peer-urls"),
+        ("hash", "use HashKV (`etcdctl endpoint hashkv`)"),
+        ("downgrade", "restore a backup from before the upgrade"),
+        ("rangestream", "use Range with a limit"),
+    ];
+    let name = path.to_lowercase();
+    let alternative = alternatives.iter().find(|(word, _)| name.contains(word));
+    let alternative = alternative.map_or("docs/ETCD.md lists the methods", |(_, it)| it);
+    Status::unimplemented(format!("lessor-server does not implement {path}; {alternative}"))
+}
+
+pub(crate) fn too_large(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({limit} bytes); send less at a time"
+    ))
+}
+
+/// Counts a call that a limit refuses.
+pub(crate) fn refuse(status: Status) -> Status {
+    metrics::counter!("lessor_server_calls_refused_total").increment(1);
+    status
+}

@@ -1,0 +1,50 @@
+//! Reloads the certificates of all ports.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use lessor_raft::Security;
+use tracing::{info, warn};
+
+use crate::blocking;
+use crate::config::Config;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Polls the files, since they are often replaced through symbolic links, which defeats notifications.
+pub(crate) async fn run(config: &Config) -> Infallible {
+    let tls_of = |security: &Security| {
+        if let Security::Tls(tls) = security { Some(tls.clone()) } else { None }
+    };
+    let (peers, native) =
+        (tls_of(&config.raft.security), config.native.as_ref().and_then(|it| tls_of(&it.security)));
+    let mut errors = [None, None, None];
+    while config.tls.is_some() || peers.is_some() {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let (clients, peers, native) = (config.tls.clone(), peers.clone(), native.clone());
+        let reload = move || {
+            [
+                clients.map(|it| it.reload()),
+                peers.map(|it| it.reload()),
+                native.map(|it| it.reload()),
+            ]
+        };
+        let results = blocking(reload).await;
+        if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
+            config.check_authorities();
+        }
+        for ((result, logged), side) in
+            results.into_iter().zip(&mut errors).zip(["clients", "peers", "lessor's own clients"])
+        {
+            if let Some(Ok(true)) = result {
+                info!("reloaded the certificates for {side}");
+            }
+            let error = result.and_then(Result::err).map(|error| error.to_string());
+            if let Some(error) = error.as_ref().filter(|_| error != *logged) {
+                warn!(error, "keeping the old certificates for {side}");
+            }
+            *logged = error;
+        }
+    }
+    std::future::pending().await
+}
