@@ -22,7 +22,7 @@ bless:
     INSTA_UPDATE=always cargo test --package lessor-sim --test it
     git status --short snapshots
 
-# Separate from `bless`, because it needs a release build of the example own-backend.
+# Separate from `bless`, because it needs the test build of the whole workspace.
 # updates the output in docs/TUTORIAL.md; check that its text still describes it
 bless-tutorial:
     .ci/tutorial --bless

@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         eprintln!("error: BUG is \"{name}\"; unset it, or use one of: {known}");
         return ExitCode::from(2);
     };
-    lessor_sim::main(testbed(Some(bug)).called(&format!("BUG={name} cargo run --")))
+    lessor_sim::main(testbed(Some(bug)).called(&format!("BUG={name} cargo run --release --")))
 }
 
 fn testbed(bug: Option<Bug>) -> Testbed {
