@@ -125,7 +125,10 @@ fn stopped_replay_is_not_clean() {
     let (_directory, wrong) = file("wrong.toml", FAILING);
     assert_eq!(sim(&["replay", &wrong, "--until", "6"]).0, 1);
     let (_, text, _) = sim(&["replay", CLEAN, "--until", "1d"]);
-    assert!(text.contains("grant-renew-expire: clean (liveness not checked)\n"), "{text}");
+    assert!(text.contains("grant-renew-expire: clean\n"), "{text}");
+    let (_directory, unaudited) = file("unaudited.toml", "schema = 2\nduration = \"1s\"\n");
+    let (_, text, _) = sim(&["replay", &unaudited]);
+    assert!(text.contains("unaudited: clean (liveness not checked)\n"), "{text}");
 }
 
 // Shards
