@@ -11,7 +11,7 @@ use std::sync::Arc;
 use redb::{Builder, Database, Durability, StorageBackend, TableDefinition, WriteTransaction};
 
 use self::create::create;
-use self::error::{io_error, redb_error, replaced};
+use self::error::{io_error, open_error, redb_error, replaced};
 use self::file::StoreFile;
 pub use self::files::{Files, IsAt, OpenFile};
 pub use self::host::HostTables;
@@ -171,7 +171,7 @@ impl RedbBackend {
         let database = Builder::new()
             .set_check_integrity_on_open(true)
             .create_with_backend(storage)
-            .map_err(|error| redb_error(path, "open", error))?;
+            .map_err(|error| open_error(path, error))?;
         if has_no_tables(&database).map_err(|error| redb_error(path, "read", error))? {
             initialize(&database, None).map_err(|error| redb_error(path, "create", error))?;
         }

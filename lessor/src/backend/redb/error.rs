@@ -29,16 +29,22 @@ pub(super) fn redb_error(
         | Error::TableIsMultimap(_)
         | Error::TypeDefinitionChanged { .. }
         | Error::TableDoesNotExist(_) => corrupt(path, format!("redb: {error}")),
-        // This is how redb reports a wrong magic number.
-        Error::Io(error) if doing == "open" && error.kind() == io::ErrorKind::InvalidData => {
-            foreign(path, "not a redb file")
-        }
         Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             corrupt(path, "the file is truncated")
         }
         Error::Io(error) => io_error(path, doing, error),
         error => io_error(path, doing, io::Error::other(error)),
     }
+}
+
+/// As [`redb_error`], for a file that may not be a database at all.
+pub(super) fn open_error(path: &Path, error: impl Into<redb::Error>) -> BackendError {
+    let error = error.into();
+    // This is how redb reports a wrong magic number.
+    if matches!(&error, redb::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData) {
+        return foreign(path, "not a redb file");
+    }
+    redb_error(path, "open", error)
 }
 
 /// The file format of redb 4 (redb: `FILE_FORMAT_VERSION3`).

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use redb::{Builder, Database, ReadableDatabase, StorageBackend};
 
-use super::error::{REDB_FORMAT, corrupt, foreign, io_error, panic_message, redb_error};
+use super::error::{REDB_FORMAT, corrupt, foreign, io_error, open_error, panic_message};
 use super::file::{StoreFile, lock_whole};
 use super::files::Files;
 use super::overlay::{BLOCK, Overlay};
@@ -42,7 +42,7 @@ pub(super) async fn open_file(
     let database = Builder::new()
         .set_cache_size(files.cache_bytes())
         .create_with_backend(file.clone())
-        .map_err(|error| redb_error(path, "open", error))?;
+        .map_err(|error| open_error(path, error))?;
     Ok(Some((database, file, stored)))
 }
 
@@ -94,7 +94,7 @@ pub(super) fn open_in_memory(
         .set_cache_size(8 << 20)
         .set_check_integrity_on_open(verify)
         .create_with_backend(Overlay::new(file.clone()))
-        .map_err(|error| redb_error(path, "open", error))
+        .map_err(|error| open_error(path, error))
 }
 
 /// Truncates storage whose creation was interrupted by a power loss.
@@ -109,7 +109,7 @@ pub(super) fn discard_half_created(
         Ok(true) => false,
         Ok(false) => return Err(BackendError::Locked { path: path.into() }),
         Err(redb::Error::Unsupported) => true,
-        Err(error) => return Err(redb_error(path, "open", error)),
+        Err(error) => return Err(open_error(path, error)),
     };
     if is_half_created(storage).map_err(failed)? {
         storage.set_len(0).map_err(failed)?;
@@ -119,7 +119,7 @@ pub(super) fn discard_half_created(
     }
     storage
         .unlock_range(Bound::Unbounded, Bound::Unbounded)
-        .map_err(|error| redb_error(path, "open", redb::StorageError::from(error)))
+        .map_err(|error| open_error(path, redb::StorageError::from(error)))
 }
 
 /// Whether the storage holds at most a header, without the magic number.
