@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn it_has_nothing_to_do_for_a_lease_whose_items_were_attached_again() {
+    fn reattached_items_need_no_retry() {
         let mut retry = DeletionRetry::default();
         retry.handle_committed(Instant::ZERO, 1);
         retry.handle_committed(Instant::ZERO, 0);

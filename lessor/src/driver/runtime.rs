@@ -136,7 +136,7 @@ mod tests {
 
     /// Otherwise a job of a thousand chunks would take a second longer.
     #[test]
-    fn what_is_due_already_waits_for_no_timer() {
+    fn past_deadline_needs_no_timer() {
         let runtime = TokioRuntime::new();
         let sleep = pin!(runtime.sleep_until(Instant::ZERO));
         assert!(sleep.poll(&mut Context::from_waker(Waker::noop())).is_ready());

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn suspend_advances_the_clock_and_ends_a_sleep() {
+    async fn suspend_counts_as_elapsed_time() {
         static BOOT: AtomicU64 = AtomicU64::new(0);
         let clock = SuspendAware::on(|| Duration::from_secs(BOOT.load(Ordering::Relaxed)));
         let deadline = Instant::from_secs(3_600);

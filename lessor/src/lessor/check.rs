@@ -56,7 +56,7 @@ mod tests {
     type Damage = fn(&mut Lessor);
 
     #[test]
-    fn the_check_finds_damage_of_what_is_replicated() {
+    fn check_detects_corrupt_replicated_state() {
         let damages: [(&str, Damage); 4] = [
             ("lease 2 is indexed at None, not 1", |lessor| {
                 lessor.table.row_mut(1).id = LeaseId::new(2).unwrap();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_finds_damage_of_a_primary() {
+    fn check_detects_corrupt_primary() {
         let damages: [(&str, Damage); 4] = [
             ("lease 7 fires at None", |lessor| lessor.expiries.clear(0, &Expiries(&lessor.table))),
             ("lease 7 fires at Some(11.000000000s)", |lessor| {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_finds_damage_of_a_member_that_is_not_primary() {
+    fn check_detects_corrupt_follower() {
         let damages: [(&str, Damage); 4] = [
             ("lease 7 has an expiry on a non-primary", |lessor| {
                 lessor.table.set_expiry(0, Instant::from_secs(10));

@@ -64,7 +64,7 @@ mod tests {
 
         /// The model sums the window that ends at `now`, at every instant.
         #[test]
-        fn any_window_holds_no_more_than_the_limit_and_there_is_room_again_when_it_says(
+        fn window_limit_and_refill_time(
             limit in 1_usize..8,
             window in 1_u64..40,
             steps in vec((0_u64..30, 0_usize..10), 1..60),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_time_gives_no_room_back() {
+    fn no_refill_at_max_instant() {
         let mut rate = RateLimit::new(1, Duration::MAX);
         rate.take(Instant::from_nanos(1), 1);
         assert_eq!(rate.free_at(), Some(Instant::MAX));

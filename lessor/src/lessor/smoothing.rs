@@ -92,7 +92,7 @@ mod tests {
 
         /// Thousands of leases, many with equal or clustered due times.
         #[test]
-        fn the_linear_sort_is_the_sort_of_the_standard_library(
+        fn linear_sort_matches_std(
             times in vec(any_time(), 1..30),
             orders in 1_u64..60,
             leases in 0_u64..4_000,
@@ -107,7 +107,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_comes_earlier_or_overtakes_and_no_second_holds_more_than_the_target(
+        fn smoothing_keeps_order_and_rate(
             keys in keys(piled_time()),
             target in 1_usize..40,
         ) {
@@ -131,7 +131,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_is_delayed_unless_it_may_pile_up(
+        fn only_pileups_are_delayed(
             keys in keys(any_time()),
             start in 0_u64..4_000_000_000,
             target in 1_usize..200,
@@ -159,7 +159,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_below_the_target_already_stays(
+        fn sparse_deadlines_are_unchanged(
             gaps in vec(0_u64..1_000, 0..100),
             target in 1_usize..10,
         ) {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_spread_already_need_not_be_sorted() {
+    fn spread_deadlines_skip_sorting() {
         let start = Instant::from_nanos(300);
         let may = |dues: &mut dyn Iterator<Item = Duration>| {
             may_pile_up(start, dues.map(|after| start.saturating_add(after)), 20_000, 750)
@@ -191,7 +191,7 @@ mod tests {
 
     /// Spacing the delayed leases 1/750 s apart would give 4.999 s.
     #[test]
-    fn eight_hundred_a_second_at_a_rate_of_a_thousand_are_four_seconds_late_after_a_minute() {
+    fn delay_accumulates_above_target() {
         let keys: Vec<_> = (0..48_000).map(|n| (n / 800 * 1_000_000_000, n)).collect();
         let mut found = dues(&keys);
         spread(&mut found, 750);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_time_is_not_passed() {
+    fn smoothing_saturates_at_max_instant() {
         let mut found = dues(&[(u64::MAX, 2), (u64::MAX - 1, 1), (u64::MAX, 3)]);
         spread(&mut found, 1);
         assert_eq!(found[0].at, Instant::from_nanos(u64::MAX - 1));

@@ -290,7 +290,7 @@ mod tests {
     use crate::Digest;
 
     #[test]
-    fn a_host_command_whose_commit_a_snapshot_replaces_is_unknown() {
+    fn snapshot_makes_host_command_unknown() {
         let mut outbox = Outbox::new(LogIndex(0), 1_000);
         let commit = |after, applied, reset| {
             let (after, applied) = (LogIndex(after), LogIndex(applied));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_waits_for_what_it_speaks_of_and_for_nothing_else() {
+    fn response_awaits_only_its_commit() {
         let mut outbox = Outbox::new(LogIndex(4), 1_000);
         outbox.answer(Ticket(1), Ok(Response::Done), LogIndex(5), Instant::MAX);
         outbox.answer(Ticket(2), Ok(Response::Done), LogIndex(4), Instant::MAX);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_comes_last_and_grows_until_it_is_taken() {
+    fn commit_is_last_and_batched() {
         let mut outbox = Outbox::new(LogIndex(4), 1_000);
         let commit = |after, applied| Transaction {
             after: LogIndex(after),

@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_says_the_same_and_ends_the_same() {
+    fn replay_matches_recording() {
         let (member, file) = recorded();
         let (mut again, mut times, mut outputs) = (None, Vec::new(), 0);
         for record in Reader::new(&file).unwrap() {
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_up_to_where_it_was_cut_short_or_damaged() {
+    fn damaged_file_yields_valid_prefix() {
         let (_, whole) = recorded();
         let mut twice = whole.clone();
         twice.extend(&whole[Writer::HEADER.len()..]);
@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renew_takes_16_bytes_with_the_output_before_it() {
+    fn renew_takes_16_bytes() {
         let renew = |ticket| MemberInput::Request { ticket: Ticket(ticket), request: RENEW_7 };
         let mut writer = Writer::new();
         writer.input(Instant::ZERO, &renew(1));
@@ -598,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn times_may_go_back_and_small_steps_take_few_bytes() {
+    fn time_deltas_signed_and_compact() {
         for difference in [0, 1, 5, 1 << 40, u64::MAX, u64::MAX - 6, 1 << 63] {
             assert_eq!(unzigzag(zigzag(difference)), difference);
         }

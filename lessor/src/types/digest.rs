@@ -90,7 +90,7 @@ mod tests {
 
     /// The first numbers that `SplitMix64` gives from 1234567, as its authors' C code does.
     #[test]
-    fn a_round_is_that_of_splitmix64() {
+    fn round_matches_splitmix64() {
         let state =
             |calls: u64| 1_234_567_u64.wrapping_add(calls.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let numbers = [0, 1, 2].map(|calls| mix(state(calls), 0));
@@ -103,7 +103,7 @@ mod tests {
 
     /// Stored digests are verified on open, so changing the function would invalidate every store.
     #[test]
-    fn the_digest_of_a_state_is_what_stores_hold() {
+    fn state_digest_is_stable() {
         let id = |number| LeaseId::new(number).unwrap();
         let record = |number, secs, remaining: Option<u64>| LeaseRecord {
             id: id(number),

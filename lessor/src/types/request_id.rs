@@ -49,7 +49,7 @@ mod tests {
 
     /// A caller may retry after an upgrade of the engine: these IDs must never change.
     #[test]
-    fn the_id_of_a_request_is_always_the_same() {
+    fn request_id_is_stable() {
         let ids = [0, 1, 1 << 32, u64::MAX].map(|id| RequestId(id).lease().get());
         assert_eq!(
             ids,

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_locked_leftover_is_not_removed() {
+    fn locked_leftover_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("leases.redb");
         let files = System::new();

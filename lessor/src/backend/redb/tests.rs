@@ -10,7 +10,7 @@ use super::*;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "races threads, and demands the same of all orders")]
-fn where_there_are_no_hard_links_one_of_three_creates_it() {
+fn concurrent_create_without_hard_links() {
     let directory = tempfile::tempdir().unwrap();
     let barrier = Barrier::new(3);
     for round in 0..100 {
@@ -80,7 +80,7 @@ impl StorageBackend for Disk {
 }
 
 #[test]
-fn a_commit_names_the_cause_when_a_transaction_of_the_host_has_failed_before() {
+fn commit_reports_earlier_host_failure() {
     let disk = Disk::default();
     let is_full = disk.is_full.clone();
     let file = OpenFile { content: Box::new(disk), is_at: Box::new(|_| Ok(true)) };

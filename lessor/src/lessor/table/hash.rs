@@ -119,7 +119,7 @@ mod tests {
 
     /// An attacker who knows the key can fill a bucket, but for this key only.
     #[test]
-    fn ids_that_were_picked_for_one_key_are_spread_for_any_other() {
+    fn collisions_depend_on_key() {
         let known = KeyedHash::new(47);
         let is_first = |id: &i64| known.of_id(LeaseId::new(*id).unwrap()).trailing_zeros() >= 12;
         let ids: Vec<i64> = (1..).filter(is_first).take(BUCKETS).collect();

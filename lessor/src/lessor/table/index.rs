@@ -145,7 +145,7 @@ mod tests {
 
         /// Uses many colliding hashes and a small table, so that probes cross tombstones.
         #[test]
-        fn it_finds_what_a_map_finds(steps in vec_of((0_u64..12, 0_u32..3), 1..400)) {
+        fn lookups_match_map(steps in vec_of((0_u64..12, 0_u32..3), 1..400)) {
             let (mut index, mut map) = (Index::with_capacity(10), BTreeMap::new());
             for (key, what) in steps {
                 let hash = ((key % 2) << 40) | (key % 5 * 7);

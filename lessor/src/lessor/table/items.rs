@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn few_and_many_are_in_order_and_change_into_each_other() {
+    fn representation_change_keeps_order() {
         let mut items = Items::default();
         for number in (0..100).rev() {
             items.insert(item(number));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_are_taken_however_many_there_are() {
+    fn take_first_at_any_size() {
         for count in [1, 2, FEW, 100] {
             let mut items = Items::default();
             (0..count).for_each(|number| items.insert(item(number)));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn one_item_takes_no_room_of_its_own() {
+    fn single_item_is_inline() {
         let mut items = Items::default();
         items.insert(item(1));
         assert!(matches!(items, Items::One(_)));

@@ -401,7 +401,7 @@ mod tests {
     use crate::test_util::panic_message;
 
     #[test]
-    fn memory_comes_back_when_three_quarters_are_empty() {
+    fn shrinks_at_quarter_occupancy() {
         assert_eq!(shrink_target(1_000, 250), None);
         assert_eq!(shrink_target(1_001, 250), Some(500));
         assert_eq!(shrink_target(1_000, 1_000), None);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_shrinks_with_its_leases() {
+    fn table_shrinks_with_leases() {
         let mut table = table(10_000);
         let (rows, index) = (table.rows.capacity(), table.index.capacity());
         for number in (1..=9_990).rev() {
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_finds_what_is_damaged() {
+    fn check_detects_corruption() {
         type Damage = fn(&mut Table);
         let damages: [(&str, Damage); 9] = [
             ("a of lease 1 is misindexed", |table| {

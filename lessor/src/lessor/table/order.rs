@@ -137,7 +137,7 @@ mod tests {
         #![proptest_config(fixed_seed())]
 
         #[test]
-        fn orders_are_those_of_the_table_whatever_happens_while_they_are_made_and_taken_apart(
+        fn incremental_orders_match_table(
             steps in vec((-20_i64..20, 0_u64..4, 0_usize..3, 0_usize..3, 0_usize..4), 1..120),
         ) {
             let mut table = Table::new(0);

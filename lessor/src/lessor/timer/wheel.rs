@@ -363,7 +363,7 @@ mod tests {
         #![proptest_config(fixed_seed())]
 
         #[test]
-        fn the_wheel_does_what_a_sorted_map_does(steps in vec_of(step(), 1..120)) {
+        fn wheel_matches_sorted_map(steps in vec_of(step(), 1..120)) {
             let mut both = Both::new();
             for step in steps {
                 both.step(step)?;
@@ -375,7 +375,7 @@ mod tests {
 
     /// Covers the ticks at level and bucket boundaries.
     #[test]
-    fn a_deadline_at_the_edge_of_a_bucket_is_exact_at_every_level() {
+    fn bucket_boundaries_are_exact() {
         for level in 0..LEVELS {
             let edge = 1_u64 << (TICK_BITS as usize + level * LEVEL_BITS);
             for at in [edge - 1, edge, edge + 1, edge.saturating_mul(31)] {
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_time_is_a_deadline_like_any_other() {
+    fn deadline_at_max_instant() {
         let rows = vec![row(1, u64::MAX), row(2, u64::MAX - 1)];
         let mut wheel = Wheel::new();
         for slot in 0..2 {
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_deadlines_come_in_the_order_of_their_ids() {
+    fn equal_deadlines_order_by_id() {
         let rows: Vec<_> = [5, -3, 9, i64::MIN, 1].map(|id| row(id, 7_000_000_000)).into();
         let mut wheel = Wheel::new();
         for slot in 0..5 {
@@ -422,7 +422,7 @@ mod tests {
 
     /// Otherwise all deadlines would be sorted, and moving one would not be O(1).
     #[test]
-    fn only_deadlines_of_the_bucket_that_is_worked_off_are_near() {
+    fn only_current_bucket_is_near() {
         let rows = vec![row(1, 1), row(2, 600_000_000), row(3, 60_000_000_000)];
         let mut wheel = Wheel::new();
         for slot in 0..3 {
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_finds_what_is_damaged() {
+    fn check_detects_corruption() {
         type Damage = fn(&mut Wheel, &mut Vec<Row>);
         let damages: [(&str, Damage); 8] = [
             ("slot 0 mismatches its front entry at 1.000", |wheel, _| {
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_comes_back_with_the_slots() {
+    fn memory_shrinks_with_slots() {
         let mut rows: Vec<_> = (1..=10_000).map(|id| row(id, 1_000_000_000)).collect();
         let mut wheel = Wheel::new();
         for slot in 0..10_000 {
