@@ -3,9 +3,7 @@
 //!
 //! As in `lessor`, each law runs against the real implementation and against broken ones, with fixed seeds.
 
-use std::fmt::Debug;
 use std::fs;
-use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
 use lessor_sim::generate::generate;
@@ -13,8 +11,11 @@ use lessor_sim::scenario::{Scenario, ScenarioError};
 use quickcheck::{Arbitrary, Gen};
 
 use self::edited::{Bytes, Edited};
+use self::runner::{Outcome, assert_refuted, ensure, holds};
 
 mod edited;
+#[path = "../../../lessor/tests/it/laws/runner.rs"]
+mod runner;
 
 #[test]
 fn generated_scenario_round_trips() {
@@ -53,7 +54,6 @@ fn canary_lossy_writer_and_vague_parser() {
 
 // Laws
 
-type Outcome = Result<(), String>;
 type Read = fn(&str) -> Result<Scenario, ScenarioError>;
 type Write = fn(&Scenario) -> String;
 
@@ -167,50 +167,6 @@ fn without_a_line(path: &Path) -> Result<Scenario, ScenarioError> {
     parse(&text)
 }
 
-// The runner, as in `lessor`'s laws
-
-/// Panics with the shrunk counterexample, if there is one.
-fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
-    let Some((mut input, mut broken)) = find(cases, law) else { return };
-    let mut smaller = input.shrink();
-    while let Some(next) = smaller.next() {
-        if let Err(still_broken) = check_law(law, &next) {
-            smaller = next.shrink();
-            (input, broken) = (next, still_broken);
-        }
-    }
-    panic!("{broken}\nof {input:?}");
-}
-
-/// Panics unless some input violates the law with this message.
-#[track_caller]
-fn assert_refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
-    let (input, broken) = find(cases, law).expect("something breaks the law");
-    assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
-}
-
-/// The first counterexample and its message. Inputs depend only on the seed.
-fn find<A: Arbitrary>(cases: usize, law: fn(&A) -> Outcome) -> Option<(A, String)> {
-    let mut g = Gen::from_size_and_seed(SIZE, SEED);
-    let mut inputs = std::iter::repeat_with(|| A::arbitrary(&mut g)).take(cases);
-    inputs.find_map(|input| check_law(law, &input).err().map(|broken| (input, broken)))
-}
-
-/// A panic counts as a violation with the panic's message.
-fn check_law<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
-    panic::catch_unwind(AssertUnwindSafe(|| law(input))).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-        Err(text.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default())
-    })
-}
-
-fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Outcome {
-    if holds { Ok(()) } else { Err(broken()) }
-}
-
-/// The maximum length of generated lists.
-const SIZE: usize = 40;
-const SEED: u64 = 47;
 /// Generated scenarios are slower to check, and unit tests cover the first seeds.
 const GENERATED: usize = 300;
 const EDITS: usize = 6_000;
