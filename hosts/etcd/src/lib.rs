@@ -1,5 +1,6 @@
 //! etcd's key space, watches, locks and elections on [`lessor`], without a network. `lessor-server` serves them over
-//! gRPC and JSON. The crate uses only the public API of the engine, so it is also a complete example of a host.
+//! gRPC and JSON. The crate is also a complete example of a host. It uses the engine's public API, except for the
+//! hidden and unstable `Rejection::new`, with which it refuses requests of native clients.
 //!
 //! ```text
 //!   Node ──host commands──▶ Handle ─▶ log ─▶ KeyStore ─▶ KeySpace (sans-IO)
