@@ -66,24 +66,32 @@ impl Specification {
         let LogIndex(applied) = member.applied();
         let count = applied.saturating_sub(self.applied);
         let most = if self.required.applies { self.config.piece.get().into() } else { 0 };
-        let deviates = |expected: String, actual| {
-            Err(Deviation::new(Clause::Pieces, expected, format!("{count} applied {actual}")))
+        let deviates = |expected: &str, how| {
+            let actual = format!("the member applied {count} entries {how}");
+            Err(Deviation::new(Clause::Pieces, expected, actual))
         };
-        if applied < self.applied || count > most {
-            return deviates(format!("at most {most} entries"), "at once");
+        if applied < self.applied {
+            let actual = format!("the applied index went back to #{applied}");
+            return Err(Deviation::new(
+                Clause::Pieces,
+                format!("at least #{}", self.applied),
+                actual,
+            ));
+        }
+        if count > most {
+            return deviates(&format!("at most {most}"), "in one step");
         }
         if count > self.unapplied.len() as u64 {
-            return deviates(
-                format!("{} entries", self.unapplied.len()),
-                "that were not handed in",
-            );
+            return deviates(&format!("only the {} delivered", self.unapplied.len()), "of the log");
         }
         let all = count == self.unapplied.len() as u64;
-        if member.is_applying() == all {
-            return deviates("more to do until there is none".to_owned(), "and something else");
+        match (member.is_applying(), all) {
+            (true, true) => return deviates("it to stop, as none is left", "and continues"),
+            (false, false) => return deviates("it to apply the remaining ones", "and stopped"),
+            (true, false) | (false, true) => {}
         }
         if self.required.applies && count == 0 && !all && !member.lessor().is_applying() {
-            return deviates("at least one".to_owned(), "and none in part");
+            return deviates("progress on the next entry", "although some are pending");
         }
         if self.required.applies {
             self.chunks = if self.mid_command { self.chunks + 1 } else { 1 };
@@ -109,15 +117,15 @@ impl Specification {
             let Some(expected) = expected else { continue };
             let result = expected.result;
             let too_many = |actual| {
-                let expected = format!("{chunk} items at a time");
+                let expected = format!("at most {chunk} items in a chunk");
                 Err(Deviation::new(Clause::Pieces, expected, actual))
             };
             if result.is_ok() && size > chunks * chunk {
-                return too_many(format!("{size} in {chunks} pieces"));
+                return too_many(format!("the member applied {size} items in {chunks} chunks"));
             }
             at_once += if result.is_ok() { size.max(1) } else { 1 };
             if count > 1 && at_once > chunk {
-                return too_many(format!("{at_once} of several entries at once"));
+                return too_many(format!("one chunk applied {at_once} items of several entries"));
             }
             self.record_effects(expected);
             self.settle(&entry, result);
@@ -148,7 +156,7 @@ impl Specification {
                     if known.is_some_and(|known| known.answer == *answer) {
                         continue;
                     }
-                    let actual = || display::answer(answer);
+                    let actual = || quoted(answer);
                     let page = required.pages.remove(ticket);
                     if page.is_some() {
                         self.tasks.retain(|task| task.ticket() != Some(*ticket));
@@ -175,8 +183,9 @@ impl Specification {
                 Output::Confirm(confirmation) => self.on_read_index(confirmation.0)?,
                 Output::Waits(ticket) => {
                     if self.queued.waits.insert(*ticket) && !required.waits.remove(ticket) {
-                        let actual = format!("that request {} waits", ticket.0);
-                        return Err(Deviation::new(Clause::Waits, "nothing of the kind", actual));
+                        let actual =
+                            format!("request {} is reported to wait for a revoke", ticket.0);
+                        return Err(Deviation::new(Clause::Waits, "no such report", actual));
                     }
                 }
                 Output::Expired(batch) => expired.push(batch),
@@ -190,11 +199,10 @@ impl Specification {
         }
         self.sorts = !required.pages.is_empty();
         if let Some((ticket, decided)) = required.answers.pop_first() {
-            return Err(decided.mismatch(Clause::Answer, ticket, "none"));
+            return Err(decided.mismatch(Clause::Answer, ticket, "no response"));
         }
         if let Some(ticket) = required.waits.pop_first() {
-            let expected = format!("that request {} waits", ticket.0);
-            return Err(Deviation::new(Clause::Waits, expected, "nothing of the kind"));
+            return Err(unreported_wait(ticket));
         }
         self.check_read_index()?;
         let leases = |batches: &[&lessor::ExpiredBatch]| {
@@ -203,12 +211,15 @@ impl Specification {
         let gone = leases(&expired[self.queued.expired.min(expired.len())..]);
         self.queued.expired = expired.len();
         if gone != required.expired {
-            let describe = |ids: &[LeaseId]| display::ids_in_words(ids).to_string();
-            return Err(Deviation::new(
-                Clause::Expired,
-                describe(&required.expired),
-                describe(&gone),
-            ));
+            let describe = |ids: &[LeaseId]| match ids {
+                [] => "no lease".to_owned(),
+                [id] => format!("lease {id}"),
+                ids => format!("leases {}", display::ids_in_words(ids)),
+            };
+            let expected = format!("{} to expire now", describe(&required.expired));
+            let actual = format!("the member expired {}", describe(&gone));
+            let lease = first_difference(&required.expired, &gone);
+            return Err(Deviation::new(Clause::Expired, expected, actual).about(lease));
         }
         let roles = (
             campaigns - self.queued.campaigns.min(campaigns),
@@ -219,11 +230,15 @@ impl Specification {
             let describe =
                 |(campaigns, resigns)| format!("{campaigns} campaigns and {resigns} resignations");
             let expected = describe((required.campaigns, required.resigns));
-            return Err(Deviation::new(Clause::Role, expected, describe(roles)));
+            let actual = format!("the member requested {}", describe(roles));
+            return Err(Deviation::new(Clause::Role, expected, actual));
         }
         if self.store.is_commit_due(self.applied) && last_commit != Some(self.applied) {
-            let actual = last_commit.map_or("none".to_owned(), |last| format!("one up to #{last}"));
-            let expected = format!("one up to #{}", self.applied);
+            let actual = last_commit
+                .map_or("the member did not commit to its store".to_owned(), |last| {
+                    format!("the member committed to its store up to #{last}")
+                });
+            let expected = format!("a commit up to #{}", self.applied);
             return Err(Deviation::new(Clause::Commit, expected, actual));
         }
         self.check_proposals(
@@ -237,16 +252,14 @@ impl Specification {
     fn unexpected_response(&self, ticket: Ticket, actual: &str) -> Deviation {
         let task = self.tasks.iter().find(|task| task.ticket() == Some(ticket));
         let expected = match task.map(|task| task.stage) {
-            None => "no other answer".to_owned(),
-            Some(Stage::ReadIndex { .. }) => "none before a majority says that it leads".to_owned(),
+            None => "none, as it is not pending".to_owned(),
+            Some(Stage::ReadIndex { .. }) => "none before a quorum confirms the leader".to_owned(),
             Some(Stage::Log { committed }) => format!("none before #{committed} is applied"),
-            Some(Stage::Order) => "none before a command is applied as a whole".to_owned(),
+            Some(Stage::Order) => "none before the current command is fully applied".to_owned(),
             Some(Stage::Entry { .. }) => "none before its entry is applied".to_owned(),
-            Some(Stage::Unset) => {
-                "none before the checkpoint of its lease is taken back".to_owned()
-            }
+            Some(Stage::Unset) => "none before the checkpoint of its lease is reset".to_owned(),
             Some(Stage::Revoke) => "none before its lease is revoked".to_owned(),
-            Some(Stage::Role) => "none before the member has another role".to_owned(),
+            Some(Stage::Role) => "none before the member's role changes".to_owned(),
         };
         request_deviation(Clause::Answer, ticket, task.and_then(Task::request), &expected, actual)
     }
@@ -261,7 +274,8 @@ impl Specification {
         let (mut proposed, mut commands) = (Vec::new(), 0);
         for Proposal { term, sequence, command } in proposals {
             let deviates = |clause, expected| {
-                Err(Deviation::new(clause, expected, format!("{command} in term {term}")))
+                let actual = format!("the member proposed \"{command}\" in term {term}");
+                Err(Deviation::new(clause, expected, actual))
             };
             if self.leadership.is_none_or(|leadership| leadership.term != term.0) {
                 return deviates(Clause::Proposal, "none in a term that it does not lead".into());
@@ -276,7 +290,10 @@ impl Specification {
                 && (!checkpoints.is_empty() || may_be_empty())
             {
                 if checkpoints.iter().any(|one| self.granting.values().any(|id| *id == one.id)) {
-                    return deviates(Clause::Checkpoint, "none behind a grant of its lease".into());
+                    return deviates(
+                        Clause::Checkpoint,
+                        "none while its grant is in flight".into(),
+                    );
                 }
                 proposed.extend(checkpoints.iter().map(|one| (one.id, one.remaining)));
                 commands += 1;
@@ -284,14 +301,14 @@ impl Specification {
                 continue;
             }
             let Some((ticket, right)) = wanted.next() else {
-                return deviates(Clause::Proposal, "nothing".into());
+                return deviates(Clause::Proposal, "no proposal".into());
             };
             match (&right, &command) {
                 (ExpectedCommand::Exactly(right), _) if *right == command => {}
                 (ExpectedCommand::Grant(right), Command::Grant { id, ttl }) if right == ttl => {
                     let new = id.get() > 0 && !self.core.leases.contains_key(id);
                     if !self.picked.insert(*id) || !new {
-                        return deviates(Clause::NewId, "a new positive id".into());
+                        return deviates(Clause::NewId, "an unused, positive ID".into());
                     }
                 }
                 (_, _) => return deviates(Clause::Proposal, right.to_string()),
@@ -306,28 +323,30 @@ impl Specification {
             }
         }
         if let Some((_, missing)) = wanted.next() {
-            return Err(Deviation::new(Clause::Proposal, missing, "nothing"));
+            return Err(Deviation::new(Clause::Proposal, missing, "the member proposed nothing"));
         }
         checkpoints.retain(|one| !self.is_regranted(one.0) || proposed.contains(one));
         checkpoints.sort_unstable();
         proposed.sort_unstable();
         if checkpoints != proposed {
             let describe = |list: &[(LeaseId, Option<Ttl>)]| {
+                if list.is_empty() {
+                    return "no checkpoint".to_owned();
+                }
                 let list = list
                     .iter()
                     .map(|(id, remaining)| lessor::Checkpoint { id: *id, remaining: *remaining });
                 Command::Checkpoint { checkpoints: list.collect() }.to_string()
             };
-            return Err(Deviation::new(
-                Clause::Checkpoint,
-                describe(&checkpoints),
-                describe(&proposed),
-            ));
+            let actual = format!("the member proposed {}", describe(&proposed));
+            let lease = first_difference(&checkpoints, &proposed).map(|(id, _)| id);
+            return Err(
+                Deviation::new(Clause::Checkpoint, describe(&checkpoints), actual).about(lease)
+            );
         }
         if commands > most {
-            let (expected, actual) =
-                (format!("them in {most} proposals"), format!("in {commands}"));
-            return Err(Deviation::new(Clause::Checkpoint, expected, actual));
+            let actual = format!("the member split its checkpoints into {commands} proposals");
+            return Err(Deviation::new(Clause::Checkpoint, format!("at most {most}"), actual));
         }
         Ok(())
     }
@@ -338,9 +357,12 @@ impl Specification {
     }
 
     fn check_state(&mut self, member: &Member) -> Result<(), Deviation> {
-        let primary = |primary| if primary { "a primary" } else { "no primary" };
         if member.is_primary() != self.core.primary {
-            let (expected, actual) = (primary(self.core.primary), primary(member.is_primary()));
+            let (expected, actual) = if self.core.primary {
+                ("a promotion", "the leader has applied its barrier, but is not primary")
+            } else {
+                ("that only of a leader that has applied its barrier", "the member is primary")
+            };
             return Err(Deviation::new(Clause::Role, expected, actual));
         }
         let lessor = member.lessor();
@@ -350,7 +372,11 @@ impl Specification {
         if lessor.digest().as_u64() != self.digest {
             let state = self.core.snapshot();
             let found = lessor.snapshot();
-            let actual = format!("{}, {}", count(&found), difference(&state, &found));
+            let actual = format!(
+                "the state in memory has {}, {}",
+                count(&found),
+                difference(&state, &found)
+            );
             return Err(Deviation::new(Clause::State, count(&state), actual));
         }
         let behind = self.looked_at.map_or(Bound::Unbounded, Bound::Excluded);
@@ -361,11 +387,15 @@ impl Specification {
             let found = lessor.lookup(*id).and_then(|lease| lease.expiry).map(Instant::as_nanos);
             if expiry != found {
                 let describe = |at: Option<u64>| {
-                    at.map_or("never".into(), |at| format!("at {}", Instant::from_nanos(at)))
+                    at.map_or("no deadline".into(), |at| {
+                        format!("the deadline {}", Instant::from_nanos(at))
+                    })
                 };
-                let expected = format!("lease {id} to expire {}", describe(expiry));
+                let role = if self.core.primary { "the primary" } else { "a follower" };
+                let (found, now) = (describe(found), Instant::from_nanos(self.core.now));
+                let actual = format!("lease {id} has {found} at {role}, whose clock reads {now}");
                 return Err(
-                    Deviation::new(Clause::Deadline, expected, describe(found)).about(Some(*id))
+                    Deviation::new(Clause::Deadline, describe(expiry), actual).about(Some(*id))
                 );
             }
         }
@@ -396,9 +426,11 @@ impl Specification {
         let describe = |at: Option<u64>| {
             at.map_or("no timer".into(), |at| format!("a timer at {}", Instant::from_nanos(at)))
         };
+        let now = Instant::from_nanos(self.core.now);
+        let actual = || format!("the member set {} when its clock read {now}", describe(timer));
         let next = self.next();
         if next.is_some_and(|next| timer.is_none_or(|at| at > next.max(self.core.now))) {
-            return Err(Deviation::new(Clause::Timer, describe(next), describe(timer)));
+            return Err(Deviation::new(Clause::Timer, describe(next), actual()));
         }
         // The timer may fire again immediately only to build or tear down an index in chunks.
         let at_once = self.timer_came && timer.is_some_and(|at| at <= self.core.now);
@@ -406,7 +438,11 @@ impl Specification {
         // Two passes can follow each other without other input: a build, then the teardown of an unused index.
         let chunks = self.core.leases.len().div_ceil(self.chunk_size());
         if self.at_once > 2 * chunks.saturating_sub(1) {
-            return Err(Deviation::new(Clause::Timer, "a later one", describe(timer)));
+            return Err(Deviation::new(
+                Clause::Timer,
+                "a later timer, as this one spins",
+                actual(),
+            ));
         }
         Ok(())
     }
@@ -419,16 +455,23 @@ impl Specification {
     pub fn output(&mut self, output: &Output) -> Result<(), Deviation> {
         match output {
             Output::Answer { ticket, answer } => {
-                let actual = display::answer(answer);
+                let actual = || quoted(answer);
                 let Some(decided) = self.decided.remove(ticket) else {
-                    return Err(self.unexpected_response(*ticket, &actual));
+                    return Err(self.unexpected_response(*ticket, &actual()));
                 };
                 if decided.answer != *answer {
-                    return Err(decided.mismatch(Clause::Answer, *ticket, &actual));
+                    return Err(decided.mismatch(Clause::Answer, *ticket, &actual()));
                 }
                 if decided.depends_on > self.store.durable {
-                    let actual = format!("it before #{} is durable", decided.depends_on);
-                    return Err(decided.mismatch(Clause::Durable, *ticket, &actual));
+                    let actual = format!("{} before #{} was durable", actual(), decided.depends_on);
+                    let (request, expected) = (Some(&decided.request), "it after the commit");
+                    return Err(request_deviation(
+                        Clause::Durable,
+                        *ticket,
+                        request,
+                        expected,
+                        &actual,
+                    ));
                 }
             }
             Output::Commit(transaction) => return self.store.commit(transaction),
@@ -440,7 +483,9 @@ impl Specification {
                 let decided = self.queued.proposals.pop_front();
                 if decided.as_ref() != Some(proposal) {
                     let expected = decided.map_or("none".into(), |one| one.command.to_string());
-                    return Err(Deviation::new(Clause::Proposal, expected, &proposal.command));
+                    let actual =
+                        format!("the member proposed \"{}\" out of order", proposal.command);
+                    return Err(Deviation::new(Clause::Proposal, expected, actual));
                 }
             }
             Output::Confirm(_) => self.queued.read_indexes -= 1,
@@ -455,28 +500,47 @@ impl Specification {
     /// An output was withheld without reason.
     pub fn settled(&self) -> Result<(), Deviation> {
         if let Some(proposal) = self.queued.proposals.front() {
-            return Err(Deviation::new(Clause::Proposal, &proposal.command, "nothing"));
+            return Err(Deviation::new(
+                Clause::Proposal,
+                &proposal.command,
+                "the member withheld a proposal",
+            ));
         }
         let Queued { waits, expired, campaigns, resigns, read_indexes, .. } = &self.queued;
         if let Some(ticket) = waits.first() {
-            let expected = format!("that request {} waits", ticket.0);
-            return Err(Deviation::new(Clause::Waits, expected, "nothing"));
+            return Err(unreported_wait(*ticket));
         }
         if *expired > 0 {
-            return Err(Deviation::new(Clause::Expired, format!("{expired} batches"), "none"));
+            return Err(Deviation::new(
+                Clause::Expired,
+                format!("{expired} batches"),
+                "the member withheld expired leases",
+            ));
         }
         if campaigns + resigns > 0 {
             let expected = format!("{campaigns} campaigns and {resigns} resignations");
-            return Err(Deviation::new(Clause::Role, expected, "none"));
+            return Err(Deviation::new(
+                Clause::Role,
+                expected,
+                "the member withheld a role change",
+            ));
         }
         if *read_indexes > 0 {
-            let expected = format!("question {}", self.read_indexes.asked);
-            return Err(Deviation::new(Clause::Question, expected, "none"));
+            let expected = format!("ReadIndex {}", self.read_indexes.asked);
+            return Err(Deviation::new(
+                Clause::Question,
+                expected,
+                "the member withheld a ReadIndex",
+            ));
         }
         let held =
             self.decided.iter().find(|(_, decided)| decided.may_depend_on <= self.store.durable);
         match held {
-            Some((ticket, decided)) => Err(decided.mismatch(Clause::Durable, *ticket, "nothing")),
+            Some((ticket, decided)) => Err(decided.mismatch(
+                Clause::Durable,
+                *ticket,
+                "no response, although its result is durable",
+            )),
             None => Ok(()),
         }
     }
@@ -485,7 +549,7 @@ impl Specification {
 impl Decided {
     /// Reports that `actual` was observed in place of this response.
     fn mismatch(&self, clause: Clause, ticket: Ticket, actual: &str) -> Deviation {
-        let expected = display::answer(&self.answer);
+        let expected = quoted(&self.answer);
         request_deviation(clause, ticket, Some(&self.request), &expected, actual)
     }
 }
@@ -499,8 +563,22 @@ fn request_deviation(
     actual: &str,
 ) -> Deviation {
     let of = request.map_or(String::new(), |request| format!(" ({request})"));
-    let expected = format!("for request {}{of}: {expected}", ticket.0);
+    let actual = format!("request {}{of} got {actual}", ticket.0);
     Deviation::new(clause, expected, actual).about(request.and_then(Request::lease))
+}
+
+fn quoted(answer: &Result<Response, RequestError>) -> String {
+    format!("the response \"{}\"", display::answer(answer))
+}
+
+fn unreported_wait(ticket: Ticket) -> Deviation {
+    let actual = format!("the host was not told that request {} waits for a revoke", ticket.0);
+    Deviation::new(Clause::Waits, "the output `Waits`", actual)
+}
+
+/// The first element that only one of the lists has.
+fn first_difference<T: Copy + PartialEq>(one: &[T], other: &[T]) -> Option<T> {
+    one.iter().chain(other).find(|it| one.contains(it) != other.contains(it)).copied()
 }
 
 /// The number of deadlines compared per input. With more leases, the next input continues from there.

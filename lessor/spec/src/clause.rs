@@ -6,7 +6,7 @@ use lessor::LeaseId;
 
 /// Generates the enum and its descriptions from one table.
 macro_rules! clauses {
-    ($($clause:ident $says:literal)*) => {
+    ($($clause:ident $name:literal $says:literal)*) => {
         /// A clause of the specification.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Clause {
@@ -20,6 +20,14 @@ macro_rules! clauses {
             /// All clauses.
             pub const ALL: [Self; [$($says),*].len()] = [$(Self::$clause),*];
 
+            /// A short name in lower case, such as `response`.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$clause => $name,)*
+                }
+            }
+
             /// The rule that the clause states.
             #[must_use]
             pub fn says(self) -> &'static str {
@@ -32,21 +40,21 @@ macro_rules! clauses {
 }
 
 clauses! {
-    Answer "a request gets the right response as soon as possible"
-    Durable "a response waits until what it reports is durable, and for nothing else"
-    Proposal "a member proposes what was requested or is due, in its own term and in order"
-    NewId "a generated ID is new"
-    Question "a member confirms its leadership after each request, with one ReadIndex in flight"
-    Expired "leases expire when they are due, in order, within the rate and the retry interval"
-    Checkpoint "a checkpoint is proposed after its interval, with the remaining ttl"
-    Deadline "a deadline follows from the grant, the renews and the promotion"
-    Waits "a member reports each renew that waits for a revoke"
-    Role "a member is primary from the barrier until it steps down"
-    State "the state follows from the log"
-    Pieces "entries are applied in order, in chunks, until none is left"
-    Commit "a commit follows the previous one and leads to the state of the log"
-    Digest "the digest matches the state"
-    Timer "the timer is set for the next deadline"
+    Answer "response" "a request gets the right response as soon as possible"
+    Durable "durability" "a response waits until what it reports is durable, and for nothing else"
+    Proposal "proposal" "a member proposes what was requested or is due, in its own term and in order"
+    NewId "new-id" "a generated ID is new"
+    Question "read-index" "a member confirms its leadership after each request, with one ReadIndex in flight"
+    Expired "expiry" "leases expire when they are due, in order, within the rate and the retry interval"
+    Checkpoint "checkpoint" "a checkpoint is proposed after its interval, with the remaining ttl"
+    Deadline "deadline" "a deadline follows from the grant, the renews and the promotion"
+    Waits "waiting-renew" "a member reports each renew that waits for a revoke"
+    Role "role" "a member is primary from the barrier until it steps down"
+    State "state" "the state follows from the log"
+    Pieces "chunks" "entries are applied in order, in chunks, until none is left"
+    Commit "commit" "a commit follows the previous one and leads to the state of the log"
+    Digest "digest" "the digest matches the state"
+    Timer "timer" "the timer is set for the next deadline"
 }
 
 /// A member's violation of a clause.
@@ -56,7 +64,7 @@ pub struct Deviation {
     pub clause: Clause,
     /// The expected behaviour.
     pub expected: String,
-    /// The observed behaviour.
+    /// The observed behaviour, as a sentence.
     pub came: String,
     /// The lease concerned, if any.
     pub lease: Option<LeaseId>,
@@ -76,11 +84,11 @@ impl Deviation {
     }
 }
 
-/// Formats as `CLAUSE: expected X, got Y`.
+/// Formats as `WHAT HAPPENED; expected X; rule: CLAUSE`.
 impl fmt::Display for Deviation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { clause, expected, came, .. } = self;
-        write!(f, "{}: expected {expected}, got {came}", clause.says())
+        write!(f, "{came}; expected {expected}; rule: {}", clause.says())
     }
 }
 

@@ -332,7 +332,7 @@ impl Specification {
             return Ok(());
         }
         if !self.needs_read_index() {
-            let actual = format!("question {number}");
+            let actual = format!("the member sent ReadIndex {number}");
             return Err(Deviation::new(Clause::Question, "none", actual));
         }
         self.read_indexes.asked = number;
@@ -346,7 +346,7 @@ impl Specification {
             return Err(Deviation::new(
                 Clause::Question,
                 "one, since a request waits for it",
-                "none",
+                "the member sent no ReadIndex to confirm its leadership",
             ));
         }
         Ok(())

@@ -140,17 +140,17 @@ impl Store {
     pub(crate) fn commit(&mut self, transaction: &Transaction) -> Result<(), Deviation> {
         let Transaction { after, applied, digest: reported, reset, changes } = transaction;
         let deviates = |expected: String, actual: String| {
-            Err(Deviation::new(Clause::Commit, expected, actual))
+            Err(Deviation::new(Clause::Commit, expected, format!("the member committed {actual}")))
         };
         if self.handed != self.durable {
             return deviates(
-                format!("none before that up to #{} is durable", self.handed),
-                format!("one up to {applied}"),
+                format!("no commit before #{} is durable", self.handed),
+                format!("up to {applied}"),
             );
         }
         if after.0 != self.handed || applied.0 <= self.handed {
             return deviates(
-                format!("one after #{}", self.handed),
+                format!("a commit that follows #{}", self.handed),
                 format!("{after} to {applied}"),
             );
         }
@@ -166,8 +166,11 @@ impl Store {
         }
         for change in changes {
             if !self.write(change) {
-                let actual = format!("what is so already, or comes too early: {change:?}");
-                return deviates("a change".into(), actual);
+                let actual = format!(
+                    "\"{}\", which is redundant or out of order",
+                    display::changes(std::slice::from_ref(change))
+                );
+                return deviates("a change with an effect".into(), actual);
             }
         }
         let until = self.behind.iter().take_while(|entry| entry.index <= *applied).count();
@@ -190,12 +193,13 @@ impl Store {
             let (found, state) = (self.state(), self.log.snapshot());
             return deviates(
                 format!("{} at {applied}", count(&state)),
-                format!("{}, {}", count(&found), difference(&state, &found)),
+                format!("a state with {}, {}", count(&found), difference(&state, &found)),
             );
         }
         let of_state = self.log.digest();
         if reported.as_u64() != of_state {
-            return Err(Deviation::new(Clause::Digest, format!("{of_state:016x}"), reported));
+            let actual = format!("the member committed the digest {reported}");
+            return Err(Deviation::new(Clause::Digest, format!("{of_state:016x}"), actual));
         }
         Ok(())
     }

@@ -57,10 +57,20 @@ impl<S: Subject> Node<S> {
     /// A stopped member owes no response and has no timer.
     pub fn check_stopped(&self) -> Result<(), Deviation> {
         if let Some(Ticket(ticket)) = self.pending.first() {
-            return Err(Deviation::new(Clause::Answer, format!("a response to {ticket}"), "none"));
+            return Err(Deviation::new(
+                Clause::Answer,
+                "one",
+                format!("request {ticket} got no response"),
+            ));
         }
         let timer = self.member().poll_timeout();
-        timer.map_or(Ok(()), |at| Err(Deviation::new(Clause::Timer, "none after a stop", at)))
+        timer.map_or(Ok(()), |at| {
+            Err(Deviation::new(
+                Clause::Timer,
+                "none after a stop",
+                format!("the member set a timer at {at}"),
+            ))
+        })
     }
 
     /// The log can stand in for the store: the specification compares every commit with it.
