@@ -175,7 +175,7 @@ pub struct Figures {
     /// The total CPU time of the replays, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub core_ms: Option<u64>,
-    /// The number of failures by property or panic location.
+    /// The number of failures by fingerprint.
     pub by: BTreeMap<String, u64>,
     /// The number of steps and client groups in the shrunk scenario, if there is one.
     pub steps: Option<u64>,
@@ -200,8 +200,7 @@ impl Figures {
     /// The properties that detected the bug in the campaign. A panic counts as S15.
     #[must_use]
     pub fn properties(&self) -> BTreeSet<&str> {
-        let property = |by| if str::starts_with(by, "panic-") { "S15" } else { by };
-        self.by.keys().map(|by| property(by.as_str())).collect()
+        self.by.keys().map(|by| super::property_of(by)).collect()
     }
 
     /// Whether the campaign, or else a test, found the bug.

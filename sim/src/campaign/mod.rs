@@ -21,4 +21,4 @@ pub mod shrink;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod why;
 
-pub(crate) use self::fingerprint::fingerprint;
+pub(crate) use self::fingerprint::{fingerprint, property_of};

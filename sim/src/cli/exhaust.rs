@@ -96,7 +96,7 @@ pub(crate) fn run(args: &ExhaustArgs) -> u8 {
 
 fn describe(Counterexample { steps, what }: &Counterexample) -> String {
     let steps = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}\n"));
-    format!("{}safety: specification (SPEC): {what}\n", steps.collect::<String>())
+    format!("{}safety: {what}; violates specification (SPEC)\n", steps.collect::<String>())
 }
 
 pub(crate) const EXHAUST_HELP: &str = "\

@@ -4,6 +4,8 @@ pub(crate) mod scenario;
 
 use std::time::Duration;
 
+use lessor_spec::Clause;
+
 use crate::judge::{Broken, Finding, Property, PropertyDef, Violation};
 
 /// Placeholders for properties without a variant, so that `Property::is_liveness` stays correct.
@@ -94,6 +96,12 @@ impl Violation {
     #[must_use]
     pub fn message(&self) -> &str {
         self.open_parts().map_or(&self.what, |(.., message)| message)
+    }
+
+    /// For a deviation from the specification: the message without its rule, and the clause.
+    pub(crate) fn deviation_parts(&self) -> Option<(&str, Clause)> {
+        let (message, rule) = self.what.rsplit_once("; rule: ").filter(|_| self.id() == "SPEC")?;
+        Some((message, Clause::ALL.into_iter().find(|clause| clause.says() == rule)?))
     }
 
     fn open_parts(&self) -> Option<(&str, &str, &str)> {

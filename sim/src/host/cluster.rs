@@ -374,10 +374,11 @@ impl Cluster {
         let running = node.spawn(async move {
             let running = spin::detect(shared.clone(), member, exporter.export(host.run(seat)));
             let outcome = scheduled(&shared, member, running).await;
-            if let Some(remedy) = outcome.as_ref().err().and_then(remedy_of) {
-                shared.update(|world| world.report_remedy(member, process, remedy));
-            }
+            let remedy = outcome.as_ref().err().and_then(remedy_of);
             let outcome = outcome.map_err(|error| error.to_string());
+            if let (Some(remedy), Err(error)) = (remedy, &outcome) {
+                shared.update(|world| world.report_remedy(member, process, remedy, error));
+            }
             let shown = exporter.shown();
             shared.update(|world| world.process_ended(member, process, outcome, shown.as_ref()));
         });

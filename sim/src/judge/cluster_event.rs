@@ -25,6 +25,7 @@ pub enum ClusterEvent<'a> {
     },
     /// A member whose store is not corrupt exited with an error.
     Failed {
+        error: &'a str,
         remedy: Remedy,
         has_lost_its_log: bool,
     },

@@ -7,17 +7,17 @@ use std::time::Duration;
 use lessor::{
     Config, Entry, Instant, LeaseId, LogIndex, MemberId, Output, Request, RequestError, Response,
 };
+use lessor_raft::Remedy;
 
 use crate::env::raft::Note;
 use crate::judge::checkers::{Checkers, Input, Registry};
 use crate::judge::history::History;
-use crate::judge::invariant::{Exit, SPURIOUS_EXIT, check_barrier};
+use crate::judge::invariant::{Exit, SPURIOUS_EXIT, check_barrier, unrecoverable};
 use crate::judge::{
     Broken, ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property,
     PropertyDef, Scene, Unanswered, Violation,
 };
-use crate::model::text;
-use crate::model::{Difference, State};
+use crate::model::{State, text};
 use crate::scenario::{Clocks, Configs, Fault, Script};
 
 use self::listing::listing_mismatch;
@@ -78,6 +78,7 @@ pub struct Oracle {
     deviated: Option<Deviated>,
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "each function handles one group of events")]
 impl Oracle {
     /// With `twins`, each member has a copy that must produce the same outputs.
     #[must_use]
@@ -114,8 +115,34 @@ impl Oracle {
 
     /// Checks an event.
     pub fn observe(&mut self, event: &Event<'_>) {
-        let Event { now, clock, .. } = *event;
+        let now = event.now;
         let member = event.member.unwrap_or(NO_MEMBER);
+        self.observe_replication(event, member);
+        self.observe_process(event, member);
+        self.observe_client(event, member);
+        if let Some((clock, fact)) = Self::fact_of(event) {
+            self.check_fact(now, member, clock, &fact);
+        }
+        if let Some(broken) = self.violation_of(event, member) {
+            self.report_violation(now, member, broken);
+        }
+        for finding in self.checkers.check(Input::Event(event), &mut self.checks) {
+            self.report_violation(now, member, finding);
+        }
+        if let Some(call) = self.history.handle_event(event) {
+            let input = Input::Response(&self.history, call);
+            for finding in self.checkers.check(input, &mut self.checks) {
+                self.report_violation(now, member, finding);
+            }
+        }
+        if let Kind::Ended(_) = event.kind {
+            self.count_check(SPURIOUS_EXIT);
+            self.tell_deviation();
+        }
+    }
+
+    fn observe_replication(&mut self, event: &Event<'_>, member: MemberId) {
+        let Event { now, clock, .. } = *event;
         match &event.kind {
             Kind::Committed(entry) => self.handle_committed(now, entry),
             Kind::BeganAnew { config, entries } => self.restore(now, config, entries),
@@ -144,22 +171,14 @@ impl Oracle {
                 let differs = differs.map(str::to_owned);
                 self.check_fact(now, member, clock, &Fact::Twin { differs, lease });
             }
+            _ => {}
+        }
+    }
+
+    fn observe_process(&mut self, event: &Event<'_>, member: MemberId) {
+        let Event { now, clock, .. } = *event;
+        match &event.kind {
             Kind::Opened { stored, rotten, .. } => self.opened(now, member, clock, stored, *rotten),
-            Kind::Unreadable => self.check_fact(now, member, Instant::ZERO, &Fact::Unreadable),
-            Kind::OpenedAgain(None) => {
-                let what =
-                    "expected the store to be locked, but a second engine opened it".to_owned();
-                self.report_violation(now, member, Broken::new(Property::S4, what));
-            }
-            Kind::RefusedAndChanged => {
-                let what =
-                    "expected a rejected store to stay unchanged, but it was written".to_owned();
-                self.report_violation(now, member, Broken::new(Property::S4d, what));
-            }
-            Kind::EndsWrongly(what) => {
-                let what = format!("expected a clean shutdown, got: {what}");
-                self.report_violation(now, member, Broken::new(Property::L10, what));
-            }
             Kind::CreatedAtOnce(creation) => {
                 if let Some(what) = creation.mistake() {
                     let what = format!("expected concurrent creation to be safe, got: {what}");
@@ -170,9 +189,11 @@ impl Oracle {
                 if *rotten && *opening {
                     self.check_fact(now, member, Instant::ZERO, &Fact::Refused);
                 }
-                let uses_store = !self.is_store_unused;
-                let exit = Exit { error, failures: *met, is_corrupt: *rotten, uses_store };
-                if let Err(finding) = exit.check() {
+                let (uses_store, is_starting) = (!self.is_store_unused, *opening);
+                let exit =
+                    Exit { error, failures: *met, is_corrupt: *rotten, uses_store, is_starting };
+                // The check of its remedy may have reported the same error.
+                if let (Err(finding), []) = (exit.check(), &self.violations[..]) {
                     self.report_violation(now, member, finding);
                 }
             }
@@ -181,44 +202,27 @@ impl Oracle {
                 self.check_fact(now, member, Instant::ZERO, &Fact::Demoted);
                 self.check_fact(now, member, Instant::ZERO, &Fact::Gone);
             }
-            Kind::WriteFailed => self.check_fact(now, member, Instant::ZERO, &Fact::WriteFailed),
-            Kind::KeysLeft { overdue, .. } => {
-                self.check_fact(now, member, Instant::ZERO, &Fact::KeysLeft { overdue: *overdue });
-            }
-            Kind::ReadBack(state) => {
-                let durable = &self.model(member).durable;
-                let difference = durable.difference(&state.snapshot).map(|it| it.to_string());
-                let applied_index = (durable.applied != state.applied).then(|| {
-                    format!("applied index {} instead of {}", state.applied, durable.applied)
-                });
-                let listing_mismatch = || listing_mismatch(&state.snapshot).map(str::to_owned);
-                if let Some(difference) = applied_index.or(difference).or_else(listing_mismatch) {
-                    let what =
-                        format!("expected the store to read back as committed, got: {difference}");
-                    self.report_violation(now, member, Broken::new(Property::S4, what));
-                }
-            }
-            Kind::DataCompared { differs } => {
-                self.check_fact(now, member, clock, &Fact::DataCompared { differs: *differs });
-            }
-            Kind::KeysWrong { what, lease } => {
-                self.check_fact(
-                    now,
-                    member,
-                    Instant::ZERO,
-                    &Fact::KeysWrong { what, lease: *lease },
-                );
-            }
-            Kind::CommittedAgain { refused } => {
-                self.check_fact(now, member, Instant::ZERO, &Fact::Repeated { refused: *refused });
-            }
             Kind::Exchanged(_) => {
                 *self.model(member) = MemberModel::default();
                 self.check_fact(now, member, Instant::ZERO, &Fact::Replaced);
             }
             Kind::Stopped => self.check_stop(now, member, clock, true),
-            Kind::Resumed => self.check_fact(now, member, clock, &Fact::Resumed),
-            Kind::Scheduled => self.check_fact(now, member, clock, &Fact::Scheduled),
+            Kind::ClockUnsteady { ahead } => {
+                self.clocks_steady = false;
+                self.clocks_hold &= !ahead;
+            }
+            Kind::Healed { .. } => self.healed = Some(self.clocks.of_lessees(now)),
+            Kind::Panicked(what) => {
+                self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Panicked { what });
+            }
+            Kind::Ended(end) => self.finish(now, (*end).clone()),
+            _ => {}
+        }
+    }
+
+    fn observe_client(&mut self, event: &Event<'_>, member: MemberId) {
+        let Event { now, clock, .. } = *event;
+        match &event.kind {
             Kind::BatchTaken { subscriber, batch, others_sleep } => {
                 if let Some(subscriber) = *subscriber {
                     self.check_fact(now, member, clock, &Fact::Heard { subscriber, batch });
@@ -229,51 +233,13 @@ impl Oracle {
                     self.check_fact(now, member, clock, &Fact::Taken);
                 }
             }
-            Kind::MayDrop(up_to) => {
-                let committed = self.model(member).durable.applied;
-                if *up_to > committed {
-                    let what = format!(
-                        "expected compaction up to stored index {committed} at most, got \
-                         {up_to}"
-                    );
-                    self.report_violation(now, member, Broken::new(Property::S4, what));
-                }
-            }
-            Kind::StreamEnded => self.check_fact(now, member, clock, &Fact::StreamEnded),
-            Kind::ClockUnsteady { ahead } => {
-                self.clocks_steady = false;
-                self.clocks_hold &= !ahead;
-            }
-            Kind::Healed { .. } => self.healed = Some(self.clocks.of_lessees(now)),
             Kind::Asked { request, .. } => {
                 self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Asked { request });
-            }
-            Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
-                self.check_fact(now, member, clock, &Fact::Sent { call: *call, request });
             }
             Kind::Answered { call, request, sent, answer, .. } => {
                 let unknown = **answer == Err(RequestError::Unknown);
                 self.check_fact(now, member, clock, &Fact::Left { call: *call, request, unknown });
                 self.check_response(now, *sent, request, answer);
-            }
-            Kind::ForwardingEnded { call, request, given_up: false } => {
-                let left = Fact::Left { call: *call, request, unknown: true };
-                self.check_fact(now, member, clock, &left);
-            }
-            Kind::Forwards { request, taken, answer } => {
-                let fact = Fact::Forwards { request, taken: *taken, answer };
-                self.check_fact(now, member, clock, &fact);
-            }
-            Kind::BroughtBack { request, answer } => {
-                self.check_fact(now, member, clock, &Fact::BroughtBack { request, answer });
-            }
-            Kind::GaveUp { call, request, lost: false, .. }
-            | Kind::ForwardingEnded { call, request, given_up: true } => {
-                self.check_fact(now, member, clock, &Fact::GivenUp { call: *call, request });
-            }
-            Kind::LostOnTheWay { call, request, answer: Some(_), .. } => {
-                let left = Fact::Left { call: *call, request, unknown: true };
-                self.check_fact(now, member, clock, &left);
             }
             Kind::Guard { lease, news, .. } => {
                 if let GuardNews::Lives { call } = news {
@@ -284,50 +250,66 @@ impl Oracle {
                 let (lease, news) = (*lease, *news);
                 self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Guard { lease, news });
             }
-            Kind::Fault { fault: Fault::Stop { .. }, .. } => {
-                self.check_fact(now, member, clock, &Fact::Stopping);
+            _ => {}
+        }
+    }
+
+    /// The fact that merely restates an event, with the clock of its scene.
+    fn fact_of<'a>(event: &Event<'a>) -> Option<(Instant, Fact<'a>)> {
+        let (clock, zero) = (event.clock, Instant::ZERO);
+        Some(match event.kind {
+            Kind::Unreadable => (zero, Fact::Unreadable),
+            Kind::WriteFailed => (zero, Fact::WriteFailed),
+            Kind::KeysLeft { overdue, .. } => (zero, Fact::KeysLeft { overdue }),
+            Kind::KeysWrong { what, lease } => (zero, Fact::KeysWrong { what, lease }),
+            Kind::CommittedAgain { refused } => (zero, Fact::Repeated { refused }),
+            Kind::DataCompared { differs } => (clock, Fact::DataCompared { differs }),
+            Kind::Resumed => (clock, Fact::Resumed),
+            Kind::Scheduled => (clock, Fact::Scheduled),
+            Kind::StreamEnded => (clock, Fact::StreamEnded),
+            Kind::Fault { fault: Fault::Stop { .. }, .. } => (clock, Fact::Stopping),
+            Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
+                (clock, Fact::Sent { call, request })
             }
-            Kind::Panicked(what) => {
-                self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Panicked { what });
+            Kind::Forwards { request, taken, answer } => {
+                (clock, Fact::Forwards { request, taken, answer })
             }
-            Kind::Ended(end) => self.finish(now, (*end).clone()),
-            Kind::Proposed(_)
-            | Kind::Confirm(_)
-            | Kind::Posted(_)
-            | Kind::Disturbed { .. }
-            | Kind::Heard(_)
-            | Kind::LockedOut
-            | Kind::OpenedAgain(Some(_))
-            | Kind::PowerLost { .. }
-            | Kind::Disk(_)
-            | Kind::SlowDisk(_)
-            | Kind::StoreHeld
-            | Kind::DeletionRefused(_)
-            | Kind::Ordered { .. }
-            | Kind::Fault { .. }
-            | Kind::Struck { .. }
-            | Kind::Over { .. }
-            | Kind::GroupChanged { .. }
-            | Kind::ClockSet { .. }
-            | Kind::Restarted
-            | Kind::NobodyToAsk { .. }
-            | Kind::GaveUp { lost: true, .. }
-            | Kind::LostOnTheWay { answer: None, .. }
-            | Kind::Expected { .. } => {}
-        }
-        for finding in self.checkers.check(Input::Event(event), &mut self.checks) {
-            self.report_violation(now, member, finding);
-        }
-        if let Some(call) = self.history.handle_event(event) {
-            let input = Input::Response(&self.history, call);
-            for finding in self.checkers.check(input, &mut self.checks) {
-                self.report_violation(now, member, finding);
+            Kind::BroughtBack { request, answer } => (clock, Fact::BroughtBack { request, answer }),
+            Kind::GaveUp { call, request, lost: false, .. }
+            | Kind::ForwardingEnded { call, request, given_up: true } => {
+                (clock, Fact::GivenUp { call, request })
             }
-        }
-        if let Kind::Ended(_) = event.kind {
-            self.count_check(SPURIOUS_EXIT);
-            self.tell_deviation();
-        }
+            Kind::LostOnTheWay { call, request, answer: Some(_), .. }
+            | Kind::ForwardingEnded { call, request, given_up: false } => {
+                (clock, Fact::Left { call, request, unknown: true })
+            }
+            _ => return None,
+        })
+    }
+
+    /// The violation that an event shows without a checker.
+    fn violation_of(&mut self, event: &Event<'_>, member: MemberId) -> Option<Broken> {
+        let (property, what) = match event.kind {
+            Kind::OpenedAgain(None) => (Property::S4, "a second engine opened the store".into()),
+            Kind::RefusedAndChanged => (Property::S4d, "a rejected store was modified".into()),
+            Kind::EndsWrongly(how) => (Property::L10, format!("the shutdown is not clean: {how}")),
+            Kind::ReadBack(state) => {
+                let durable = &self.model(member).durable;
+                let difference = durable.difference(&state.snapshot).map(|it| it.to_string());
+                let applied_index = (durable.applied != state.applied).then(|| {
+                    format!("applied index {} instead of {}", state.applied, durable.applied)
+                });
+                let listing_mismatch = || listing_mismatch(&state.snapshot).map(str::to_owned);
+                let difference = applied_index.or(difference).or_else(listing_mismatch)?;
+                (Property::S4, format!("the store does not read back as committed: {difference}"))
+            }
+            Kind::MayDrop(up_to) => {
+                let stored = Some(self.model(member).durable.applied).filter(|it| *it < up_to)?;
+                (Property::S4, format!("the log may compact to {up_to}, past the stored {stored}"))
+            }
+            _ => return None,
+        };
+        Some(Broken::new(property, what))
     }
 
     pub(crate) fn observe_cluster(
@@ -336,6 +318,11 @@ impl Oracle {
         member: Option<MemberId>,
         event: &ClusterEvent<'_>,
     ) {
+        if let ClusterEvent::Failed { error, remedy, has_lost_its_log: false } = *event
+            && remedy != Remedy::Restart
+        {
+            self.report_violation(now, member.unwrap_or(NO_MEMBER), unrecoverable(error));
+        }
         for finding in self.checkers.check(Input::Cluster(now, event), &mut self.checks) {
             self.report_violation(now, member.unwrap_or(NO_MEMBER), finding);
         }
@@ -499,22 +486,12 @@ impl Oracle {
             let (leases, items) = (&model.durable.leases, &model.durable.holders);
             let names = leases.keys().chain(model.store.leases.keys());
             let keys = items.keys().chain(model.store.items.keys());
-            let difference = model.store.compare(&model.durable, names, keys);
-            self.check_final_store(now, *member, difference);
+            if let Some(difference) = model.store.compare(&model.durable, names, keys) {
+                let broken = Broken::new(Property::S4, format!("at the end: {difference}"));
+                self.report_violation(now, *member, broken.about(difference.lease()));
+            }
         }
         self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Ended { end });
-    }
-
-    fn check_final_store(
-        &mut self,
-        now: Duration,
-        member: MemberId,
-        difference: Option<Difference>,
-    ) {
-        if let Some(difference) = difference {
-            let broken = Broken::new(Property::S4, format!("at the end: {difference}"));
-            self.report_violation(now, member, broken.about(difference.lease()));
-        }
     }
 
     fn check_fact(&mut self, now: Duration, member: MemberId, clock: Instant, fact: &Fact<'_>) {
@@ -576,16 +553,10 @@ impl Oracle {
 
 /// The first lease in an output.
 fn lease_of(output: &Output) -> Option<LeaseId> {
-    match output {
-        Output::Answer { answer, .. } => text::lease_of_answer(answer),
-        Output::Propose(_)
-        | Output::Confirm(_)
-        | Output::Campaign
-        | Output::Resign
-        | Output::Commit(_)
-        | Output::Waits(_)
-        | Output::Expired(_) => text::leases_of_output(output).first().copied(),
+    if let Output::Answer { answer, .. } = output {
+        return text::lease_of_answer(answer);
     }
+    text::leases_of_output(output).first().copied()
 }
 
 fn entry_at(log: &[Entry], index: LogIndex) -> Option<&Entry> {
@@ -606,6 +577,18 @@ mod tests {
     use lessor::{Digest, LeaseRecord, Snapshot, Ttl};
 
     use super::*;
+
+    #[test]
+    fn canary_intact_member_needs_replacement() {
+        let mut oracle = Oracle::new(&Configs::default(), &Clocks::default(), false);
+        for remedy in [Remedy::Restart, Remedy::Replace] {
+            let failed = ClusterEvent::Failed { error: "torn", remedy, has_lost_its_log: false };
+            oracle.observe_cluster(Duration::ZERO, Some(MemberId(1)), &failed);
+        }
+        assert!(
+            matches!(oracle.violations(), [it] if it.id() == "S4b" && it.what.ends_with("torn"))
+        );
+    }
 
     #[test]
     fn digest_mismatch_names_difference() {

@@ -9,6 +9,7 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 use super::checker::PropertyDef;
 use super::property::Property;
+use crate::model::text::moment;
 
 /// A failed check of a [`Property`].
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
@@ -81,25 +82,18 @@ pub struct Violation {
     pub lessee: Option<String>,
 }
 
-impl Violation {
-    fn at_ms(&self) -> u64 {
-        u64::try_from(self.at.as_millis()).unwrap_or(u64::MAX)
-    }
-}
-
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, title) = (self.id(), self.title());
-        let (secs, millis) = (self.at_ms() / 1_000, self.at_ms() % 1_000);
-        write!(f, "{title} ({id}) at {secs}.{millis:03}")?;
+        let (message, clause) = self.deviation_parts().unzip();
+        f.write_str(message.unwrap_or(self.message()))?;
+        if let Some(lessee) = &self.lessee {
+            write!(f, " (client {lessee})")?;
+        }
+        write!(f, "; violates {} ({}) at {}", self.title(), self.id(), moment(self.at))?;
         if let Some(member) = self.member {
             write!(f, " on member {member}")?;
         }
-        write!(f, ": {}", self.message())?;
-        match &self.lessee {
-            Some(lessee) => write!(f, " (client {lessee})"),
-            None => Ok(()),
-        }
+        clause.map_or(Ok(()), |clause| write!(f, ": {}", clause.says()))
     }
 }
 
@@ -109,7 +103,7 @@ impl Serialize for Violation {
         let mut fields = serializer.serialize_struct("Violation", 6)?;
         fields.serialize_field("property", self.id())?;
         fields.serialize_field("what", self.message())?;
-        fields.serialize_field("at_ms", &self.at_ms())?;
+        fields.serialize_field("at_ms", &u64::try_from(self.at.as_millis()).unwrap_or(u64::MAX))?;
         fields.serialize_field("member", &self.member.map_or(0, |member| member.0))?;
         fields.serialize_field("lease", &self.lease.map(LeaseId::get))?;
         fields.serialize_field("lessee", &self.lessee)?;
@@ -204,11 +198,11 @@ mod tests {
 
     #[test]
     fn violation_display() {
-        let text = "TTL guarantee (S2) at 12.034 on member 2: lease 7 is gone \
-            (client session/7)";
+        let text =
+            "lease 7 is gone (client session/7); violates TTL guarantee (S2) at 12.034 on member 2";
         assert_eq!(violation().to_string(), text);
         let bare = Violation { member: None, lease: None, lessee: None, ..violation() };
-        assert_eq!(bare.to_string(), "TTL guarantee (S2) at 12.034: lease 7 is gone");
+        assert_eq!(bare.to_string(), "lease 7 is gone; violates TTL guarantee (S2) at 12.034");
     }
 
     #[test]

@@ -159,11 +159,18 @@ impl World {
     }
 
     /// Reports the remedy for the error with which a process is about to exit.
-    pub(crate) fn report_remedy(&mut self, member: MemberId, process: u64, remedy: Remedy) {
+    pub(crate) fn report_remedy(
+        &mut self,
+        member: MemberId,
+        process: u64,
+        remedy: Remedy,
+        error: &str,
+    ) {
         let storage = self.machines.storage(member);
         if self.is_running(member, process) && !self.power_is_off(member) && !storage.is_corrupt() {
             let has_lost_its_log = storage.has_lost_log();
-            self.observe_cluster(Some(member), &ClusterEvent::Failed { remedy, has_lost_its_log });
+            let failed = ClusterEvent::Failed { error, remedy, has_lost_its_log };
+            self.observe_cluster(Some(member), &failed);
         }
     }
 

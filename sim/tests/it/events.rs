@@ -332,6 +332,6 @@ fn violation_includes_earlier_deviation() {
     let scenario = Scenario::parse("lies.toml", text).expect("it is well-formed");
     let findings: Vec<_> = Testbed::new().host("liar", Liar).replay(&scenario).findings().collect();
     let [late, deviation] = &findings[..] else { panic!("{findings:?}") };
-    assert!(late.starts_with("timely revoke (L1) at 300."), "{late}");
-    assert!(deviation.starts_with("first deviation: specification (SPEC) at 150."), "{deviation}");
+    assert!(late.contains("; violates timely revoke (L1) at 300."), "{late}");
+    assert!(deviation.starts_with("first deviation: "), "{deviation}");
 }

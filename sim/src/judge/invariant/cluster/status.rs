@@ -1,7 +1,6 @@
 //! S33, truthful status: a member's `Status` is consistent. In a settled cluster it has the true
 //! leader, term, voters and progress, and a leader does not report a member that is down as
-//! responsive. The remedy is a restart for a member that fails with an intact store, and a
-//! replacement for one that has lost its log.
+//! responsive. The remedy for a member that has lost its log is a replacement.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -131,12 +130,11 @@ impl Checker for TruthfulStatus {
                     None => Check::pass(),
                 }
             }
-            ClusterEvent::Failed { remedy, has_lost_its_log } => {
-                let expected = if has_lost_its_log { Remedy::Replace } else { Remedy::Restart };
-                if remedy == expected || remedy == Remedy::Restart && self.has_disk_errors {
+            ClusterEvent::Failed { error, remedy, has_lost_its_log: true } => {
+                if remedy == Remedy::Replace || remedy == Remedy::Restart && self.has_disk_errors {
                     return Check::pass();
                 }
-                Check::fail(format_args!("the remedy {expected:?}"), format_args!("{remedy:?}"))
+                Check::fail("the remedy Replace for a lost log", format!("{remedy:?} for: {error}"))
             }
             _ => Check::skip(),
         }

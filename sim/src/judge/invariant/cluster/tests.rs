@@ -251,13 +251,9 @@ fn canary_down_member_reported_responsive() {
 
 #[test]
 fn canary_wrong_remedy() {
-    for (remedy, has_lost_its_log) in [(Remedy::Restart, false), (Remedy::Replace, true)] {
-        let mut run = Run::new(TruthfulStatus::new);
-        assert!(!run.cluster(7, &ClusterEvent::Failed { remedy, has_lost_its_log }));
-        assert!(
-            run.cluster(7, &ClusterEvent::Failed { remedy, has_lost_its_log: !has_lost_its_log })
-        );
-    }
+    let failed = |remedy| ClusterEvent::Failed { error: "no log", remedy, has_lost_its_log: true };
+    let mut run = Run::new(TruthfulStatus::new);
+    assert!(!run.cluster(7, &failed(Remedy::Replace)) && run.cluster(7, &failed(Remedy::Restart)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! S43, no spurious exit: a host returns an error only after its disk has failed or was corrupted.
-//! If it uses the testbed's store, that store is the usual cause, and the violation is one of S4.
+//! If it uses the testbed's store, that store is the usual cause, and the violation is one of S4, or
+//! of S4b if the member cannot start.
 
 use crate::env::disk::DiskFailures;
 use crate::judge::{Finding, Property, PropertyDef};
@@ -12,6 +13,7 @@ pub(crate) struct Exit<'a> {
     pub(crate) failures: DiskFailures,
     pub(crate) is_corrupt: bool,
     pub(crate) uses_store: bool,
+    pub(crate) is_starting: bool,
 }
 
 impl Exit<'_> {
@@ -19,10 +21,18 @@ impl Exit<'_> {
         if self.failures != DiskFailures::default() || self.is_corrupt {
             return Ok(());
         }
+        if self.uses_store && self.is_starting {
+            return Err(unrecoverable(self.error));
+        }
         let property = if self.uses_store { Property::S4.into() } else { SPURIOUS_EXIT };
-        let message = format!("expected no failure on a healthy disk, got: {}", self.error);
+        let message = format!("the member failed on a healthy disk: {}", self.error);
         Err(Finding::new(property, message))
     }
+}
+
+pub(crate) fn unrecoverable(error: &str) -> Finding {
+    let message = format!("the member cannot recover from its intact disk: {error}");
+    Finding::new(Property::S4b.into(), message)
 }
 
 #[cfg(test)]
@@ -34,10 +44,17 @@ mod tests {
     fn canary_exit_on_healthy_disk() {
         let id = |exit: Exit<'_>| Some(exit.check().err()?.id).filter(|id| !is_disabled(id));
         let failures = DiskFailures::default();
-        let exit = Exit { error: "no", failures, is_corrupt: false, uses_store: false };
+        let exit = Exit {
+            error: "no",
+            failures,
+            is_corrupt: false,
+            uses_store: false,
+            is_starting: false,
+        };
         assert_eq!(id(Exit { is_corrupt: true, ..exit }), None);
         assert_eq!(id(Exit { failures: DiskFailures { refused: 1, ..failures }, ..exit }), None);
         assert_eq!(id(Exit { uses_store: true, ..exit }).as_deref(), Some("S4"));
+        assert_eq!(id(Exit { uses_store: true, is_starting: true, ..exit }).unwrap(), "S4b");
         assert_eq!(id(exit).as_deref(), Some("S43"));
     }
 }
