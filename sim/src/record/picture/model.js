@@ -240,12 +240,16 @@ function leasesOf(e) {
 
 const PROCESS = { down: 'its process has ended', 'power-lost': 'power lost', unreadable: 'its store cannot be read' };
 
+// The displayed names of the kinds whose JSON names are not the standard terms.
+const KIND_NAMES = { ask: 'request', told: 'response', 'gave-up': 'timeout', guard: 'keep-alive', in: 'input', out: 'output', confirm: 'read-index',
+  propose: 'proposal', agreed: 'log-commit', due: 'deadline', over: 'fault-end', deviate: 'deviation', judge: 'violation', bin: 'summary' };
+const kindOf = (e) => KIND_NAMES[e.k] ?? e.k;
+
 // An event in words, also where the trace has none for it.
 function words(e) {
   switch (e.k) {
-    case 'judge': return `${e.title} (${e.property}): ${e.what}`;
-    // The rule comes first, and what was expected is what tells most.
-    case 'deviate': return `deviates from the specification: ${e.what.replace(/^.*?: (?=expected )/, '')}`;
+    case 'judge': return e.what.replace(/(?:; rule(: .*))?$/, (_, rule) => `; violates ${e.title} (${e.property})${rule ?? ''}`);
+    case 'deviate': return `first deviation: ${e.what.replace(/; rule: .*$/, '')}`;
     case 'ask': return `request${e.to ? ' to member ' + e.to : ''}: ${e.w ?? e.op + (e.lease != null ? ' lease ' + e.lease : '')}`;
     case 'told': return `response: ${e.w ?? `${e.op} lease ${e.lease}: ${e.why}`}`;
     case 'gave-up': return `times out: ${e.w ?? e.op}`;
@@ -261,10 +265,10 @@ function words(e) {
     case 'clock': return `its clock reads ${seconds(+e.shown)} s, ${e.ppm} ppm`;
     case 'role': return e.w ?? e.role;
     case 'process': return e.w ?? PROCESS[e.what] ?? e.what;
-    case 'disk': if (e.op === 'sync' && e.index != null) return `part ${e.part} of commit #${e.index} is durable`;
-      return `${e.what}${e.index == null ? '' : ` (commit #${e.index}, part ${e.part})`}${e.torn == null ? '' : `; of its writes ${e.kept} kept, ${e.dropped} dropped, ${e.torn} torn`}`;
+    case 'disk': if (e.op === 'sync' && e.index != null) return `${e.w ?? e.what}; part ${e.part} of commit #${e.index} is durable`;
+      return `${e.op !== 'cut' && e.w || e.what}${e.index == null ? '' : ` (commit #${e.index}, part ${e.part})`}${e.torn == null ? '' : `; of its writes ${e.kept} kept, ${e.dropped} dropped, ${e.torn} torn`}`;
     case 'bin': return Object.entries(e.counts).map(([what, count]) => `${count} ${what}`).join(', ');
-    default: return e.w ?? [e.k, e.kind, e.what].filter(Boolean).join(' ');
+    default: return e.w ?? [kindOf(e), e.kind, e.what].filter(Boolean).join(' ');
   }
 }
 

@@ -156,11 +156,11 @@ class Page {
     this.rows = this.model.events.filter((e) => {
       if (e.k === 'judge') return true;
       if (!this.inside && !wanted.kind && INSIDE.has(e.k)) return false;
-      if (wanted.kind && !wanted.kind.includes(e.k)) return false;
+      if (wanted.kind && !wanted.kind.includes(e.k) && !wanted.kind.includes(kindOf(e))) return false;
       if (wanted.member && !wanted.member.includes(String(e.m))) return false;
       if (wanted.lease && !leasesOf(e).some((id) => wanted.lease.includes(String(id)))) return false;
       if (!wanted.words.length) return true;
-      const said = `${e.k} ${words(e)}`.toLowerCase();
+      const said = `${kindOf(e)} ${words(e)}`.toLowerCase();
       return wanted.words.every((word) => said.includes(word));
     });
     $('count').textContent = `${this.rows.length.toLocaleString('en')} of ${this.model.events.length.toLocaleString('en')}`;
@@ -188,7 +188,7 @@ class Page {
       row.style.top = `${(first + i) * ROW}px`;
       row.className = `row${e === this.view.selected ? ' sel' : ''}${e === this.view.hovered ? ' hover' : ''}${e.k === 'judge' ? ' bad' : ''}`;
       row.setAttribute('aria-selected', e === this.view.selected);
-      row.textContent = `${seconds(e.t).padStart(9)} ${e.m ?? ' '} ${e.k.padEnd(8)} ${words(e)}`;
+      row.textContent = `${seconds(e.t).padStart(9)} ${e.m ?? ' '} ${kindOf(e).padEnd(10)} ${words(e)}`;
     });
   }
 
@@ -222,7 +222,7 @@ class Page {
     if (!e) return;
     const head = document.createElement('div');
     head.innerHTML = '<b></b> <span></span>';
-    head.firstChild.textContent = `${seconds(e.t)} s${e.m ? `, member ${e.m}` : ''}, ${e.k}`;
+    head.firstChild.textContent = `${seconds(e.t)} s${e.m ? `, member ${e.m}` : ''}, ${kindOf(e)}`;
     head.lastChild.textContent = e.line ? `line ${e.line} of the scenario` : '';
     const said = document.createElement('code');
     said.textContent = words(e);
@@ -230,13 +230,13 @@ class Page {
     const causes = chain(this.model, e).slice(0, -1).reverse();
     if (causes.length) {
       const of = document.createElement('div');
-      of.append('because of ');
+      of.append('caused by: ');
       causes.forEach((cause, i) => {
         const link = document.createElement('a');
-        link.textContent = `${cause.k} at ${seconds(cause.t)}`;
+        link.textContent = `${kindOf(cause)} at ${seconds(cause.t)}`;
         link.onclick = () => this.select(cause, true);
         link.tabIndex = 0;
-        of.append(i ? ', of ' : '', link);
+        of.append(i ? ' ← ' : '', link);
       });
       detail.append(of);
     }
@@ -369,7 +369,7 @@ class Page {
     const tip = $('tip');
     tip.style.display = e ? 'block' : 'none';
     if (!e) return;
-    tip.textContent = `${seconds(e.t)} s${e.m ? `  member ${e.m}` : ''}  ${e.k}\n${words(e).slice(0, 300)}`;
+    tip.textContent = `${seconds(e.t)} s${e.m ? `  member ${e.m}` : ''}  ${kindOf(e)}\n${words(e).slice(0, 300)}`;
     tip.style.left = `${Math.min(event.clientX + 14, innerWidth - 480)}px`;
     tip.style.top = `${Math.min(event.clientY + 14, innerHeight - 120)}px`;
   }

@@ -152,11 +152,10 @@ function briefly(e) {
     case 'commit': return `commit #${e.index}`;
     case 'disk': return e.op === 'sync' ? `part ${e.part} synced` : e.op === 'cut' ? 'power cut' : e.op;
     case 'judge': return `${e.title} violated`;
-    case 'deviate': return 'deviates';
     case 'client': return `${e.by}: ${e.what}`;
     case 'role': return e.role;
     case 'due': return e.why === 'end' ? 'is gone' : 'time left';
     case 'process': case 'effect': case 'log': return e.what;
-    default: return e.k;
+    default: return kindOf(e);
   }
 }
