@@ -18,18 +18,18 @@ use crate::host::HANG_TIMEOUT;
 use crate::judge::{Property, Situation};
 use crate::model::text;
 use crate::record::basis::Basis;
+use crate::record::evidence::evidence;
 use crate::record::picture::picture;
 use crate::record::reach::Cell;
 use crate::record::report::{LIVENESS_MARKER, Report, Verdict};
-use crate::record::trace::folded;
 use crate::scenario::{FaultKind, Scenario};
 
 use super::campaign_page::campaign_page;
 use super::input::{seed, shard, time};
 use super::interrupt::Interrupt;
 use super::output::{
-    BAD_INPUT, INTERRUPTED, LAST_LINES, NOTHING_RAN, Target, count, next_steps, painted, print,
-    print_error, to_paste,
+    BAD_INPUT, INTERRUPTED, NOTHING_RAN, Target, count, next_steps, painted, print, print_error,
+    to_paste,
 };
 use super::progress::Progress;
 use super::{Called, Tool};
@@ -215,7 +215,6 @@ fn smoke_test_failure(what: &str) -> String {
 /// The message that is printed as soon as a seed fails.
 fn failure_message(called: &Called, outcome: &Outcome) -> String {
     let Outcome { seed, verdict, fingerprint, .. } = outcome;
-    // A finding begins with its property.
     let finding = outcome.findings.first().unwrap_or(fingerprint);
     format!(
         "{verdict}: seed {seed}: {finding}\n  \
@@ -302,9 +301,7 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         let scenario = tally.scenario(&tool.testbed, first.seed);
         let report = tool.testbed.replay_closely(&scenario);
         let events = tool.testbed.events(&scenario, &report);
-        for line in folded(&report.causes(&events, LAST_LINES)) {
-            let _ = writeln!(text, "  | {line}");
-        }
+        text.push_str(&evidence(&report, &events, "  | "));
         let (command, name) = (&tool.called.command, name_of(&tool.called, first));
         let kept = format!("{FAILURES}/{fingerprint}/seed-{}", first.seed);
         let scenario = quote_path(format!("{kept}/{SCENARIO}"));

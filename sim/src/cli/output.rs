@@ -202,8 +202,6 @@ pub(crate) const NOTHING_RAN: u8 = 4;
 pub(crate) const REGRESSED: u8 = 6;
 pub(crate) const CANNOT_CHECK: u8 = 125;
 pub(crate) const INTERRUPTED: u8 = 130;
-/// How many lines of its trace a failed scenario shows in the summary.
-pub(crate) const LAST_LINES: usize = 30;
 
 /// The suffix for the verdict of a clean run that was checked without the tap, or not for liveness.
 pub(crate) fn caveats(report: &Report) -> String {

@@ -19,11 +19,11 @@ use super::fuzz::{SCENARIO, TIMELINE, keep};
 use super::input::{as_seed, default_directory, find, generate_or_load};
 use super::interrupt::Interrupt;
 use super::output::{
-    INTERRUPTED, LAST_LINES, Target, count, next_steps, painted, print, print_error, to_paste,
+    INTERRUPTED, Target, count, next_steps, painted, print, print_error, to_paste,
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
-use crate::record::trace::folded;
+use crate::record::evidence::evidence;
 
 #[derive(Args, Default)]
 pub(crate) struct RunArgs {
@@ -196,9 +196,7 @@ fn summary(
         if let Some((_, scenario)) = scenarios.iter().find(|(path, _)| *path == one.path) {
             let report = tool.testbed.replay_closely(scenario);
             let events = tool.testbed.events(scenario, &report);
-            for line in folded(&report.causes(&events, LAST_LINES)) {
-                let _ = writeln!(text, "  | {line}");
-            }
+            text.push_str(&evidence(&report, &events, "  | "));
             let directory = Path::new(KEPT).join(&report.name);
             if keep(&directory, scenario, &report, &events) {
                 kept = quote_path(directory.join(SCENARIO));

@@ -8,6 +8,7 @@ use clap::Args;
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shrunk, shrink};
+use crate::record::evidence::evidence;
 use crate::record::picture::picture;
 use crate::scenario::{Scenario, Script};
 
@@ -103,7 +104,7 @@ fn finish(
     let mut found = shrunk.scenario;
     // Once the bug is fixed, the remaining faults may have no effect.
     found.may_miss = true;
-    let again = tool.testbed.replay(&found);
+    let again = tool.testbed.replay_closely(&found);
     if fingerprint(&again) != goal {
         print_error(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
         return crate::record::report::Verdict::Nondeterminism.code();
@@ -116,21 +117,23 @@ fn finish(
     );
     let code = target.write(again.verdict().code(), &found.to_toml());
     let looks = output.with_extension("html");
-    let drawn = picture(&tool.testbed.events(&found, &again));
-    if let Err(error) = std::fs::write(&looks, drawn) {
+    let events = tool.testbed.events(&found, &again);
+    if let Err(error) = std::fs::write(&looks, picture(&events)) {
         print_error(&format!("{}: cannot save the timeline: {error}", looks.display()));
     }
     let how = match (shrunk.complete, interrupt.is_requested()) {
         (true, _) => "nothing more can be removed",
         (false, true) => "interrupted",
-        (false, false) => "time is up",
+        (false, false) => "time ran out, so it may not be minimal: shrink the result again",
     };
     let members = count(found.members.into(), "member", "members");
     let (command, output) = (&tool.called.command, quote_path(output));
     print(&format!(
-        "{}\n  {finding}\n  # timeline: {}\n{}{}\
+        "{}\n  {}\n{}  # timeline: {}\n{}{}\
          {}: {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
         found.to_toml(),
+        again.findings().take(5).collect::<Vec<_>>().join("\n  "),
+        evidence(&again, &events, "  | "),
         looks.display(),
         to_paste("reproduce it", &format!("{command} replay {output}")),
         steps_after_shrink(tool, &output, &output),

@@ -5,6 +5,7 @@ pub(crate) mod basis;
 pub mod coverage;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod events;
+pub(crate) mod evidence;
 #[cfg(not(lessor_sim_no_cli))]
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod lanes;

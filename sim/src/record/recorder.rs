@@ -5,8 +5,8 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use lessor::{
-    Change, Command, Entry, LeaseId, LogIndex, MemberId, MemberInput, Output, Request, Role,
-    Transaction, Write,
+    Change, Command, Entry, LeaseId, LogIndex, MemberId, MemberInput, Output, Request, Transaction,
+    Write,
 };
 use serde::Serialize;
 use twox_hash::xxhash3_128::Hasher;
@@ -32,11 +32,14 @@ pub struct Recorder {
     pub(crate) hash_only: bool,
     /// The text of the next received message, if its bytes were decoded.
     pub(crate) decoded: Option<String>,
+    /// The file of the next disk event.
+    pub(crate) file: &'static str,
 }
 
 /// A member, with the letter of its role.
 pub type WithRole = (MemberId, char);
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "each function handles one group of events")]
 impl Recorder {
     /// Creates a recorder for a run with these client groups.
     #[must_use]
@@ -47,6 +50,7 @@ impl Recorder {
             herds: herds.to_vec(),
             hash_only: false,
             decoded: None,
+            file: "store",
         }
     }
 
@@ -105,93 +109,97 @@ impl Recorder {
                 });
             }
             Kind::Input(input) => self.input(at, member, input, oracle),
-            Kind::Handled { member: handled, was_primary, .. } => {
-                let words = match (*was_primary, handled.is_primary()) {
-                    (false, true) => format!("promoted, {} leases", handled.lessor().len()),
-                    (true, false) => "demoted".to_owned(),
-                    (true, true) | (false, false) => return,
-                };
-                self.record(at, member, "role", words);
-            }
             Kind::Output(Output::Commit(transaction)) => self.commit(at, member, transaction),
             Kind::Output(Output::Expired(batch)) => self.expired(at, member, &batch.leases),
             Kind::Output(output) => self.output(at, member, output, oracle),
-            Kind::Opened { stored, .. } => {
-                let leases = stored.snapshot.leases.len();
-                let words = format!("store opened at {}, {leases} leases", stored.applied);
-                self.record(at, member, "boot", words);
-            }
-            Kind::LockedOut => {
-                let words = "store locked, retrying".to_owned();
-                self.record(at, member, "boot", words);
-            }
-            Kind::OpenedAgain(Some(refusal)) => {
-                let words = format!("second engine rejected: {refusal}");
-                self.record(at, member, "fault", words);
-            }
             Kind::Forwarded { request, .. } => {
                 self.trace.absorb(at, member, "forward", request);
                 let leases = || text::leases_of_request(request);
                 let words = |_: &Focus| format!("{request}, forwarded by another member");
                 self.record_in_focus(at, member, "recv", leases, words);
             }
-            Kind::DeletionRefused(lease) => {
-                let words = format!("host fails to delete the keys of lease {lease}");
-                self.record(at, member, "fault", words);
-            }
-            Kind::KeysLeft { leases: 0, before, .. } if *before > 0 => {
-                self.record(
-                    at,
-                    member,
-                    "commit",
-                    "all keys of ended leases are deleted".to_owned(),
-                );
-            }
-            Kind::Stopped => self.record(at, member, "stop", "stopped".to_owned()),
-            Kind::Failed { error, .. } => {
-                self.record(at, member, "stop", format!("the member failed: {error}"));
-            }
-            Kind::PowerLost { cut, .. } => {
-                self.record(at, member, "fault", describe_power_cut(*cut));
-            }
             Kind::Disk(operation) => {
-                let words = |_: &Focus| operation.to_string();
+                let file = self.file;
+                let words = |_: &Focus| format!("{file}: {operation}");
                 self.record_in_focus(at, member, "disk", BTreeSet::new, words);
             }
             Kind::BatchTaken { batch, .. } => {
                 let missed = batch.is_err();
                 self.trace.absorb(at, member, "batch", &missed);
             }
-            Kind::Fault { words, .. } => self.record(at, member, "fault", (*words).to_owned()),
+            Kind::Ended(_) => self.finish(at),
+            kind => match Self::describe(kind, member) {
+                Some((member, kind, words)) => self.record(at, member, kind, words),
+                None => self.observe_client(event),
+            },
+        }
+    }
+
+    /// The member, kind and text of an event that always has one line.
+    fn describe(
+        kind: &Kind<'_>,
+        member: Option<WithRole>,
+    ) -> Option<(Option<WithRole>, &'static str, String)> {
+        let is_global = matches!(
+            kind,
+            Kind::Over { .. }
+                | Kind::BeganAnew { .. }
+                | Kind::Healed { .. }
+                | Kind::Expected { .. }
+        );
+        let (kind, words) = match *kind {
+            Kind::Handled { member, was_primary, .. } => match (was_primary, member.is_primary()) {
+                (false, true) => ("role", format!("promoted, {} leases", member.lessor().len())),
+                (true, false) => ("role", "demoted".into()),
+                (true, true) | (false, false) => return None,
+            },
+            Kind::Opened { stored, .. } => {
+                let leases = stored.snapshot.leases.len();
+                ("boot", format!("store opened at {}, {leases} leases", stored.applied))
+            }
+            Kind::LockedOut => ("boot", "store locked, retrying".into()),
+            Kind::OpenedAgain(Some(error)) => ("fault", format!("second engine rejected: {error}")),
+            Kind::DeletionRefused(lease) => {
+                ("fault", format!("host fails to delete the keys of lease {lease}"))
+            }
+            Kind::KeysLeft { leases: 0, before: 1.., .. } => {
+                ("commit", "all keys of ended leases are deleted".into())
+            }
+            Kind::Stopped => ("stop", "stopped".into()),
+            Kind::Failed { error, .. } => ("stop", format!("the member failed: {error}")),
+            Kind::PowerLost { cut, .. } => ("fault", describe_power_cut(cut)),
+            Kind::Fault { words, .. } => ("fault", words.into()),
             Kind::Over { fault, why: OverBy::Time, .. } => {
-                self.record(
-                    at,
-                    None,
-                    "fault",
-                    format!("{}{} is over", fault.kind().name(), of_members(fault)),
-                );
+                ("fault", format!("{}{} is over", fault.kind().name(), of_members(fault)))
             }
             Kind::BeganAnew { entries, .. } => {
                 let last = entries.last().map_or(LogIndex(0), |entry| entry.index);
-                self.record(at, None, "log", format!("restored from a backup at {last}"));
+                ("log", format!("restored from a backup at {last}"))
             }
-            Kind::Restarted => self.record(at, member, "fault", "restarted".to_owned()),
-            Kind::Exchanged(exchange) => {
-                let words = match exchange {
-                    Exchange::Empty => "disk replaced by an empty one",
-                    Exchange::Older => "disk rolled back to an older copy",
-                };
-                self.record(at, member, "fault", words.to_owned());
+            Kind::Restarted => ("fault", "restarted".into()),
+            Kind::Exchanged(Exchange::Empty) => ("fault", "disk replaced by an empty one".into()),
+            Kind::Exchanged(Exchange::Older) => {
+                ("fault", "disk rolled back to an older copy".into())
             }
             Kind::GroupChanged { joins: false } => {
-                self.record(at, member, "fault", "left the cluster and shut down".to_owned());
+                ("fault", "left the cluster and shut down".into())
             }
-            Kind::Resumed => self.record(at, member, "fault", "resumes".to_owned()),
+            Kind::Resumed => ("fault", "resumes".into()),
             Kind::Healed { core, .. } => {
                 let names: Vec<_> = core.iter().map(ToString::to_string).collect();
-                let words = format!("all faults are over for {}", names.join(", "));
-                self.record(at, None, "fault", words);
+                ("fault", format!("all faults are over for {}", names.join(", ")))
             }
+            // Omits the line number, so that editing a comment does not change the trace.
+            Kind::Expected { found, met: true, .. } => ("expect", format!("{found}: as expected")),
+            Kind::Expected { found, .. } => ("expect", format!("{found}: NOT as expected")),
+            _ => return None,
+        };
+        Some((member.filter(|_| !is_global), kind, words))
+    }
+
+    fn observe_client(&mut self, event: &Event<'_>) {
+        let at = event.now;
+        match &event.kind {
             Kind::Asked { by, request, again, .. } => match by {
                 Asker::Step { .. } if !again => self.step(at, *by, request, request),
                 Asker::Herd { .. } => {
@@ -238,46 +246,7 @@ impl Recorder {
             Kind::Guard { lease, news, outcome: Some(outcome) } => {
                 self.guard(event, *lease, *news, outcome);
             }
-            // Omits the line number, so that editing a comment does not change the trace.
-            Kind::Expected { found, met, .. } => {
-                let verdict = if *met { "as expected" } else { "NOT as expected" };
-                self.record(at, None, "expect", format!("{found}: {verdict}"));
-            }
-            Kind::Ended(_) => self.finish(at),
-            Kind::Committed(_)
-            | Kind::MayDrop(_)
-            | Kind::Handed { .. }
-            | Kind::Posted(_)
-            | Kind::StreamEnded
-            | Kind::Disturbed { .. }
-            | Kind::Ordered { .. }
-            | Kind::Struck { .. }
-            | Kind::Over { .. }
-            | Kind::GroupChanged { joins: true }
-            | Kind::ClockSet { .. }
-            | Kind::Unreadable
-            | Kind::OpenedAgain(None)
-            | Kind::RefusedAndChanged
-            | Kind::CreatedAtOnce(_)
-            | Kind::Down { .. }
-            | Kind::Compared { .. }
-            | Kind::SlowDisk(_)
-            | Kind::Scheduled
-            | Kind::StoreHeld
-            | Kind::KeysLeft { .. }
-            | Kind::EndsWrongly(_)
-            | Kind::KeysWrong { .. }
-            | Kind::DataCompared { .. }
-            | Kind::ReadBack(_)
-            | Kind::WriteFailed
-            | Kind::CommittedAgain { .. }
-            | Kind::ClockUnsteady { .. }
-            | Kind::Sent { .. }
-            | Kind::ForwardingEnded { .. }
-            | Kind::BroughtBack { .. }
-            | Kind::Forwards { .. }
-            | Kind::Guard { outcome: None, .. }
-            | Kind::Panicked(_) => {}
+            _ => {}
         }
     }
 
@@ -345,23 +314,9 @@ impl Recorder {
                 }
                 return;
             }
-            MemberInput::Role(Role::Leader { term, barrier }) => {
-                format!("leads term {term}, barrier {barrier}")
-            }
-            MemberInput::Role(Role::Follower { leader: Some(leader) }) => {
-                format!("follows member {leader}")
-            }
-            MemberInput::Role(Role::Follower { leader: None }) => "has no leader".to_owned(),
+            MemberInput::Role(_) => text::input(input).to_string(),
             MemberInput::Confirmed { committed: None, .. } => "leadership not confirmed".to_owned(),
-            MemberInput::Request { .. }
-            | MemberInput::Confirmed { committed: Some(_), .. }
-            | MemberInput::Installed(_)
-            | MemberInput::GoOn
-            | MemberInput::Persisted(_)
-            | MemberInput::Forget(_)
-            | MemberInput::HoldExpired(_)
-            | MemberInput::Timeout
-            | MemberInput::Stop => return self.hidden_input(at, member, input, oracle),
+            _ => return self.hidden_input(at, member, input, oracle),
         };
         self.record(at, member, "role", words);
     }
@@ -380,13 +335,8 @@ impl Recorder {
             let primary = member.is_some_and(|(member, _)| oracle.is_primary(member));
             let already = if primary { "it is primary" } else { "it is not primary" };
             let leases = self.focus.leases.clone();
-            self.record_in_focus(
-                at,
-                member,
-                "role",
-                || leases,
-                |_| format!("{}; {already}", text::input(input)),
-            );
+            let words = |_: &Focus| format!("{}; {already}", text::input(input));
+            self.record_in_focus(at, member, "role", || leases, words);
         } else {
             let leases = || text::leases_of_input(input);
             self.record_in_focus(at, member, "input", leases, |_| text::input(input).to_string());
@@ -427,14 +377,7 @@ impl Recorder {
             Output::Answer { ticket, .. } | Output::Waits(ticket) if !self.focus.is_empty() => {
                 member.and_then(|(member, _)| oracle.request_of(member, *ticket))
             }
-            Output::Answer { .. }
-            | Output::Waits(_)
-            | Output::Propose(_)
-            | Output::Confirm(_)
-            | Output::Campaign
-            | Output::Resign
-            | Output::Commit(_)
-            | Output::Expired(_) => None,
+            _ => None,
         };
         let leases = || {
             let of_request = asked.map(text::leases_of_request).unwrap_or_default();
@@ -483,13 +426,8 @@ impl Recorder {
         self.record(at, member, "expire", words);
         for lease in leases.get(text::SHOWN..).unwrap_or_default() {
             let others = leases.len() - 1;
-            self.record_in_focus(
-                at,
-                member,
-                "expire",
-                || BTreeSet::from([*lease]),
-                |_| format!("expired, with {others} others: lease {lease}"),
-            );
+            let words = |_: &Focus| format!("expired, with {others} others: lease {lease}");
+            self.record_in_focus(at, member, "expire", || BTreeSet::from([*lease]), words);
         }
     }
 

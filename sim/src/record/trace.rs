@@ -11,6 +11,8 @@ use lessor::{LeaseId, MemberId};
 use serde::Serialize;
 use twox_hash::xxhash3_128::Hasher;
 
+use crate::model::text::moment;
+
 /// The events of a run.
 #[derive(Clone)]
 pub struct Trace {
@@ -259,26 +261,65 @@ impl fmt::Display for Trace {
     }
 }
 
-/// Formats lines for display, and collapses consecutive repeats into the first line and a count.
+/// Formats lines for display. Consecutive repeats become one line with a count, and so do a request's attempts that
+/// fail in the same way, even with other lines between them.
 #[must_use]
 pub fn folded(lines: &[&Line]) -> Vec<String> {
-    let mut shown = Vec::new();
-    let short = |line: &Line| shortened(&line.to_string(), LONGEST_LINE);
-    for run in lines.chunk_by(|a, b| a.repeats(b)) {
-        shown.push(short(run[0]));
-        match run {
-            // Reporting a single repeat would take a line too.
-            [_, again] => shown.push(short(again)),
-            [_, again @ .., last] => {
-                let (more, secs, millis) =
-                    (again.len() + 1, last.at.as_secs(), last.at.subsec_millis());
-                shown.push(format!("{:24}… {more} repeats until {secs}.{millis:03}", ""));
+    runs(lines).iter().map(ToString::to_string).collect()
+}
+
+/// A line and its repeats.
+pub(super) struct Run<'a> {
+    pub(super) line: &'a Line,
+    count: usize,
+    last: Duration,
+}
+
+impl fmt::Display for Run<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&shortened(&self.line.to_string(), LONGEST_LINE))?;
+        if self.count > 1 {
+            write!(f, " ({} times until {})", self.count, moment(self.last))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn runs<'a>(lines: &[&'a Line]) -> Vec<Run<'a>> {
+    let mut runs = Vec::<Run<'a>>::new();
+    // By request: the positions of its pending attempt, and of its failures since the last result.
+    let (mut pending, mut failures) = (BTreeMap::new(), BTreeMap::<_, Vec<usize>>::new());
+    for &line in lines {
+        let (request, outcome) = line.words.rsplit_once(": ").unwrap_or_default();
+        let attempt = pending.remove(request);
+        let mut earlier = runs.len().checked_sub(1).filter(|last| runs[*last].line.repeats(line));
+        if RETRIED.iter().any(|error| outcome.starts_with(error)) {
+            let failures = failures.entry(request).or_default();
+            failures.retain(|run| line.at <= runs[*run].last + LONGEST_BACKOFF);
+            earlier = failures.iter().copied().find(|run| runs[*run].line.repeats(line));
+            match (earlier, attempt.map(|attempt: usize| &mut runs[attempt])) {
+                (None, _) => failures.push(runs.len()),
+                (Some(_), Some(attempt)) => attempt.count -= 1,
+                (Some(_), None) => {}
             }
-            [_] | [] => {}
+        } else {
+            failures.remove(request);
+            earlier = earlier.filter(|run| runs[*run].count > 0);
+            pending.insert(line.words.as_str(), earlier.unwrap_or(runs.len()));
+        }
+        match earlier.map(|run| &mut runs[run]) {
+            Some(run) => (run.count, run.last) = (run.count + 1, line.at),
+            None => runs.push(Run { line, count: 1, last: line.at }),
         }
     }
-    shown
+    runs.retain(|run| run.count > 0);
+    runs
 }
+
+/// The outcomes after which a client retries.
+const RETRIED: [&str; 6] =
+    ["not primary", "unknown", "no member", "timed out", "request lost", "response lost"];
+const LONGEST_BACKOFF: Duration = Duration::from_secs(3);
 
 /// Truncates text to `longest` characters. Keys may have thousands.
 pub(crate) fn shortened(text: &str, longest: usize) -> String {
@@ -304,15 +345,6 @@ mod tests {
     fn hash_is_xxh3() {
         // The hash of empty input, from the XXH3 specification.
         assert_eq!(Trace::default().hash(), "99aa06d3014798d86001c324468d497f");
-    }
-
-    #[test]
-    fn repeated_lines_are_folded() {
-        let lines = [line(5, "x"), line(6, "x"), line(9, "x"), line(9, "y"), line(12, "y")];
-        let shown = folded(&lines.iter().collect::<Vec<_>>());
-        let more = "                        … 2 repeats until 0.009".to_owned();
-        let [first, .., y, last] = &lines;
-        assert_eq!(shown, [first.to_string(), more, y.to_string(), last.to_string()]);
     }
 
     #[test]

@@ -3,10 +3,11 @@
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use crate::record::evidence::evidence;
 use crate::record::report::{Panic, Report};
 use crate::record::trace::{Line, shortened};
 
-/// Why a [`Simulation`](crate::Simulation) failed. Its text has the last events and the command that replays it.
+/// Why a [`Simulation`](crate::Simulation) failed. Its text has the relevant events and the command that replays it.
 pub struct Failure {
     pub(super) text: String,
     pub(super) invariant: Option<String>,
@@ -43,7 +44,7 @@ impl Failure {
         for line in locks.map(|line| &*line.words).chain(report.panic.as_ref().and_then(remedy)) {
             let _ = write!(text, "\n{line}");
         }
-        let _ = write!(text, "\n\n{}", last_events(report));
+        let _ = write!(text, "\n\n{}", evidence(report, "", ""));
         let invariant = report.violations.first().map(|violation| violation.title().to_owned());
         Self { invariant, ..Self::other(text) }
     }
@@ -95,29 +96,6 @@ fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
     } else {
         return None;
     })
-}
-
-/// The clients' last lines, after the faults that led there.
-pub(super) fn last_events(report: &Report) -> String {
-    let lines =
-        report.trace.lines().iter().filter(|line| line.kind == "client" || line.kind == "fault");
-    let lines: Vec<_> = lines.filter(|line| !line.words.starts_with("inject")).collect();
-    // A client that has long been stuck must not be crowded out.
-    let is_among_its_last = |position: usize| {
-        let client =
-            |position: usize| lines[position].words.split_once(": ").map(|(client, _)| client);
-        (position..lines.len()).filter(|later| client(*later) == client(position)).nth(2).is_none()
-    };
-    let mut text = String::new();
-    for (position, line) in lines.iter().enumerate() {
-        let near_fault = lines[position..].iter().take(3).any(|line| line.kind == "fault");
-        if near_fault || is_among_its_last(position) || position + 20 >= lines.len() {
-            let _ = writeln!(text, "{}", shortened(&line.to_string(), 200));
-        } else if !text.ends_with("…\n") {
-            text.push_str("         …\n");
-        }
-    }
-    text
 }
 
 impl fmt::Display for Failure {

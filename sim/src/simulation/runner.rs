@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::failure::{Failure, last_events};
+use super::failure::Failure;
 use super::invocation::Invocation;
 use crate::campaign::shrink::{Budget, shrink_script};
 use crate::campaign::{fingerprint, pool};
 use crate::generate::for_application;
 use crate::host::{Options, Testbed};
 use crate::record::events::Detail;
+use crate::record::evidence::evidence;
 use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
 use crate::scenario::operation::Workload;
@@ -64,7 +65,7 @@ impl Runner {
             }
         }
         if let Some(report) = self.search()? {
-            let scenario = self.shrink(&report);
+            let (scenario, is_minimal) = self.shrink(&report);
             let Some(shrunk) = self.replay(&scenario, true)? else {
                 return Err(Failure::nondeterministic(
                     &report,
@@ -72,18 +73,18 @@ impl Runner {
                 ));
             };
             let name = format!("{}-{}.toml", scenario.name, &shrunk.trace.hash()[..6]);
-            return Err(self.explain(
-                &scenario,
-                &shrunk,
-                save(&self.invocation.regressions, &name, &scenario.to_toml()),
-            ));
+            let file = save(&self.invocation.regressions, &name, &scenario.to_toml());
+            let mut failure = self.explain(&scenario, &shrunk, file);
+            if !is_minimal {
+                failure.text += "\nnote:     shrinking ran out of time; some faults may not matter";
+            }
+            return Err(failure);
         }
         let is_vacuous =
             self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed));
         if is_vacuous && !self.invocation.seeds.is_empty() {
-            let events = last_events(
-                &self.testbed.replay_script(&self.scenario(self.invocation.seeds.start)),
-            );
+            let first = self.testbed.replay_script(&self.scenario(self.invocation.seeds.start));
+            let events = evidence(&first, "", "");
             return Err(Failure::other(format!(
                 "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
             )));
@@ -160,8 +161,8 @@ impl Runner {
     }
 
     /// Shrinks only the faults. The cluster stays as the test defines it, and so does the calm end, without which a
-    /// `finally` condition would fail even after the fix.
-    fn shrink(&self, report: &Report) -> Script {
+    /// `finally` condition would fail even after the fix. Also returns whether it finished in time.
+    fn shrink(&self, report: &Report) -> (Script, bool) {
         let (original, goal) = (self.scenario(report.seed), fingerprint(report));
         let until = (report.verdict() == Verdict::Safety)
             .then(|| report.failed_at() + self.empty.duration / 6);
@@ -177,13 +178,13 @@ impl Runner {
         };
         let shrunk = stopwatch::within(SHRINK_TIME, |interrupted| {
             let budget = Budget { time: Duration::MAX, jobs: self.invocation.threads, interrupted };
-            Script::from(&shrink_script(&original, &budget, &fails, &|_| {}).scenario)
+            shrink_script(&original, &budget, &fails, &|_| {})
         });
         let story = format!(
             "Shrunk from seed {}. Commit this file: its test replays it first.",
             report.seed
         );
-        Script { story, ..shrunk }
+        (Script { story, ..Script::from(&shrunk.scenario) }, shrunk.complete)
     }
 
     fn explain(

@@ -206,7 +206,8 @@ impl World {
 
     /// Emits the disk's operations since the last call.
     pub(super) fn emit_disk_operations(&mut self, member: MemberId) {
-        for operation in self.machines.storage(member).disk().take_operations() {
+        for (file, operation) in self.machines.storage(member).disk().take_file_operations() {
+            self.observers.recorder_mut().file = file;
             self.emit(Some(member), Kind::Disk(operation));
         }
     }

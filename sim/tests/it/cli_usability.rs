@@ -346,6 +346,35 @@ const HERD: &str = "schema = 1\nstore = \"journal\"\nduration = \"20s\"\n[[herd]
     leases = 200\nfirst_lease = 900\nttl = \"5s\"\nstart = \"1s\"\nrenew_every = \"1s\"\nuntil = \"9s\"\n";
 
 #[test]
+fn keep_alives_do_not_crowd_out_evidence() {
+    let renews = (4..50).map(|at| format!("[[step]]\nat = '{at}s'\nrenew = {{ lease = 7 }}\n"));
+    let start = "schema = 1\nduration = '60s'\n\
+        [[expect]]\nat = '51s'\nlease = 7\npresent = false\n\
+        [[step]]\nat = '1s'\ngrant = { lease = 7, ttl = '9s' }\n\
+        [[step]]\nat = '2s'\npause = { member = 1, for = '100ms' }\n";
+    let (_directory, wrong) =
+        file("renews.toml", &format!("{start}{}", renews.collect::<String>()));
+    let short = format!("{wrong}.short");
+    for arguments in [&["run", &wrong][..], &["shrink", &wrong, "--time", "1ms", "-o", &short]] {
+        let (_, text, errors) = sim(arguments);
+        assert!(text.contains("granted lease 7") && text.contains("is paused"), "{text}{errors}");
+        assert!((1..=4).contains(&text.matches("renewed").count()), "{text}");
+        assert_eq!(text.contains("time ran out"), arguments[0] == "shrink", "{text}");
+    }
+}
+
+#[test]
+fn disk_events_name_their_file() {
+    let (_directory, raft) = file(
+        "raft.toml",
+        "schema = 1\nduration = '5s'\n[log]\nname = 'raft'\n\
+        [[step]]\nat = '4s'\ngrant = { lease = 7, ttl = '9s' }\n",
+    );
+    let (_, text, errors) = sim(&["replay", &raft, "--member", "1", "--kind", "disk"]);
+    assert!(text.contains("store: fsync") && text.contains("journal: writes"), "{text}{errors}");
+}
+
+#[test]
 fn filter_by_lease_or_member() {
     let (_directory, herd) = file("herd.toml", HERD);
     let hash = |arguments: &[&str]| {
@@ -370,7 +399,7 @@ fn filter_by_lease_or_member() {
     let (_, grepped, _) = sim(&["replay", &herd, "--grep", "renew lease 1000"]);
     assert!(grepped.lines().count() > 10, "{grepped}");
     let (_, of_member, _) = sim(&["replay", &herd, "--member", "1"]);
-    for part in ["1 P  disk    fsync, operations synced: ", "1 P  input   its timer fires"] {
+    for part in ["1 P  disk    store: fsync, operations synced: ", "1 P  input   its timer fires"] {
         assert!(of_member.contains(part), "{part}");
     }
     for more in [&["--lease", "1000"][..], &["--member", "1"], &["--all"], &["--grep", "x"]] {

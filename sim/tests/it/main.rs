@@ -24,6 +24,7 @@ mod custom_log;
 mod custom_store;
 #[cfg(madsim)]
 mod events;
+mod failure_text;
 mod guard;
 #[cfg(madsim)]
 mod guided;

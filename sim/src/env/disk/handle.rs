@@ -119,6 +119,10 @@ impl FaultyDisk {
     /// The operations recorded since the last call.
     #[must_use]
     pub fn take_operations(&self) -> Vec<Noted> {
+        self.take_file_operations().into_iter().map(|(_, operation)| operation).collect()
+    }
+
+    pub(crate) fn take_file_operations(&self) -> Vec<(&'static str, Noted)> {
         self.state().events.as_mut().map(std::mem::take).unwrap_or_default()
     }
 

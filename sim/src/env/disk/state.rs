@@ -33,8 +33,8 @@ type Rival = Box<dyn FnOnce() + Send>;
 pub(super) struct DiskState {
     pub(super) store: Content,
     pub(super) journal: Content,
-    /// `None` unless recording is on.
-    pub(super) events: Option<Vec<Noted>>,
+    /// Each with the name of its file. `None` unless recording is on.
+    pub(super) events: Option<Vec<(&'static str, Noted)>>,
     pub(super) off: bool,
     /// Mounts of an earlier epoch are invalid.
     pub(super) epoch: u64,
@@ -79,7 +79,7 @@ impl DiskState {
             FileId::Journal => &mut self.journal,
         };
         if !self.media.allocate(pages, &operation, cache.len()) {
-            self.record(Noted::NoRoom);
+            self.record(file, Noted::NoRoom);
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is full"));
         }
         match &operation {
@@ -90,12 +90,13 @@ impl DiskState {
             Operation::SetLen(_) => self.counters.set_lens += 1,
         }
         let number = self.counters.writes + self.counters.set_lens;
-        self.record(match &operation {
+        let event = match &operation {
             Operation::Write(offset, data) => {
                 Noted::Write { number, offset: *offset, len: data.len() }
             }
             Operation::SetLen(len) => Noted::Length { number, len: *len },
-        });
+        };
+        self.record(file, event);
         self.file(file).submit(number, operation);
         Ok(())
     }
@@ -106,14 +107,14 @@ impl DiskState {
         if blown.is_none()
             && let Some((unsynced, seed)) = self.media.poll_fsync_failure()
         {
-            self.record(Noted::FailedSync(count));
+            self.record(file, Noted::FailedSync(count));
             self.resolve_unsynced(file, unsynced, seed, &mut PowerCut::default());
             self.file(file).stale_cache = true;
             return Err(io::Error::other("the disk failed to sync"));
         }
         if blown.is_none_or(|fuse| matches!(fuse.at, FuseAt::AfterSync(_))) {
             self.counters.syncs += 1;
-            self.record(Noted::Sync(count));
+            self.record(file, Noted::Sync(count));
             self.make_durable(file);
         }
         let Some(fuse) = blown else { return Ok(()) };
@@ -170,7 +171,7 @@ impl DiskState {
             Unsynced::Drop => vec![Fate::Dropped; operations.len()],
             Unsynced::Tear => sample_fates(&operations, seed),
         };
-        self.record_fates(&numbers, &operations, &fates);
+        self.record_fates(file, &numbers, &operations, &fates);
         cut.unsynced += operations.len() as u64;
         for (operation, fate) in operations.iter().zip(&fates) {
             operation.apply(&mut self.file(file).durable, fate);
@@ -198,14 +199,14 @@ impl DiskState {
         (self.store, self.journal, self.directory) = Default::default();
     }
 
-    fn record(&mut self, event: Noted) {
+    fn record(&mut self, file: FileId, event: Noted) {
         if let Some(events) = &mut self.events {
-            events.push(event);
+            events.push((if file == FileId::Store { "store" } else { "journal" }, event));
         }
     }
 
-    fn record_fates(&mut self, numbers: &[u64], operations: &[Operation], fates: &[Fate]) {
-        for ((&number, operation), fate) in numbers.iter().zip(operations).zip(fates) {
+    fn record_fates(&mut self, file: FileId, numbers: &[u64], all: &[Operation], fates: &[Fate]) {
+        for ((&number, operation), fate) in numbers.iter().zip(all).zip(fates) {
             let offset = match operation {
                 Operation::Write(offset, _) => Some(*offset),
                 Operation::SetLen(_) => None,
@@ -218,7 +219,7 @@ impl DiskState {
                     of: sectors.len(),
                 },
             };
-            self.record(Noted::Fate { number, offset, on_platter });
+            self.record(file, Noted::Fate { number, offset, on_platter });
         }
     }
 }

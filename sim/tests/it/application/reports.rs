@@ -61,6 +61,21 @@ fn failure_shows_attaches_resynchronisations_and_state() {
 }
 
 #[test]
+fn failure_shows_fault_and_expiry() {
+    let simulation = Simulation::new(|| false).client("a", async |client| {
+        let _session = Session::new(client.handle(), 3 * SECOND).await?;
+        sleep(15 * SECOND).await;
+        client.state(|is_done| *is_done = true);
+        Ok(())
+    });
+    let simulation = simulation.invariant("never done", |is_done| !is_done);
+    let failure = replay(simulation, &[("5s", "action = 'pause', lasts = '7s'")]).unwrap_err();
+    let text = failure.to_string();
+    assert!(text.contains("a: paused") && text.contains("expired: "), "{text}");
+    assert!(!text.contains("renewed"), "{text}");
+}
+
+#[test]
 fn conditions_see_paused_and_dead_clients() {
     let simulation = Simulation::new(|| ())
         .client("a", async |_| std::future::pending().await)

@@ -1,0 +1,126 @@
+//! Selects the trace lines that explain a failure. Each topic has its own quota of recent lines, so
+//! that frequent events cannot crowd out rare ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lessor::{LeaseId, MemberId};
+
+use super::report::Report;
+use super::trace::{Line, Run, runs};
+use crate::judge::Violation;
+
+/// The lines for a report's first failure and any earlier deviation, each after `indent`. The causes
+/// in `events`, among them the active faults, are always shown.
+pub(crate) fn evidence(report: &Report, events: &str, indent: &str) -> String {
+    let at = report.failed_at();
+    let lines: Vec<_> = report.trace.lines().iter().filter(|line| line.at <= at).collect();
+    let (runs, causes) = (runs(&lines), super::events::causes(events));
+    let unmet = || Subject { at, leases: report.focus().leases, ..Subject::default() };
+    let mut shown = report.violations.first().map_or_else(unmet, Subject::of).select(&runs);
+    shown.extend(report.deviation.iter().flat_map(|first| Subject::of(first).select(&runs)));
+    let is_cause = |line: &Line| causes.contains(&(line.at, line.words.clone()));
+    let runs = runs.iter().enumerate().filter(|(at, run)| shown.contains(at) || is_cause(run.line));
+    runs.map(|(_, run)| format!("{indent}{run}\n")).collect()
+}
+
+/// What a failure is about.
+#[derive(Default)]
+struct Subject<'a> {
+    at: Duration,
+    member: Option<MemberId>,
+    leases: BTreeSet<LeaseId>,
+    keys: BTreeSet<&'a str>,
+    is_of_storage: bool,
+}
+
+impl<'a> Subject<'a> {
+    fn of(violation: &'a Violation) -> Self {
+        let Violation { at, member, lease, property, ref what, .. } = *violation;
+        let named = |noun| what.split(noun).skip(1).filter_map(|rest| tokens(rest).next());
+        let leases = named("lease ").filter_map(|id| LeaseId::new(id.parse().ok()?)).chain(lease);
+        let keys = named("item ").chain(what.split('"').skip(1).step_by(2)).collect();
+        Self { at, member, leases: leases.collect(), keys, is_of_storage: property.is_of_storage() }
+    }
+
+    /// The positions of the lines to show.
+    fn select(&self, runs: &[Run<'_>]) -> BTreeSet<usize> {
+        let (mut shown, mut counts) = (BTreeSet::new(), BTreeMap::new());
+        let mut take = |topic, quota: usize| {
+            *counts.entry(topic).and_modify(|n| *n += 1).or_insert(1) <= quota
+        };
+        // The lines that precede a fault show what it interrupted.
+        let (mut faults, mut disk_operation) = (0, None);
+        let lines = runs.iter().map(|run| run.line).enumerate().rev();
+        for (position, line) in lines.filter(|(_, line)| line.at <= self.at) {
+            let actor = line.words.split_once(": ").unwrap_or_default().0;
+            let is_local = self.member.zip(line.member).is_none_or(|(one, other)| one == other.0);
+            let is_involved = self.leases.iter().any(|lease| line.names(*lease))
+                || tokens(&line.words).any(|token| self.keys.contains(token));
+            let may_matter = is_involved || self.leases.is_empty();
+            let is_shown = match line.kind {
+                "setup" => true,
+                "fault" | "admin" => {
+                    faults += usize::from(is_local);
+                    take(Topic::Faults, 16)
+                }
+                "boot" | "stop" | "log" | "role" if !is_consensus_traffic(line) => {
+                    (is_local || line.kind != "role") && take(Topic::Cluster, 8)
+                }
+                "disk" if is_local && self.is_of_storage && faults <= 4 => {
+                    // One line stands for adjacent writes to a file.
+                    let operation = Some((line.at, line.words.split(char::is_numeric).next()));
+                    std::mem::replace(&mut disk_operation, operation) != operation
+                        && take(Topic::Disk { faults }, 6)
+                }
+                "disk" | "locks" => false,
+                "client" if is_keep_alive(line) => may_matter && take(Topic::KeepAlives(actor), 1),
+                _ if is_keep_alive(line) => is_involved && take(Topic::KeepAlives(""), 6),
+                "client" if may_matter => {
+                    take(Topic::Clients, 20)
+                        | take(Topic::Client(actor), 3)
+                        | (faults <= 8 && take(Topic::Interrupted { faults }, 2))
+                }
+                "expire" => may_matter && take(Topic::Expiries, 4),
+                _ if is_involved => is_local && take(Topic::Subject, 16),
+                "apply" | "commit" | "request" if self.member.is_some() => {
+                    is_local && may_matter && take(Topic::Subject, 10)
+                }
+                _ => self.member.is_some() && is_local && may_matter && take(Topic::Member, 8),
+            };
+            shown.extend(is_shown.then_some(position));
+        }
+        shown
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Topic<'a> {
+    Faults,
+    Cluster,
+    Disk { faults: usize },
+    KeepAlives(&'a str),
+    Clients,
+    Client(&'a str),
+    Interrupted { faults: usize },
+    Expiries,
+    Subject,
+    Member,
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = &str> {
+    text.split([' ', ',', ':', ';', '"', ')']).filter(|token| !token.is_empty())
+}
+
+fn is_consensus_traffic(line: &Line) -> bool {
+    line.words.starts_with("receives proposal") || line.words.starts_with("ReadIndex")
+}
+
+/// Whether the line shows a renew that is sent or succeeds, in lessor's or etcd's terms.
+fn is_keep_alive(line: &Line) -> bool {
+    let last = line.words.rsplit(": ").next().unwrap_or_default();
+    let is_granted = last.starts_with("TTL ") && last != "TTL 0";
+    last.starts_with("renew lease")
+        || last.starts_with("renewed")
+        || line.words.contains("LeaseKeepAlive") && is_granted
+}
