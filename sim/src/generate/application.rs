@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::clients::{client_faults, client_step, longest_fault_ms};
+use super::clients::{client_faults, client_step, longest_fault_ms, single_cut_offs};
 use super::draw::Draw;
 use super::faults::Limits;
 use super::servers::add_server_faults;
@@ -45,6 +45,7 @@ pub(crate) fn for_application(
             kind.inject(draw, &limits, &mut scenario.steps);
         }
     }
+    scenario.steps.extend(single_cut_offs(draw, clients, empty.members, until));
     let draw = Draw::stream(seed, "application/environment");
     Environment { draw, clients, until, steps: &mut scenario.steps }.add_faults();
     if has_servers {
@@ -105,7 +106,7 @@ impl Environment<'_> {
             let skip = on.and(self.draw.pick(&[None, None, Some(1), Some(2)]));
             self.steps.push(client_step(
                 at,
-                &ClientFault { action, lasts, client, on, holder: None, skip },
+                &ClientFault { action, lasts, client, on, holder: None, skip, from: None },
             ));
         }
     }
@@ -116,7 +117,7 @@ impl Environment<'_> {
         let action = self.draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
         let (client, skip) = (Some(self.draw.pick(self.clients)), Some(self.draw.below(3)));
         let (lasts, on) = (self.span(), Some(ClientWindow::Request));
-        let fault = ClientFault { action, lasts, client, on, holder: None, skip };
+        let fault = ClientFault { action, lasts, client, on, holder: None, skip, from: None };
         self.steps.push(client_step(Duration::ZERO, &fault));
     }
 
@@ -132,6 +133,7 @@ impl Environment<'_> {
             on: None,
             holder: None,
             skip: None,
+            from: None,
         };
         if self.draw.chance(60) {
             let holder = fault.client.is_none().then_some(true);
@@ -161,7 +163,15 @@ impl Environment<'_> {
                 None => (self.draw.weighted(&actions), self.draw.span_ms(1, 2_000)),
             };
             let (lasts, client) = (self.long_span(), Some(client));
-            let fault = ClientFault { action, lasts, client, on: None, holder: None, skip: None };
+            let fault = ClientFault {
+                action,
+                lasts,
+                client,
+                on: None,
+                holder: None,
+                skip: None,
+                from: None,
+            };
             self.steps.push(client_step((start + delay).min(self.until), &fault));
         }
     }

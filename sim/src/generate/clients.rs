@@ -20,6 +20,7 @@ pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
         scenario.steps.extend(client_faults(draw, clients, at));
         scenario.steps.extend(delayed_awaits(draw, &recipes));
         scenario.steps.extend(quotas(draw, &recipes));
+        scenario.steps.extend(single_cut_offs(draw, clients, scenario.members, at));
         scenario.steps.extend(recipes);
         scenario.steps.sort_by_key(|step| step.at);
     }
@@ -47,7 +48,25 @@ pub(super) fn client_faults(
         let holder = (on.is_some() && client.is_none() && draw.chance(60)).then_some(true);
         let skip = on.and(draw.pick(&[None, None, None, Some(1), Some(1), Some(2), Some(3)]));
         let at = if draw.chance(15) { Duration::ZERO } else { draw.moment(until) };
-        client_step(at, &ClientFault { action, lasts, client, on, holder, skip })
+        client_step(at, &ClientFault { action, lasts, client, on, holder, skip, from: None })
+    };
+    (0..count).map(fault).collect()
+}
+
+/// A client loses one member, which the others may still name as their leader.
+pub(super) fn single_cut_offs(
+    draw: &mut Draw,
+    clients: &[String],
+    members: u8,
+    until: Duration,
+) -> Vec<ScriptStep> {
+    let count = draw.pick(&[0, 0, 1, 3]);
+    let fault = |_| {
+        let (action, from) = (ClientAction::CutOff, Some(draw.member(members)));
+        let lasts = Span(draw.span_ms(100, longest_fault_ms(until)));
+        let client = draw.chance(50).then(|| draw.pick(clients));
+        let fault = ClientFault { action, lasts, client, on: None, holder: None, skip: None, from };
+        client_step(draw.moment(until), &fault)
     };
     (0..count).map(fault).collect()
 }
@@ -70,6 +89,7 @@ fn delayed_awaits(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
             on: Some(on),
             holder: None,
             skip: Some(draw.below(skip)),
+            from: None,
         };
         client_step(draw.pick(recipes).at, &fault)
     };
@@ -87,6 +107,7 @@ fn quotas(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
             on: Some(ClientWindow::Request),
             holder: None,
             skip: Some(draw.below(4)),
+            from: None,
         };
         client_step(draw.pick(recipes).at, &fault)
     };

@@ -29,6 +29,12 @@ pub(super) fn add_server_faults(
     for _ in 0..draw.pick(&[0, 1, 1, 2]) {
         broken_streams(draw, clients, limits.until, steps);
     }
+    for _ in 0..draw.pick(&[0, 0, 1, 2]) {
+        let throttle = ("throttle", toml::toml! { bytes_per_second = 4_000 });
+        let (fault, parameters) = draw.pick(&[("reset", toml::Table::new()), throttle]);
+        let (member, span) = (draw.member(limits.members), draw.span_ms(200, 8_000));
+        steps.push(step(draw.moment(limits.until), inject(fault, member, Some(span), parameters)));
+    }
 }
 
 /// It includes the leader, and so a failover.
@@ -57,7 +63,15 @@ fn broken_streams(
     let client = Some(draw.pick(clients));
     steps.push(client_step(
         at,
-        &ClientFault { action, lasts: Span(lasts), client, on: None, holder: None, skip: None },
+        &ClientFault {
+            action,
+            lasts: Span(lasts),
+            client,
+            on: None,
+            holder: None,
+            skip: None,
+            from: None,
+        },
     ));
     if draw.chance(60) {
         let at = (at + lasts).min(until).saturating_sub(Duration::from_millis(100));

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::socket::Socket;
 use super::{Shared, lock, spin};
 use crate::judge::Kind;
+use crate::world::Endpoint;
 
 pub(super) struct SimPlatform {
     shared: Shared,
@@ -56,17 +57,13 @@ impl Platform for SimPlatform {
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
             let (to, backlog) =
                 lock(&self.shared.listeners).get(address).cloned().ok_or_else(refused)?;
-            loop {
-                let round_trip = self.shared.world().send_syn(self.member, to, address);
-                self.shared.time.sleep(round_trip.unwrap_or(SYN_TIMEOUT)).await;
-                if round_trip.is_some() {
-                    break;
-                }
-            }
+            let [source, target] = [self.member, to].map(Endpoint::Member);
+            let has_address = || self.shared.world().address(to) == address;
+            Socket::handshake(&self.shared, source, target, has_address).await;
             if backlog.is_closed() || self.shared.world().refuses_connections(to) {
                 return Err(refused());
             }
-            let [near, far] = Socket::pair(&self.shared, self.member, to);
+            let [near, far] = Socket::pair(&self.shared, source, target);
             backlog.send(far).map_err(|_| refused())?;
             Ok(Box::new(near) as Stream)
         })
@@ -153,5 +150,3 @@ impl Drop for RemoteCall {
         }
     }
 }
-
-const SYN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,16 +2,15 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
-use lessor::MemberId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::time::WakerSlot;
 use super::{Shared, lock};
-use crate::world::{Pipe, Readable, Written};
+use crate::world::{Endpoint, Pipe, Readable, Written};
 
 pub(super) struct Socket {
     shared: Shared,
@@ -23,19 +22,39 @@ pub(super) struct Socket {
 
 struct Direction {
     pipe: Pipe,
-    reader: Arc<WakerSlot>,
-    writer: Arc<WakerSlot>,
-    /// When a timer wakes the reader.
+    reader: Waiter,
+    writer: Waiter,
+}
+
+#[derive(Default)]
+struct Waiter {
+    slot: Arc<WakerSlot>,
+    /// When a timer wakes it.
     armed: Duration,
 }
 
 impl Socket {
+    /// Repeats a SYN until the other machine responds, which it does only while it `has_address`.
+    pub(super) async fn handshake(
+        shared: &Shared,
+        from: Endpoint,
+        to: Endpoint,
+        has_address: impl Fn() -> bool,
+    ) {
+        loop {
+            match shared.update(|world| world.send_syn(from, to)) {
+                Some(round_trip) if has_address() => return shared.time.sleep(round_trip).await,
+                _ => shared.time.sleep(SYN_TIMEOUT).await,
+            }
+        }
+    }
+
     /// The ends at `from` and at `to`.
-    pub(super) fn pair(shared: &Shared, from: MemberId, to: MemberId) -> [Self; 2] {
+    pub(super) fn pair(shared: &Shared, from: Endpoint, to: Endpoint) -> [Self; 2] {
         let [there, back] = [(from, to, true), (to, from, false)].map(|(from, to, dials)| {
             let (pipe, reader, writer) =
-                (Pipe::new(shared.now(), from, to, dials), Arc::default(), Arc::default());
-            Arc::new(Mutex::new(Direction { pipe, reader, writer, armed: Duration::ZERO }))
+                (Pipe::new(shared.now(), from, to, dials), Waiter::default(), Waiter::default());
+            Arc::new(Mutex::new(Direction { pipe, reader, writer }))
         });
         [(back.clone(), there.clone()), (there, back)].map(|(incoming, outgoing)| Self {
             shared: shared.clone(),
@@ -49,16 +68,39 @@ impl Socket {
         self.descriptor = Some(open.clone());
         self
     }
+
+    /// Those of the tasks that wait to read and to write.
+    pub(super) fn wakers(&self) -> [Weak<WakerSlot>; 2] {
+        [&lock(&self.incoming).reader.slot, &lock(&self.outgoing).writer.slot].map(Arc::downgrade)
+    }
+
+    fn close(&self) {
+        let outgoing = &mut *lock(&self.outgoing);
+        let mut world = self.shared.world();
+        if !world.has_ended() {
+            world.close_stream(&mut outgoing.pipe);
+            outgoing.reader.wake_at(&self.shared, outgoing.pipe.next_arrival());
+        }
+    }
+
+    /// If bytes find their reader gone, an RST ends the opposite direction.
+    fn reset_if_rejected(&self, sent: &Pipe, back: &Mutex<Direction>) {
+        if let Some(at) = sent.rejected_at() {
+            let back = &mut *lock(back);
+            back.pipe.close(at);
+            back.reader.wake_at(&self.shared, back.pipe.next_arrival());
+        }
+    }
 }
 
-impl Direction {
+impl Waiter {
     /// Segments arrive in order, so a timer that is already set is never too late.
-    fn wake_reader(&mut self, shared: &Shared, at: Option<Duration>) {
+    fn wake_at(&mut self, shared: &Shared, at: Option<Duration>) {
         if let Some(at) = at
             && self.armed <= shared.now()
         {
             self.armed = at;
-            shared.time.wake_at(at, &self.reader);
+            shared.time.wake_at(at, &self.slot);
         }
     }
 }
@@ -75,15 +117,16 @@ impl AsyncRead for Socket {
                 let count = bytes.len().min(buffer.remaining());
                 buffer.put_slice(&bytes[..count]);
                 incoming.pipe.consume(count);
-                incoming.writer.wake_by_ref();
+                incoming.writer.slot.wake_by_ref();
                 Poll::Ready(Ok(()))
             }
             Readable::Pending(until) => {
-                incoming.reader.register(cx.waker());
-                incoming.wake_reader(&self.shared, until);
+                incoming.reader.slot.register(cx.waker());
+                incoming.reader.wake_at(&self.shared, until);
                 Poll::Pending
             }
             Readable::Closed => Poll::Ready(Ok(())),
+            Readable::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
         }
     }
 }
@@ -95,13 +138,15 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let outgoing = &mut *lock(&self.outgoing);
-        match self.shared.world().write_stream(&mut outgoing.pipe, bytes) {
+        match self.shared.update(|world| world.write_stream(&mut outgoing.pipe, bytes)) {
             Written::Bytes(count) => {
-                outgoing.wake_reader(&self.shared, outgoing.pipe.next_arrival());
+                outgoing.reader.wake_at(&self.shared, outgoing.pipe.next_arrival());
+                self.reset_if_rejected(&outgoing.pipe, &self.incoming);
                 Poll::Ready(Ok(count))
             }
-            Written::Full => {
-                outgoing.writer.register(cx.waker());
+            Written::Full(until) => {
+                outgoing.writer.slot.register(cx.waker());
+                outgoing.writer.wake_at(&self.shared, until);
                 Poll::Pending
             }
             Written::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
@@ -118,19 +163,16 @@ impl AsyncWrite for Socket {
     }
 }
 
-impl Socket {
-    fn close(&self) {
-        let outgoing = &mut *lock(&self.outgoing);
-        let mut world = self.shared.world();
-        if !world.has_ended() {
-            world.close_stream(&mut outgoing.pipe);
-            outgoing.wake_reader(&self.shared, outgoing.pipe.next_arrival());
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.close();
+        let incoming = &mut *lock(&self.incoming);
+        incoming.pipe.abandon();
+        if !self.shared.world().has_ended() {
+            incoming.writer.wake_at(&self.shared, incoming.pipe.rejected_at());
+            self.reset_if_rejected(&incoming.pipe, &self.outgoing);
         }
     }
 }
 
-impl Drop for Socket {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);

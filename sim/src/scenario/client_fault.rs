@@ -1,6 +1,6 @@
 //! The parameters of the `client` fault.
 
-use lessor::Request;
+use lessor::{MemberId, Request};
 use serde::{Deserialize, Serialize};
 
 use super::Span;
@@ -19,6 +19,8 @@ pub(crate) struct ClientFault {
     /// How many windows to skip. After an idle period, the next would always be the first of a
     /// burst.
     pub(crate) skip: Option<u32>,
+    /// The member that `cut-off` separates it from; by default all.
+    pub(crate) from: Option<MemberId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -47,10 +47,6 @@ impl World {
         (state.is_up() && !self.has_ended()).then(|| state.pause_left(self.now()))
     }
 
-    pub(crate) fn client_cut_off(&self, client: usize) -> Duration {
-        self.clients.get(client).cut_off_left(self.now())
-    }
-
     /// The running member that serves a client. A refused connection makes it try the next.
     pub(crate) fn client_member(&mut self, client: usize) -> Option<MemberId> {
         let member = self.clients.get(client).member();

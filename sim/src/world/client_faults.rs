@@ -64,7 +64,7 @@ impl World {
             return;
         }
         let until = self.now().saturating_add(lasts);
-        self.clients.get_mut(client).inject(fault.action, lasts, until);
+        self.clients.get_mut(client).inject(self.run.now(), fault, lasts);
         #[expect(clippy::wildcard_enum_match_arm, reason = "the others leave the process alone")]
         match fault.action {
             ClientAction::Kill => self.end_client(client, true, Some(lasts)),
@@ -77,18 +77,20 @@ impl World {
                 self.plan_client(lasts, ClientDue::Resume(client));
             }
             ClientAction::Disconnect => self.push_task(ClientTask::Disconnect(client)),
-            ClientAction::HalfOpen => self.push_task(ClientTask::HalfOpen(client)),
             _ => {}
         }
-        self.note_until(client, "fault", &describe(fault.action, lasts), Some(until));
+        self.note_until(client, "fault", &describe(fault, lasts), Some(until));
     }
 }
 
-fn describe(action: ClientAction, lasts: Duration) -> String {
-    let what = match action {
+fn describe(fault: &ClientFault, lasts: Duration) -> String {
+    let what = match fault.action {
         ClientAction::Pause => "paused for",
         ClientAction::Kill => "killed, down for",
-        ClientAction::CutOff => "cut off for",
+        ClientAction::CutOff => match fault.from {
+            Some(member) => return format!("cut off from member {member} for {lasts:.1?}"),
+            None => "cut off for",
+        },
         ClientAction::Delay => "next message delayed for",
         ClientAction::Overtake => "next call held back, cut off for",
         ClientAction::Stall => "one task stalled for",

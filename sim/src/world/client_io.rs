@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::parts::client::CallFault;
 use super::parts::client_storage::ClientStorage;
-use super::{ClientTask, HostAction, World};
+use super::{ClientTask, Endpoint, HostAction, World};
 use crate::scenario::client_fault::ClientWindow;
 
 impl World {
@@ -66,17 +66,15 @@ impl World {
         self.clients.get(client).disconnect_left(self.now())
     }
 
-    /// A client sends a packet to another. Returns the latency.
-    pub(crate) fn client_transmits(&mut self, from: usize, to: usize) -> Duration {
-        self.client_reaches(from, ClientWindow::Send);
-        let held = self.stream_held(from, to);
-        let sender = self.clients.get_mut(from);
-        held + sender.hop() + sender.take_delay()
-    }
-
-    /// Like TCP, a partitioned link delivers late.
-    fn stream_held(&self, from: usize, to: usize) -> Duration {
-        let left = |client| self.clients.get(client).partition_left(self.now());
-        if from == to { Duration::ZERO } else { left(from).max(left(to)) }
+    /// Bytes enter a client's connection, at either end. Returns their latency.
+    pub(super) fn client_transmits(&mut self, from: Endpoint, to: Endpoint) -> Duration {
+        let mut delay = Duration::ZERO;
+        if let Endpoint::Client(sender) = from {
+            if to.member().is_none() {
+                self.client_reaches(sender, ClientWindow::Send);
+            }
+            delay = self.clients.get_mut(sender).take_delay();
+        }
+        delay + self.clients.latency(self.run.now(), from, to)
     }
 }

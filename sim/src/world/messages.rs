@@ -1,5 +1,5 @@
-//! Carries datagrams and byte streams between members. In a stream, loss costs a retransmission, and a blocked link is a
-//! black hole.
+//! Carries datagrams between members, and byte streams between any two machines. In a stream, loss costs a retransmission,
+//! and a blocked link is a black hole.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use lessor::MemberId;
 use lessor_raft::simulation::{Activity, describe_message};
 
 use super::parts::agenda::Due;
-use super::{HostAction, Pipe, Readable, World, Written};
+use super::parts::pipe::Segment;
+use super::{Endpoint, HostAction, Pipe, Readable, World, Written};
 use crate::env::active_faults::Link;
 use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
@@ -136,44 +137,57 @@ impl World {
     }
 
     /// The round-trip time of a connection attempt, if it gets a response.
-    pub(crate) fn send_syn(
-        &mut self,
-        from: MemberId,
-        to: MemberId,
-        address: &str,
-    ) -> Option<Duration> {
-        self.faults.count_hit(|fault| fault.blocks(from, to));
-        let round_trip = self.link_latency(from, to)? + self.link_latency(to, from)?;
-        (!self.power_is_off(to) && self.address(to) == address).then_some(round_trip)
+    pub(crate) fn send_syn(&mut self, from: Endpoint, to: Endpoint) -> Option<Duration> {
+        let round_trip = match from.member().zip(to.member()) {
+            Some((from, to)) => {
+                self.faults.count_hit(|fault| fault.blocks(from, to));
+                self.link_latency(from, to)? + self.link_latency(to, from)?
+            }
+            None if self.clients.is_unreachable(self.now(), from, to) => {
+                return Some(UNREACHABLE_DELAY);
+            }
+            None if !self.clients.held_for(self.now(), from, to).is_zero() => return None,
+            // A `delay` fault waits for a request.
+            None if to.member().is_some() => self.clients.latency(self.run.now(), from, to),
+            None => self.client_transmits(from, to),
+        };
+        self.has_power(to).then_some(round_trip)
     }
 
     pub(crate) fn write_stream(&mut self, pipe: &mut Pipe, bytes: &[u8]) -> Written {
         let (from, to) = pipe.ends();
-        if pipe.is_closed() {
+        let is_rejected = pipe.rejected_at().is_some_and(|at| at <= self.now())
+            && self.has_power(to)
+            && !self.clients.is_half_open(pipe);
+        if pipe.is_closed() || is_rejected || self.is_broken(pipe, from) {
             return Written::Reset;
         }
-        let bandwidth = self.bandwidth(from).min(self.bandwidth(to));
+        let limit = |end: Endpoint| end.member().map_or(u32::MAX, |it| self.bandwidth(it));
+        let bandwidth = limit(from).min(limit(to));
         let mut count = bytes.len().min(pipe.room(bandwidth));
-        if count == 0 || self.is_dead(from) {
-            return Written::Full;
+        if count == 0 || pipe.peers().is_some_and(|(from, _)| self.is_dead(from)) {
+            return Written::Full(pipe.rejected_at().map(|_| self.now() + RETRANSMISSION_TIMEOUT));
         }
-        if [from, to].iter().any(|member| self.network.was_reset_after(*member, pipe.opened())) {
+        let was_reset = |member| self.network.was_reset_after(member, pipe.opened());
+        if (from.member().is_some_and(was_reset) || to.member().is_some_and(was_reset))
+            && !self.clients.is_half_open(pipe)
+        {
             // In the middle of a frame.
             count = count.div_ceil(2);
             pipe.close(self.now());
         }
-        let content = Content::Bytes { from, to, bytes: bytes[..count].to_vec() };
-        let segment = if from == to {
-            (Duration::from_millis(1), Packet { number: 0, content })
-        } else {
-            self.send_segment(content)
+        let bytes = bytes[..count].to_vec();
+        let segment = match pipe.peers() {
+            Some((from, to)) if from != to => self.send_segment(Content::Bytes { from, to, bytes }),
+            Some(_) => (Duration::from_millis(1), Segment { number: 0, bytes }),
+            None => (self.client_transmits(from, to), Segment { number: 0, bytes }),
         };
-        pipe.send(self.now(), count, bandwidth, segment);
+        pipe.send(self.now(), bandwidth, segment);
         Written::Bytes(count)
     }
 
     /// Returns the segment with its latency.
-    fn send_segment(&mut self, content: Content) -> (Duration, Packet) {
+    fn send_segment(&mut self, content: Content) -> (Duration, Segment) {
         let (packet, link) = self.route(content);
         let (from, to) = (packet.from(), packet.to());
         let mut delay = link.slower;
@@ -200,39 +214,79 @@ impl World {
                 || fault.slows(from, to)
                 || is_noisy && matches!(fault, Fault::Noise { .. })
         });
-        (delay + self.network.sample_latency(), packet)
+        (delay + self.network.sample_latency(), into_segment(packet))
     }
 
     pub(crate) fn read_stream<'a>(&mut self, pipe: &'a mut Pipe) -> Readable<'a> {
-        let (from, to) = pipe.ends();
+        let ((from, to), peers) = (pipe.ends(), pipe.peers());
+        if self.is_broken(pipe, to) {
+            return Readable::Reset;
+        }
         if pipe.readable().is_empty() {
-            match pipe.next_arrival() {
-                _ if self.is_dead(to) && from != to => return Readable::Pending(None),
+            let is_silent = match peers {
+                Some((from, to)) => self.is_dead(to) && from != to,
+                None => self.clients.is_half_open(pipe),
+            };
+            match pipe.next_arrival().filter(|_| !is_silent) {
                 Some(at) if at <= self.now() => {}
                 later => return Readable::Pending(later),
             }
-            if self.faults.active().link(from, to).blocked {
-                return Readable::Pending(Some(self.now() + RETRANSMISSION_TIMEOUT));
+            let retry = Readable::Pending(Some(self.now() + RETRANSMISSION_TIMEOUT));
+            if peers.is_some_and(|(from, to)| self.faults.active().link(from, to).blocked) {
+                return retry;
             }
-            let Some(segment) = pipe.pop_segment() else { return Readable::Closed };
-            if from != to {
-                self.emit_received(&segment, |bytes| Some(pipe.describe(bytes)));
-            }
-            if pipe.receive(segment) && self.machines.process(from).since() <= pipe.opened() {
-                self.machines.handle_delivery(from, to);
+            match (pipe.pop_segment(), peers) {
+                (Some(segment), Some((from, to))) => self.receive_segment(pipe, from, to, segment),
+                (Some(segment), None) => _ = pipe.receive(segment.bytes),
+                // The RST comes once the machine is back.
+                (None, None) if !self.has_power(from) => return retry,
+                (None, _) => return Readable::Closed,
             }
         }
         Readable::Bytes(pipe.readable())
     }
 
+    fn receive_segment(&mut self, pipe: &mut Pipe, from: MemberId, to: MemberId, segment: Segment) {
+        let Segment { number, bytes } = segment;
+        let packet = Packet { number, content: Content::Bytes { from, to, bytes } };
+        if from != to {
+            self.emit_received(&packet, |bytes| Some(pipe.describe(bytes)));
+        }
+        let is_message = pipe.receive(into_segment(packet).bytes);
+        if is_message && self.machines.process(from).since() <= pipe.opened() {
+            self.machines.handle_delivery(from, to);
+        }
+    }
+
     /// The writer is gone. A machine without power sends no FIN, which leaves the connection half-open.
     pub(crate) fn close_stream(&mut self, pipe: &mut Pipe) {
-        if !self.power_is_off(pipe.ends().0) {
-            pipe.close(self.now() + self.network.sample_latency());
+        let ((from, to), now) = (pipe.ends(), self.now());
+        if self.has_power(from) {
+            let latency = match pipe.peers() {
+                Some(_) => self.network.sample_latency(),
+                None => self.clients.latency(now, from, to),
+            };
+            pipe.close(now + latency);
         }
+    }
+
+    /// Whether this end of a client's connection can no longer use it.
+    fn is_broken(&self, pipe: &Pipe, end: Endpoint) -> bool {
+        pipe.peers().is_none() && (!self.has_power(end) || self.clients.was_disconnected(pipe))
+    }
+
+    fn has_power(&self, end: Endpoint) -> bool {
+        end.member().is_none_or(|member| !self.power_is_off(member))
     }
 }
 
+fn into_segment(Packet { number, content }: Packet) -> Segment {
+    let Content::Bytes { bytes, .. } = content else { unreachable!("a stream has bytes") };
+    Segment { number, bytes }
+}
+
+/// Slows a disconnected client that retries without backoff.
+const UNREACHABLE_DELAY: Duration = Duration::from_millis(100);
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 /// Together they outlast the transport's idle timeout.
 const MAX_RETRANSMISSIONS: u32 = 5;

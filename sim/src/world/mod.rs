@@ -56,7 +56,7 @@ mod tests;
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};
 pub(crate) use self::parts::client::CallFault;
-pub(crate) use self::parts::pipe::{Pipe, Readable, Written};
+pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Written};
 pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
@@ -77,7 +77,7 @@ pub(crate) struct World {
     steps: Steps,
     faults: Faults,
     herds: Herds,
-    clients: Clients,
+    pub(crate) clients: Clients,
     calls: Calls,
 
     health: HealthMonitor,

@@ -1,7 +1,5 @@
 //! The servers through which remote clients reach a member of `lessor-raft`.
 
-use std::time::Duration;
-
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::parts::calls::Caller;
@@ -46,11 +44,5 @@ impl World {
             self.note_write(client, request, &answer);
         }
         self.push_task(ClientTask::Respond(id, answer));
-    }
-
-    /// The latency of a packet from a client to a member, or else of one back.
-    pub(crate) fn server_latency(&mut self, client: usize, is_from_client: bool) -> Duration {
-        let (now, state) = (self.run.now(), self.clients.get_mut(client));
-        state.latency(now) + if is_from_client { state.take_delay() } else { Duration::ZERO }
     }
 }

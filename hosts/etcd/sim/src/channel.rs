@@ -108,10 +108,11 @@ async fn dial<S: Debug + Send + 'static>(
     uri: Uri,
 ) -> io::Result<TokioIo<tokio::io::DuplexStream>> {
     let member = uri.host().and_then(|host| host.strip_prefix("member-")?.parse().ok());
+    let member = member.map(MemberId).filter(|member| client.members().contains(member));
     let unknown = || {
         io::Error::other(format!("{uri} is no simulated member; use one like {}", url(MemberId(1))))
     };
-    Ok(TokioIo::new(client.connect_to_member(MemberId(member.ok_or_else(unknown)?)).await?))
+    Ok(TokioIo::new(client.connect_to_member(member.ok_or_else(unknown)?).await?))
 }
 
 impl Service<Request<Body>> for Channel {

@@ -5,7 +5,6 @@ mod client;
 #[cfg(tokio_unstable)]
 mod event_loop;
 mod logging;
-mod member_link;
 mod net;
 mod process;
 mod recipes;

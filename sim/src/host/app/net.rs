@@ -1,21 +1,23 @@
-//! Byte streams between clients. The world decides how long their bytes take.
+//! The ports that clients connect to: those of other clients, and of the members' servers.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::task::{Context, Poll, Wake};
 
 use futures_core::Stream;
+use lessor::MemberId;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
-use tokio::sync::{Notify, mpsc};
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
 
-use super::member_link::MemberPorts;
 use super::process::Process;
+use crate::host::socket::Socket;
+use crate::host::time::WakerSlot;
 use crate::host::{Shared, lock};
+use crate::world::Endpoint;
 
 /// Accepts the connections to one port of a client; see [`Client::listen`](crate::Client::listen).
 ///
@@ -45,14 +47,18 @@ impl Stream for Listener {
 /// What is in flight outside the clients' processes.
 #[derive(Default)]
 pub(super) struct ClientNetwork {
-    pub(super) members: MemberPorts,
     /// Its tasks neither pause nor end with a client.
     node: OnceLock<NodeHandle>,
     /// By client and port.
     ports: Mutex<BTreeMap<(usize, u16), Port>>,
-    /// Breaks each client's streams.
-    resets: Mutex<BTreeMap<usize, Arc<Notify>>>,
+    /// With the number of the process that listens.
+    servers: Mutex<BTreeMap<MemberId, (u64, Arc<Accept>)>>,
+    /// Of both ends of each open connection.
+    wakers: Mutex<Vec<Weak<WakerSlot>>>,
 }
+
+/// Takes a client's number and the server's end of its connection.
+type Accept = dyn Fn(usize, Socket) + Send + Sync;
 
 struct Port {
     owner: Process,
@@ -98,91 +104,80 @@ impl ClientNetwork {
         };
         let to = shared.world().client_named(name);
         let to = to.ok_or_else(|| error(ErrorKind::NotFound, "no client has this name"))?;
-        let latency = shared.update(|world| world.client_transmits(from, to));
-        shared.time.sleep(latency).await;
-        if [from, to].iter().any(|end| !shared.world().client_disconnect_left(*end).is_zero()) {
-            return Err(error(ErrorKind::NetworkUnreachable, "the network is down"));
-        }
+        let reached = reach(process, Endpoint::Client(to)).await;
+        reached.map_err(|kind| error(kind, "the network is down"))?;
         let port_of_peer = lock(&self.ports)
             .get(&(to, port))
             .filter(|it| it.is_open())
             .map(|it| it.backlog.clone());
         let backlog = port_of_peer
             .ok_or_else(|| error(ErrorKind::ConnectionRefused, "it does not listen"))?;
-        let ((near, near_link), (far, far_link)) =
-            (tokio::io::duplex(BUFFER), tokio::io::duplex(BUFFER));
+        let [near, far] = self.open(process, Endpoint::Client(to)).map(|it| self.adapt(shared, it));
         backlog.send(far).expect("the port is open");
         shared.world().client_note(from, "call", &format!("connects to {name}:{port}"));
-        self.link(shared.clone(), (from, near_link), (to, far_link));
         Ok(near)
     }
 
-    pub(super) fn disconnect(&self, client: usize) {
-        if let Some(reset) = lock(&self.resets).get(&client) {
-            reset.notify_waiters();
-        }
+    pub(super) fn serve(&self, member: MemberId, process: u64, accept: Arc<Accept>) {
+        lock(&self.servers).insert(member, (process, accept));
     }
 
-    /// Completes when the client is next disconnected.
-    pub(super) fn reset_of(&self, client: usize) -> impl Future<Output = ()> + use<> {
-        lock(&self.resets).entry(client).or_default().clone().notified_owned()
+    pub(super) async fn connect_to_member(
+        &self,
+        process: &Process,
+        member: MemberId,
+    ) -> io::Result<Socket> {
+        reach(process, Endpoint::Member(member)).await?;
+        let server = lock(&self.servers).get(&member).cloned().filter(|(number, _)| {
+            let world = process.shared.world();
+            world.is_running(member, *number) && !world.refuses_connections(member)
+        });
+        let (_, accept) = server.ok_or(ErrorKind::ConnectionRefused)?;
+        let [near, far] = self.open(process, Endpoint::Member(member));
+        accept(process.client, far);
+        Ok(near)
+    }
+
+    /// Relays a socket for a task of tokio. That must not own one, because tokio drops its tasks in no fixed order.
+    pub(super) fn adapt(&self, shared: &Shared, mut socket: Socket) -> DuplexStream {
+        let (stream, mut relay) = tokio::io::duplex(BUFFER_BYTES);
+        self.spawn(shared.clone().with_teardowns(async move {
+            // An error drops both, which tells their other ends.
+            let _ = tokio::io::copy_bidirectional(&mut relay, &mut socket).await;
+        }));
+        stream
+    }
+
+    /// Makes the tasks that wait on a connection check whether it has broken.
+    pub(super) fn wake_all(&self) {
+        lock(&self.wakers).iter().filter_map(Weak::upgrade).for_each(Wake::wake);
     }
 
     /// Frees what is still in flight at the end of a run.
     pub(super) fn shut_down(&self) {
         lock(&self.ports).clear();
-        self.members.close();
+        lock(&self.servers).clear();
         if let Some(node) = self.node.get() {
             Handle::current().kill(node.id());
         }
     }
 
-    /// Carries bytes both ways, until both ends have closed or either client is disconnected.
-    fn link(
-        &self,
-        shared: Shared,
-        (a, a_end): (usize, DuplexStream),
-        (b, b_end): (usize, DuplexStream),
-    ) {
-        let (a_reset, b_reset) = (self.reset_of(a), self.reset_of(b));
-        let ((from_a, to_a), (from_b, to_b)) = (tokio::io::split(a_end), tokio::io::split(b_end));
-        self.spawn(shared.clone().with_teardowns(async move {
-            let one_way = async |from, source, to, mut sink: tokio::io::WriteHalf<DuplexStream>| {
-                carry(&shared, source, &mut sink, || {
-                    shared.update(|world| world.client_transmits(from, to))
-                })
-                .await?;
-                sink.shutdown().await
-            };
-            let (there, back) = (one_way(a, from_a, b, to_b), one_way(b, from_b, a, to_a));
-            tokio::select! {
-                biased;
-                () = a_reset => {}
-                () = b_reset => {}
-                _ = futures_util::future::join(there, back) => {}
-            }
-        }));
+    fn open(&self, process: &Process, to: Endpoint) -> [Socket; 2] {
+        let ends = Socket::pair(&process.shared, Endpoint::Client(process.client), to);
+        let mut wakers = lock(&self.wakers);
+        wakers.retain(|waker| waker.strong_count() > 0);
+        wakers.extend(ends.iter().flat_map(Socket::wakers));
+        ends
     }
 }
 
-/// Ends once the sender has closed, or a write finds that the receiver has.
-pub(super) async fn carry(
-    shared: &Shared,
-    mut source: impl AsyncRead + Unpin,
-    mut sink: impl AsyncWrite + Unpin,
-    latency: impl Fn() -> Duration,
-) -> io::Result<()> {
-    let mut packet = Vec::with_capacity(BUFFER);
-    loop {
-        packet.clear();
-        source.read_buf(&mut packet).await?;
-        shared.time.sleep(latency()).await;
-        if packet.is_empty() {
-            return Ok(());
-        }
-        sink.write_all(&packet).await?;
-    }
+/// Waits for the response to a connection attempt.
+async fn reach(process: &Process, to: Endpoint) -> Result<(), ErrorKind> {
+    let (shared, from) = (&process.shared, Endpoint::Client(process.client));
+    Socket::handshake(shared, from, to, || true).await;
+    let is_unreachable = shared.world().clients.is_unreachable(shared.now(), from, to);
+    if is_unreachable { Err(ErrorKind::NetworkUnreachable) } else { Ok(()) }
 }
 
-/// In bytes, for each end and direction. A writer waits once it is full.
-pub(super) const BUFFER: usize = 64 << 10;
+/// For each direction of a relay.
+const BUFFER_BYTES: usize = 64 << 10;

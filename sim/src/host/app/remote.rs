@@ -14,7 +14,6 @@ use lessor_raft::simulation::{Callback, Listener, Platform, Stream, start_client
 use lessor_raft::{ClientConfig, Security};
 use tokio::sync::{Semaphore, oneshot};
 
-use super::member_link::MemberPorts;
 use super::net::ClientNetwork;
 use super::process::Process;
 use super::server::MemberProcess;
@@ -30,15 +29,17 @@ pub(super) fn connect(process: &Process, network: Arc<ClientNetwork>) -> Handle 
     start_client(config, &platform, Some(Arc::new(process.clone()))).0
 }
 
-pub(super) fn serve(process: MemberProcess, ports: &MemberPorts) {
+pub(super) fn serve(process: MemberProcess, network: &ClientNetwork) {
     let (connections, platform) = (Arc::new(Semaphore::new(512)), process.platform.clone());
     let server =
         ClientServer::new(process.member, GROUP, Security::None, connections, platform.clone());
     let (following, group) = (server.clone(), process.group.clone());
     platform.spawn_detached(Box::pin(async move { following.follow(&group).await }));
-    ports.listen(process.member, process.number, move |client, stream| {
-        server.accept(Box::new(stream), Arc::new(Observed { process: process.clone(), client }));
-    });
+    let (member, number) = (process.member, process.number);
+    let accept = move |client, socket| {
+        server.accept(Box::new(socket), Arc::new(Observed { process: process.clone(), client }));
+    };
+    network.serve(member, number, Arc::new(accept));
 }
 
 /// A member, as one client's connection uses it.

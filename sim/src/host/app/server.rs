@@ -16,7 +16,7 @@ use madsim::runtime::NodeHandle;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, mpsc};
 
-use super::member_link::MemberPorts;
+use super::net::ClientNetwork;
 use super::supervisor::Responders;
 use super::{Client, Listener};
 use crate::host::platform::SimPlatform;
@@ -70,7 +70,8 @@ impl<S: Debug + Send + 'static> Client<S> {
 
     #[doc(hidden)]
     pub async fn connect_to_member(&self, member: MemberId) -> io::Result<DuplexStream> {
-        self.network.connect_to_member(&self.process, member).await
+        let socket = self.network.connect_to_member(&self.process, member).await?;
+        Ok(self.network.adapt(&self.process.shared, socket))
     }
 
     #[doc(hidden)]
@@ -149,9 +150,11 @@ impl MemberProcess {
         lock(&self.responders).extend(id.map(|id| (id, responder)));
     }
 
-    pub(super) fn start(self, program: Program, ports: &MemberPorts) -> Control {
+    pub(super) fn start(self, program: Program, network: &Arc<ClientNetwork>) -> Control {
         let (backlog, accepted) = mpsc::unbounded_channel();
-        ports.listen(self.member, self.number, move |_, stream| drop(backlog.send(stream)));
+        let (shared, relays) = (self.runtime.shared.clone(), network.clone());
+        let accept = move |_, socket| drop(backlog.send(relays.adapt(&shared, socket)));
+        network.serve(self.member, self.number, Arc::new(accept));
         let (proxy, handle) = Proxy::new(Some(Arc::new(self.clone())));
         let (stop, compact) = <(Arc<Notify>, Arc<Notify>)>::default();
         let control =

@@ -60,7 +60,8 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
             while let Some(event) = events.recv().await {
                 first.get_or_insert(event.0);
                 count += 1;
-                let cut_off = shared.world().client_cut_off(*client);
+                let cut_off =
+                    shared.world().clients.get(*client).cut_off_left(shared.now(), member);
                 if !cut_off.is_zero() {
                     shared.time.sleep(cut_off).await;
                 }

@@ -54,9 +54,8 @@ impl Supervisor {
             ClientTask::Resume(client) => self.sandbox(client).resume(),
             ClientTask::Disconnect(client) => {
                 self.processes[&client].reconnected.notify_waiters();
-                self.run.network.disconnect(client);
+                self.run.network.wake_all();
             }
-            ClientTask::HalfOpen(client) => self.run.network.members.silence(client),
             ClientTask::Serve(member, number) => {
                 let (node, responders) = (&nodes[&member], self.responders.clone());
                 if let Some(process) =
@@ -93,13 +92,13 @@ impl Supervisor {
     }
 
     fn serve(&mut self, process: MemberProcess) {
-        let (member, ports) = (process.member, &self.run.network.members);
+        let (member, network) = (process.member, &self.run.network);
         match &self.run.programs {
-            None => remote::serve(process, ports),
+            None => remote::serve(process, network),
             Some(programs) => {
                 let program =
                     lock(programs).remove(&member).expect("the member has opened its store");
-                self.servers.insert(member, process.start(program, ports));
+                self.servers.insert(member, process.start(program, network));
             }
         }
     }

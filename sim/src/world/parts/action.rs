@@ -89,8 +89,6 @@ pub(crate) enum ClientTask {
     Resume(usize),
     /// Breaks the client's watches and streams.
     Disconnect(usize),
-    /// Silences the client's connections to members for good.
-    HalfOpen(usize),
     /// Starts the server for remote clients in the member's process of this number.
     Serve(MemberId, u64),
     /// Has the members' servers compact their history.

@@ -9,7 +9,7 @@ use super::machines::Machines;
 use crate::generate::draw::Draw;
 use crate::model::clock::Clock;
 use crate::scenario::Script;
-use crate::scenario::client_fault::ClientAction;
+use crate::scenario::client_fault::{ClientAction, ClientFault};
 
 pub(crate) struct Client {
     clock: Clock,
@@ -28,7 +28,12 @@ pub(crate) struct Client {
     /// In nanoseconds, each with the time at which it is corrected.
     wall_clock_steps: Vec<(i64, Duration)>,
     paused_until: Duration,
-    cut_off_until: Duration,
+    /// From one member or from all, and until when.
+    cut_offs: Vec<(Option<MemberId>, Duration)>,
+    /// Its older connections are broken.
+    pub(super) disconnected_at: Duration,
+    /// Its older connections to members are half-open.
+    pub(super) silenced_at: Duration,
     disconnected_until: Duration,
     partitioned_until: Duration,
     over_quota_until: Duration,
@@ -80,7 +85,9 @@ impl Client {
             wall_clock_skew: (skew_ms - i64::from(MAX_SKEW_MS)) * 1_000_000,
             wall_clock_steps: Vec::new(),
             paused_until: Duration::ZERO,
-            cut_off_until: Duration::ZERO,
+            cut_offs: Vec::new(),
+            disconnected_at: Duration::ZERO,
+            silenced_at: Duration::ZERO,
             disconnected_until: Duration::ZERO,
             partitioned_until: Duration::ZERO,
             over_quota_until: Duration::ZERO,
@@ -158,8 +165,9 @@ impl Client {
         !self.paused_until.is_zero() && now < self.paused_until.saturating_add(RESUME_TIME)
     }
 
-    pub(crate) fn cut_off_left(&self, now: Duration) -> Duration {
-        self.cut_off_until.saturating_sub(now)
+    pub(crate) fn cut_off_left(&self, now: Duration, member: MemberId) -> Duration {
+        let cut_offs = self.cut_offs.iter().filter(|(from, _)| from.is_none_or(|it| it == member));
+        cut_offs.map(|(_, until)| until.saturating_sub(now)).max().unwrap_or_default()
     }
 
     pub(crate) fn disconnect_left(&self, now: Duration) -> Duration {
@@ -186,9 +194,9 @@ impl Client {
         self.call_fault.filter(|(_, until)| now < *until).map(|(fault, _)| fault)
     }
 
-    /// To or from a member. Like TCP, a link that is cut off delivers late.
+    /// To or from its member. Like TCP, a link that is cut off delivers late.
     pub(crate) fn latency(&mut self, now: Duration) -> Duration {
-        self.cut_off_left(now) + self.hop()
+        self.cut_off_left(now, self.member) + self.hop()
     }
 
     /// The latency of a healthy link or disk.
@@ -233,22 +241,24 @@ impl Client {
         next.is_some_and(|next| std::mem::replace(&mut self.member, next) != next)
     }
 
-    /// Applies a fault. Ending the process and its connections is left to the caller.
-    pub(crate) fn inject(&mut self, action: ClientAction, lasts: Duration, until: Duration) {
+    /// Applies a fault. Ending the process is left to the caller.
+    pub(crate) fn inject(&mut self, now: Duration, fault: &ClientFault, lasts: Duration) {
+        let until = now.saturating_add(lasts);
         let extend = |end: &mut Duration| *end = until.max(*end);
         let step = i64::try_from(lasts.as_nanos()).unwrap_or(i64::MAX);
-        match action {
+        match fault.action {
             ClientAction::Pause => extend(&mut self.paused_until),
-            ClientAction::CutOff => extend(&mut self.cut_off_until),
+            ClientAction::CutOff => self.cut_offs.push((fault.from, until)),
             ClientAction::Partition => extend(&mut self.partitioned_until),
             ClientAction::Quota => extend(&mut self.over_quota_until),
             ClientAction::Disconnect => {
-                extend(&mut self.cut_off_until);
+                self.cut_offs.push((None, until));
                 extend(&mut self.disconnected_until);
+                self.disconnected_at = now;
             }
             ClientAction::Delay => self.delay = lasts,
             ClientAction::Overtake => {
-                extend(&mut self.cut_off_until);
+                self.cut_offs.push((None, until));
                 (self.hold, self.successor) = (lasts, None);
             }
             ClientAction::Stall => self.stalled_until = until,
@@ -258,7 +268,8 @@ impl Client {
             ClientAction::HangCalls => self.call_fault = Some((CallFault::Hangs, until)),
             ClientAction::ClockForward => self.wall_clock_steps.push((step, until)),
             ClientAction::ClockBack => self.wall_clock_steps.push((-step, until)),
-            ClientAction::Kill | ClientAction::HalfOpen => {}
+            ClientAction::HalfOpen => self.silenced_at = now,
+            ClientAction::Kill => {}
         }
     }
 }

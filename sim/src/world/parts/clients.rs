@@ -13,6 +13,7 @@ use crate::generate::draw::Draw;
 use crate::scenario::Script;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
 use crate::scenario::recipe::CLIENTS;
+use crate::world::{Endpoint, Pipe};
 
 #[derive(Default)]
 pub(crate) struct Clients {
@@ -135,6 +136,42 @@ impl Clients {
         let (state, write) = (&mut self.all[client], is_shown(request).then(|| request.clone()));
         self.pending.insert(id, Pending { client, member: state.member(), write });
         (id, state.latency(now) + state.take_delay())
+    }
+
+    /// Of a link with a client. Like TCP, one that is cut delivers late.
+    pub(crate) fn latency(&mut self, now: Duration, from: Endpoint, to: Endpoint) -> Duration {
+        let ((Endpoint::Client(client), _) | (_, Endpoint::Client(client))) = (from, to) else {
+            unreachable!("one end is a client")
+        };
+        self.held_for(now, from, to) + self.all[client].hop()
+    }
+
+    /// How long until the clients' faults let bytes pass between two machines.
+    pub(crate) fn held_for(&self, now: Duration, from: Endpoint, to: Endpoint) -> Duration {
+        let left = |client: &Client| match from.member().or(to.member()) {
+            Some(member) => client.cut_off_left(now, member),
+            None if from == to => Duration::ZERO,
+            None => client.partition_left(now),
+        };
+        self.among((from, to)).map(left).max().unwrap_or_default()
+    }
+
+    pub(crate) fn is_unreachable(&self, now: Duration, from: Endpoint, to: Endpoint) -> bool {
+        self.among((from, to)).any(|client| !client.disconnect_left(now).is_zero())
+    }
+
+    pub(crate) fn was_disconnected(&self, pipe: &Pipe) -> bool {
+        self.among(pipe.ends()).any(|client| client.disconnected_at > pipe.opened())
+    }
+
+    pub(crate) fn is_half_open(&self, pipe: &Pipe) -> bool {
+        !matches!(pipe.ends(), (Endpoint::Client(_), Endpoint::Client(_)))
+            && self.among(pipe.ends()).any(|client| client.silenced_at > pipe.opened())
+    }
+
+    fn among(&self, (from, to): (Endpoint, Endpoint)) -> impl Iterator<Item = &Client> {
+        let client = |end| if let Endpoint::Client(it) = end { Some(&self.all[it]) } else { None };
+        client(from).into_iter().chain(client(to))
     }
 
     pub(crate) fn next_request(&mut self) -> u64 {

@@ -6,13 +6,31 @@ use std::time::Duration;
 use lessor::MemberId;
 use lessor_raft::simulation::StreamDescriber;
 
-use crate::env::packet::{Content, Packet};
+/// The machine at one end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Endpoint {
+    Member(MemberId),
+    Client(usize),
+}
+
+impl Endpoint {
+    pub(crate) fn member(self) -> Option<MemberId> {
+        if let Self::Member(member) = self { Some(member) } else { None }
+    }
+}
+
+/// The bytes of one write.
+pub(crate) struct Segment {
+    /// Its number in the trace, which shows only those between two members.
+    pub(crate) number: u64,
+    pub(crate) bytes: Vec<u8>,
+}
 
 /// One direction of a connection.
 pub(crate) struct Pipe {
-    from: MemberId,
-    to: MemberId,
-    in_flight: VecDeque<(Duration, Packet)>,
+    from: Endpoint,
+    to: Endpoint,
+    in_flight: VecDeque<(Duration, Segment)>,
     received: VecDeque<u8>,
     /// Written and not yet read.
     buffered: usize,
@@ -26,11 +44,14 @@ pub(crate) struct Pipe {
     describer: StreamDescriber,
     /// When the end of the stream arrives.
     closes_at: Option<Duration>,
+    /// Whether the reader's machine answers bytes with an RST.
+    is_abandoned: bool,
 }
 
 pub(crate) enum Written {
     Bytes(usize),
-    Full,
+    /// No room, until this time or the next read.
+    Full(Option<Duration>),
     Reset,
 }
 
@@ -39,10 +60,11 @@ pub(crate) enum Readable<'a> {
     /// Nothing, until this time or the next write.
     Pending(Option<Duration>),
     Closed,
+    Reset,
 }
 
 impl Pipe {
-    pub(crate) fn new(now: Duration, from: MemberId, to: MemberId, is_from_dialer: bool) -> Self {
+    pub(crate) fn new(now: Duration, from: Endpoint, to: Endpoint, is_from_dialer: bool) -> Self {
         let (in_flight, received) = (VecDeque::new(), VecDeque::new());
         Self {
             from,
@@ -56,6 +78,7 @@ impl Pipe {
             has_handshake: false,
             describer: StreamDescriber::new(is_from_dialer),
             closes_at: None,
+            is_abandoned: false,
         }
     }
 
@@ -69,8 +92,23 @@ impl Pipe {
         self.buffered -= count;
     }
 
-    pub(crate) fn ends(&self) -> (MemberId, MemberId) {
+    pub(crate) fn ends(&self) -> (Endpoint, Endpoint) {
         (self.from, self.to)
+    }
+
+    /// Its ends, if both are members.
+    pub(crate) fn peers(&self) -> Option<(MemberId, MemberId)> {
+        self.from.member().zip(self.to.member())
+    }
+
+    /// The reader is gone. A member gets no RST from another, so that its transport must rely on timeouts.
+    pub(crate) fn abandon(&mut self) {
+        self.is_abandoned = self.peers().is_none();
+    }
+
+    /// When bytes find the reader gone.
+    pub(crate) fn rejected_at(&self) -> Option<Duration> {
+        (self.is_abandoned && self.buffered > 0).then(|| self.next_arrival().unwrap_or_default())
     }
 
     pub(crate) fn opened(&self) -> Duration {
@@ -91,21 +129,21 @@ impl Pipe {
         capacity.saturating_sub(self.buffered).min(capacity / 4)
     }
 
-    /// Queues a segment of `count` bytes, which arrives `delay` after the link has transmitted it.
+    /// Queues a segment that arrives `delay` after the link has transmitted it.
     pub(crate) fn send(
         &mut self,
         now: Duration,
-        count: usize,
         bandwidth: u32,
-        (delay, packet): (Duration, Packet),
+        (delay, segment): (Duration, Segment),
     ) {
+        let count = segment.bytes.len();
         self.buffered += count;
         self.idle_at = self.idle_at.max(now) + Duration::from_secs(count as u64) / bandwidth;
-        self.in_flight.push_back((self.idle_at + delay, packet));
+        self.in_flight.push_back((self.idle_at + delay, segment));
     }
 
-    pub(crate) fn pop_segment(&mut self) -> Option<Packet> {
-        self.in_flight.pop_front().map(|(_, packet)| packet)
+    pub(crate) fn pop_segment(&mut self) -> Option<Segment> {
+        self.in_flight.pop_front().map(|(_, segment)| segment)
     }
 
     pub(crate) fn describe(&mut self, bytes: &[u8]) -> String {
@@ -113,10 +151,7 @@ impl Pipe {
     }
 
     /// Makes a segment readable. Returns whether it carries a Raft message on an open connection.
-    pub(crate) fn receive(&mut self, segment: Packet) -> bool {
-        let Content::Bytes { bytes, .. } = segment.content else {
-            unreachable!("a stream has bytes")
-        };
+    pub(crate) fn receive(&mut self, bytes: Vec<u8>) -> bool {
         let is_message =
             std::mem::replace(&mut self.has_handshake, true) && bytes.len() > KEEPALIVE_BYTES;
         self.received = bytes.into();

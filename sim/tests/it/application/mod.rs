@@ -10,6 +10,7 @@ use lessor::{LogIndex, Ttl};
 use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Failure, Simulation};
 
+mod connections;
 mod environment;
 mod mistakes;
 mod reported;
