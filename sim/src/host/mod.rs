@@ -160,7 +160,7 @@ impl Testbed {
                 world.record_events(detail);
             }
         }
-        world.set_clients(self.application.names());
+        world.clients.set_names(self.application.names());
         if self.starts_clients {
             world.start_application();
         }

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
+use super::clients::Recipes;
 use super::parts::agenda::Due;
 use super::parts::audit::POLL_INTERVAL;
 use super::parts::calls::Caller;
 use super::parts::observers::Unseen;
-use super::parts::recipes::Recipes;
 use super::{HostAction, World};
 use crate::judge::bound::{Backlog, Promise};
 use crate::judge::obligation::{EVENTUAL_EXPIRY, Healthy, MEMBERSHIP_PROGRESS, WAKE_UP};

@@ -1,15 +1,15 @@
 //! The state of a simulation run. It does no I/O: the host gives it the time and what has happened, and executes its
 //! [`HostAction`]s.
 //!
-//! The state lives in the types of [`parts`]. The other files coordinate them, one concern each.
+//! The state lives in the types of [`parts`] and [`clients`]. The other files coordinate them, one concern each.
 
 use std::time::Duration;
 
 use lessor::{Config, Instant, MemberId};
 
+use self::clients::Clients;
 use self::parts::agenda::{Agenda, Due};
 use self::parts::calls::{Caller, Calls};
-use self::parts::clients::Clients;
 use self::parts::deployment::Deployment;
 use self::parts::faults::Faults;
 use self::parts::health::HealthMonitor;
@@ -27,11 +27,8 @@ use crate::record::recorder::WithRole;
 use crate::record::trace::Focus;
 use crate::scenario::{Expectation, Script};
 
-mod application;
 mod audit;
-mod client_faults;
-mod client_io;
-mod client_status;
+mod clients;
 mod ending;
 mod expect;
 mod health;
@@ -48,14 +45,13 @@ mod recorded;
 mod replication;
 mod report;
 mod requests;
-mod servers;
 mod store;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::clients::CallFault;
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};
-pub(crate) use self::parts::client::CallFault;
 pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Written};
 pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;

@@ -68,7 +68,7 @@ impl<S: Debug + Send + 'static> Client<S> {
     pub fn stop_requested(&self) -> impl Future<Output = ()> + Send + use<S> {
         let process = self.process.clone();
         if process.is_alive() {
-            process.shared.world().client_awaits_stop(process.client);
+            process.shared.world().clients[process.client].await_stop();
         }
         async move { drop(process.unstopped.acquire().await) }
     }

@@ -102,7 +102,7 @@ impl ClientNetwork {
             shared.world().client_note(from, "call", &message);
             io::Error::new(kind, message)
         };
-        let to = shared.world().client_named(name);
+        let to = shared.world().clients.position(name);
         let to = to.ok_or_else(|| error(ErrorKind::NotFound, "no client has this name"))?;
         let reached = reach(process, Endpoint::Client(to)).await;
         reached.map_err(|kind| error(kind, "the network is down"))?;

@@ -159,8 +159,9 @@ impl Process {
     fn pause(&self, stalled_until: &mut Option<Duration>) -> Option<Duration> {
         let world = self.shared.world();
         let mut pause = world.client_pause(self.client)?;
-        let may_stall =
-            pause.is_zero() && stalled_until.is_none() && world.watches_awaits(self.client);
+        let may_stall = pause.is_zero()
+            && stalled_until.is_none()
+            && world.clients.watches_awaits(self.shared.now(), self.client);
         drop(world);
         if may_stall {
             *stalled_until = Some(self.shared.update(|world| world.client_wakes(self.client)));
@@ -206,11 +207,13 @@ impl Platform for Process {
             "a client checked its clock or session 100,000 times without waiting; sleep in the loop, and leave it once \
              the session is lost"
         );
-        self.shared.world().client_clock(self.client).read(self.shared.now())
+        self.shared.world().clients[self.client].clock().read(self.shared.now())
     }
 
     fn sleep_until(&self, deadline: Instant) -> Task<'_> {
-        Box::pin(self.shared.clone().sleep_until(deadline, |world| world.client_clock(self.client)))
+        Box::pin(
+            self.shared.clone().sleep_until(deadline, |world| world.clients[self.client].clock()),
+        )
     }
 
     fn spawn(&self, task: Task<'static>) {
@@ -226,7 +229,7 @@ impl Platform for Process {
     }
 
     fn random(&self) -> u64 {
-        self.shared.world().client_random(self.client)
+        self.shared.world().clients[self.client].draw()
     }
 
     fn report(&self, milestone: Milestone<'_>) {

@@ -79,7 +79,7 @@ impl Platform for ClientPlatform {
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         let (shared, client) = (&self.process.shared, self.process.client);
-        let clock = shared.world().client_clock(client);
+        let clock = shared.world().clients[client].clock();
         let now = shared.now();
         Box::pin(shared.time.sleep(clock.until(now, clock.read(now).saturating_add(duration))))
     }

@@ -25,8 +25,8 @@ impl Sandbox {
     /// the seed and spawn the driver.
     #[cfg_attr(not(tokio_unstable), expect(unused_variables, reason = "there is no runtime"))]
     pub(super) fn new(shared: &Shared, client: usize) -> Self {
-        let (seed, driver) = (shared.world().client_random(client), Arc::<WakerSlot>::default());
-        let clock = shared.world().client_clock(client);
+        let (seed, driver) = (shared.world().clients[client].draw(), Arc::<WakerSlot>::default());
+        let clock = shared.world().clients[client].clock();
         Self {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]

@@ -79,7 +79,7 @@ impl<S: Debug + Send + 'static> Client<S> {
         let client = self.process.client;
         self.process.shared.update(|world| match observation {
             // A process that is killed within a poll runs on until it yields.
-            _ if !world.client_is_up(client) => {}
+            _ if !world.clients[client].is_up() => {}
             Observation::Renew => world.client_reaches(client, ClientWindow::Renew),
             Observation::Request => world.client_reaches(client, ClientWindow::Request),
             Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),

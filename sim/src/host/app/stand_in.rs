@@ -43,7 +43,7 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
     let mut has_begun = false;
     loop {
         let from_member = async {
-            let disconnected = shared.world().client_disconnect_left(*client);
+            let disconnected = shared.world().clients[*client].disconnect_left(shared.now());
             if !disconnected.is_zero() {
                 shared.time.sleep(disconnected).await;
             }
@@ -60,8 +60,7 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
             while let Some(event) = events.recv().await {
                 first.get_or_insert(event.0);
                 count += 1;
-                let cut_off =
-                    shared.world().clients.get(*client).cut_off_left(shared.now(), member);
+                let cut_off = shared.world().clients[*client].cut_off_left(shared.now(), member);
                 if !cut_off.is_zero() {
                     shared.time.sleep(cut_off).await;
                 }

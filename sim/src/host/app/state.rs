@@ -33,7 +33,7 @@ impl RunStatus {
     #[track_caller]
     pub fn is_paused(&self, client: &str) -> bool {
         let client = self.position(client);
-        self.0.world().client_is_paused(client)
+        self.0.world().clients[client].is_paused(self.0.now())
     }
 
     /// Whether the client has no process: it was killed, has exited, or has not started yet.
@@ -41,7 +41,7 @@ impl RunStatus {
     #[track_caller]
     pub fn is_dead(&self, client: &str) -> bool {
         let client = self.position(client);
-        !self.0.world().client_is_up(client)
+        !self.0.world().clients[client].is_up()
     }
 
     /// Whether the client is neither paused nor dead.
@@ -53,7 +53,7 @@ impl RunStatus {
 
     #[track_caller]
     fn position(&self, name: &str) -> usize {
-        let position = self.0.world().client_named(name);
+        let position = self.0.world().clients.position(name);
         let Some(position) = position else {
             panic!("the simulation has no client {name:?}; use a name from `Client::name`");
         };

@@ -16,7 +16,7 @@ impl Storage {
     /// The value that was last written, synced or not.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Vec<u8>> {
-        self.0.shared.world().client_storage(self.0.client).get(key).map(<[u8]>::to_vec)
+        self.0.shared.world().clients[self.0.client].storage_mut().get(key).map(<[u8]>::to_vec)
     }
 
     /// Writes a value, which is not durable until the next sync.
@@ -34,7 +34,7 @@ impl Storage {
         let (shared, client) = (&self.0.shared, self.0.client);
         let (count, latency) = shared.world().client_syncs(client);
         shared.time.sleep(latency).await;
-        shared.world().client_storage(client).sync(count);
+        shared.world().clients[client].storage_mut().sync(count);
     }
 
     fn write(&self, key: &str, value: Option<Vec<u8>>) {

@@ -49,7 +49,7 @@ async fn main(Client { process, handle, .. }: Client<()>) -> Result<(), ClientEr
                 process.spawn_local(async move {
                     // The call that failed has reported it.
                     let _ = worker.run(&recipe).await;
-                    worker.process.shared.world().finish_recipe(worker.process.client);
+                    worker.process.shared.world().clients.built_in().finish(worker.process.client);
                     drop(running);
                 });
             }

@@ -5,24 +5,19 @@ use std::time::Duration;
 use lessor::driver::proxy::REFUSED;
 use lessor::{MemberId, Request, RequestError, Response};
 
-use super::parts::agenda::{ClientDue, Due};
-use super::parts::calls::Caller;
-use super::parts::client::Process;
-use super::parts::clients::Pending;
-use super::{ClientTask, HostAction, World};
+use super::Pending;
+use super::client::Process;
 use crate::generate::draw_recipes;
 use crate::judge::{ClusterEvent, RecipeEvent};
-use crate::model::clock::Clock;
 use crate::model::text;
 use crate::scenario::PartName;
 use crate::scenario::client_fault::ClientWindow;
 use crate::scenario::recipe::{CLIENTS, Recipe};
+use crate::world::parts::agenda::{ClientDue, Due};
+use crate::world::parts::calls::Caller;
+use crate::world::{ClientTask, HostAction, World};
 
 impl World {
-    pub(crate) fn set_clients(&mut self, names: Vec<String>) {
-        self.clients.set_names(names);
-    }
-
     /// Starts a user's clients.
     pub(crate) fn start_application(&mut self) {
         let delays = self.clients.create_application(&self.scenario);
@@ -33,27 +28,19 @@ impl World {
         self.plan_client(left, ClientDue::Finish);
     }
 
-    pub(crate) fn client_clock(&self, client: usize) -> Clock {
-        self.clients.get(client).clock()
-    }
-
-    pub(crate) fn client_random(&mut self, client: usize) -> u64 {
-        self.clients.get_mut(client).draw()
-    }
-
     /// How long until the client may run; `None` if it may not run again.
     pub(crate) fn client_pause(&self, client: usize) -> Option<Duration> {
-        let state = self.clients.get(client);
+        let state = &self.clients[client];
         (state.is_up() && !self.has_ended()).then(|| state.pause_left(self.now()))
     }
 
     /// The running member that serves a client. A refused connection makes it try the next.
     pub(crate) fn client_member(&mut self, client: usize) -> Option<MemberId> {
-        let member = self.clients.get(client).member();
+        let member = self.clients[client].member();
         if !self.machines.is_up(member) {
             self.reconnect(client, None);
         }
-        Some(self.clients.get(client).member()).filter(|member| self.machines.is_up(*member))
+        Some(self.clients[client].member()).filter(|member| self.machines.is_up(*member))
     }
 
     /// Returns the number under which the response comes.
@@ -69,7 +56,7 @@ impl World {
     pub(crate) fn client_exits(&mut self, client: usize, error: Option<&str>) {
         let text = error.map_or("exits".to_owned(), |error| format!("fails: {error}"));
         self.client_note(client, "process", &text);
-        let restarts = error.is_some() || self.clients.get(client).process() == Process::Stopping;
+        let restarts = error.is_some() || self.clients[client].process() == Process::Stopping;
         self.end_client(client, false, restarts.then_some(RESTART_DELAY));
     }
 
@@ -79,31 +66,31 @@ impl World {
     }
 
     /// A restore restarts every process, and so ends all sessions.
-    pub(super) fn restart_clients(&mut self) {
-        for client in 0..self.clients.len() {
+    pub(in crate::world) fn restart_clients(&mut self) {
+        for client in 0..self.clients.all.len() {
             self.end_client(client, false, Some(RESTART_DELAY));
         }
     }
 
-    pub(super) fn client_answered(
+    pub(in crate::world) fn client_answered(
         &mut self,
         client: usize,
         id: u64,
         answer: Result<Response, RequestError>,
     ) {
-        let latency = self.clients.get_mut(client).latency(self.run.now());
+        let latency = self.clients[client].latency(self.run.now());
         self.plan_client(latency, ClientDue::Respond(id, answer));
     }
 
     /// After this time a request returns `Unknown`, although it may still arrive.
-    pub(super) fn client_timeout(&self) -> Duration {
+    pub(in crate::world) fn client_timeout(&self) -> Duration {
         let log = self.scenario.log;
         Duration::from_secs(2)
             + 2 * (log.commit + log.apply + log.confirm)
             + self.network.round_trips()
     }
 
-    pub(super) fn client_due(&mut self, due: ClientDue) {
+    pub(in crate::world) fn client_due(&mut self, due: ClientDue) {
         match due {
             ClientDue::Start(client)
                 if self.clients.awaits_leader(client) && self.primary().is_none() =>
@@ -111,7 +98,7 @@ impl World {
                 self.plan_client(LEADER_POLL_INTERVAL, ClientDue::Start(client));
             }
             ClientDue::Start(client) => {
-                let text = match self.clients.get_mut(client).start() {
+                let text = match self.clients[client].start() {
                     0 => "starts".to_owned(),
                     lost => format!("starts; unsynced writes lost: {lost}"),
                 };
@@ -119,12 +106,12 @@ impl World {
                 self.push_task(ClientTask::Start(client));
             }
             ClientDue::Resume(client) => {
-                if self.clients.get(client).pause_left(self.now()).is_zero() {
+                if self.clients[client].pause_left(self.now()).is_zero() {
                     self.push_task(ClientTask::Resume(client));
                 }
             }
             ClientDue::Kill(client, start) => {
-                let state = self.clients.get(client);
+                let state = &self.clients[client];
                 if state.starts() == start && state.is_up() {
                     self.client_note(client, "process", "killed after its grace period");
                     self.end_client(client, true, Some(RESTART_DELAY));
@@ -146,14 +133,16 @@ impl World {
     }
 
     fn respond(&mut self, id: u64, answer: Result<Response, RequestError>) {
-        let Some(Pending { client, member, write }) = self.clients.take_request(id) else { return };
+        let Some(Pending { client, member, write }) = self.clients.pending.remove(&id) else {
+            return;
+        };
         if let Some(write) = write {
             self.note_write(client, &write, &answer);
         }
         match answer {
             // A late failure says nothing about the member that it has moved to.
-            _ if self.clients.get(client).member() != member => {}
-            Ok(_) | Err(RequestError::Refused(_)) => self.clients.get_mut(client).served(),
+            _ if self.clients[client].member() != member => {}
+            Ok(_) | Err(RequestError::Refused(_)) => self.clients[client].served(),
             Err(RequestError::NotPrimary { leader }) => self.reconnect(client, leader),
             Err(_) => self.reconnect(client, None),
         }
@@ -180,8 +169,8 @@ impl World {
         is_crash: bool,
         restart_after: Option<Duration>,
     ) {
-        if self.clients.get_mut(client).end(is_crash) {
-            self.clients.locks_mut().remove(client);
+        if self.clients[client].end(is_crash) {
+            self.clients.locks.remove(client);
             self.recipe_event(client, &RecipeEvent::Exited);
             self.push_task(ClientTask::Kill(client));
             if let Some(delay) = restart_after {
@@ -191,7 +180,7 @@ impl World {
     }
 
     fn reconnect(&mut self, client: usize, to: Option<MemberId>) {
-        if self.clients.get_mut(client).reconnect(to, &self.machines) {
+        if self.clients[client].reconnect(to, &self.machines) {
             self.push_task(ClientTask::Reconnect(client));
         }
     }
@@ -212,14 +201,14 @@ impl World {
         self.agenda.plan(self.now().saturating_add(delay), Due::Client(due));
     }
 
-    pub(super) fn push_task(&mut self, task: ClientTask) {
+    pub(in crate::world) fn push_task(&mut self, task: ClientTask) {
         self.agenda.push_action(HostAction::Client(task));
     }
 
     // The built-in clients.
 
     /// Gives the built-in clients the operations that the seed has from now until the faults end.
-    pub(super) fn start_recipes(&mut self) -> bool {
+    pub(in crate::world) fn start_recipes(&mut self) -> bool {
         for (at, recipe) in draw_recipes(&self.scenario, self.now()) {
             self.plan_client(at - self.now(), ClientDue::Recipe(Box::new(recipe)));
         }
@@ -227,7 +216,7 @@ impl World {
     }
 
     /// Hands an operation to its client, which starts with its first. Returns whether the run has built-in clients.
-    pub(super) fn start_recipe(&mut self, recipe: Recipe) -> bool {
+    pub(in crate::world) fn start_recipe(&mut self, recipe: Recipe) -> bool {
         let Some(recipes) = self.clients.prepare_recipes(&self.scenario) else { return false };
         let client = recipe.client().expect("it was validated");
         if recipes.push(client, recipe) {
@@ -240,17 +229,7 @@ impl World {
 
     pub(crate) fn take_recipe(&mut self, client: usize) -> Option<Recipe> {
         self.client_pause(client)?;
-        self.clients.recipes_mut()?.take(client)
-    }
-
-    pub(crate) fn finish_recipe(&mut self, client: usize) {
-        if let Some(recipes) = self.clients.recipes_mut() {
-            recipes.finish(client);
-        }
-    }
-
-    pub(crate) fn next_recipe_call(&mut self) -> u64 {
-        self.clients.recipes_mut().expect("a built-in client runs").next_call()
+        self.clients.recipes.as_mut()?.take(client)
     }
 
     /// Whether the checkers can tell why a watch lags. A custom host need not show its snapshots.
@@ -265,11 +244,11 @@ impl World {
 
     /// Shows an event in the trace, and then has it checked.
     pub(crate) fn recipe_event(&mut self, client: usize, event: &RecipeEvent<'_>) {
-        let Some(recipes) = self.clients.recipes_mut() else { return };
+        let Some(recipes) = self.clients.recipes.as_mut() else { return };
         if let Some(text) = recipes.handle_event(self.run.now(), client, event) {
             self.client_note(client, "operation", &text);
         }
-        let member = Some(self.clients.get(client).member());
+        let member = Some(self.clients[client].member());
         self.observe_cluster(member, &ClusterEvent::Recipe(CLIENTS[client], event));
     }
 }

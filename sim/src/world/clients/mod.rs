@@ -1,14 +1,29 @@
 //! The clients of an application: their requests in flight, their locks, and the faults that wait for a window.
 
+// Their state, which does not know the world.
+mod client;
+mod locks;
+mod recipes;
+mod storage;
+
+// What the world does with it.
+mod application;
+mod faults;
+mod io;
+mod servers;
+mod status;
+
 use std::collections::BTreeMap;
+use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use lessor::driver::simulation::QUEUES;
 use lessor::{Item, LogIndex, MemberId, Request};
 
-use super::client::Client;
-use super::locks::Locks;
-use super::recipes::Recipes;
+pub(crate) use self::client::CallFault;
+use self::client::Client;
+use self::locks::Locks;
+pub(super) use self::recipes::Recipes;
 use crate::generate::draw::Draw;
 use crate::scenario::Script;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
@@ -57,14 +72,6 @@ impl Clients {
         self.names.iter().position(|it| it == name)
     }
 
-    pub(crate) fn locks(&self) -> &Locks {
-        &self.locks
-    }
-
-    pub(crate) fn locks_mut(&mut self) -> &mut Locks {
-        &mut self.locks
-    }
-
     /// Returns whether that affects any client.
     pub(crate) fn await_leader(&mut self) -> bool {
         self.await_leader = self.are_of_user;
@@ -75,18 +82,6 @@ impl Clients {
         self.await_leader && self.all[client].starts() == 0
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.all.len()
-    }
-
-    pub(crate) fn get(&self, client: usize) -> &Client {
-        &self.all[client]
-    }
-
-    pub(crate) fn get_mut(&mut self, client: usize) -> &mut Client {
-        &mut self.all[client]
-    }
-
     pub(crate) fn are_of_user(&self) -> bool {
         self.are_of_user
     }
@@ -95,8 +90,8 @@ impl Clients {
         self.recipes.as_ref()
     }
 
-    pub(crate) fn recipes_mut(&mut self) -> Option<&mut Recipes> {
-        self.recipes.as_mut()
+    pub(crate) fn built_in(&mut self) -> &mut Recipes {
+        self.recipes.as_mut().expect("a built-in client runs")
     }
 
     /// Creates a user's clients. Returns the delay until each starts.
@@ -179,10 +174,6 @@ impl Clients {
         self.last_request
     }
 
-    pub(crate) fn take_request(&mut self, id: u64) -> Option<Pending> {
-        self.pending.remove(&id)
-    }
-
     pub(crate) fn acquire(&mut self, client: usize, name: &Item, token: LogIndex) {
         self.holder = client;
         if let Some(previous) = self.locks.acquire(client, name, token) {
@@ -202,10 +193,6 @@ impl Clients {
         named.unwrap_or(Some(self.holder)).filter(|_| !self.all.is_empty())
     }
 
-    pub(crate) fn arm(&mut self, fault: ClientFault) {
-        self.armed.push(fault);
-    }
-
     /// A client enters a window. Returns the fault that has waited for this.
     pub(crate) fn trigger(&mut self, client: usize, window: ClientWindow) -> Option<ClientFault> {
         let position = self.armed.iter().position(|fault| {
@@ -220,9 +207,24 @@ impl Clients {
         Some(self.armed.remove(position))
     }
 
+    /// Whether a fault waits for one of its tasks to wake.
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
         self.all[client].is_stalled(now)
             || self.armed.iter().any(|fault| fault.on == Some(ClientWindow::Await))
+    }
+}
+
+impl Index<usize> for Clients {
+    type Output = Client;
+
+    fn index(&self, client: usize) -> &Client {
+        &self.all[client]
+    }
+}
+
+impl IndexMut<usize> for Clients {
+    fn index_mut(&mut self, client: usize) -> &mut Client {
+        &mut self.all[client]
     }
 }
 

@@ -2,12 +2,12 @@
 
 use lessor::{MemberId, Request, RequestError, Response};
 
-use super::parts::calls::Caller;
-use super::parts::clients::is_shown;
-use super::{ClientTask, World};
+use super::is_shown;
+use crate::world::parts::calls::Caller;
+use crate::world::{ClientTask, World};
 
 impl World {
-    pub(super) fn start_server(&mut self, member: MemberId) {
+    pub(in crate::world) fn start_server(&mut self, member: MemberId) {
         if self.has_streams() && (self.clients.are_of_user() || self.scenario.has_recipes()) {
             self.push_task(ClientTask::Serve(member, self.process_number(member)));
         }
@@ -31,7 +31,7 @@ impl World {
         id
     }
 
-    pub(super) fn server_answered(
+    pub(in crate::world) fn server_answered(
         &mut self,
         client: Option<usize>,
         id: u64,
@@ -39,7 +39,7 @@ impl World {
         answer: Result<Response, RequestError>,
     ) {
         if let Some(client) =
-            client.filter(|client| self.client_is_up(*client) && is_shown(request))
+            client.filter(|client| self.clients[*client].is_up() && is_shown(request))
         {
             self.note_write(client, request, &answer);
         }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
-use super::client_storage::ClientStorage;
-use super::machines::Machines;
+use super::storage::ClientStorage;
 use crate::generate::draw::Draw;
 use crate::model::clock::Clock;
 use crate::scenario::Script;
 use crate::scenario::client_fault::{ClientAction, ClientFault};
+use crate::world::parts::machines::Machines;
 
 pub(crate) struct Client {
     clock: Clock,
@@ -150,6 +150,7 @@ impl Client {
         was_up
     }
 
+    /// It has a handler for a graceful stop.
     pub(crate) fn await_stop(&mut self) {
         if self.process == Process::Running {
             self.process = Process::Stoppable;
@@ -162,7 +163,9 @@ impl Client {
 
     /// Whether it is paused, or has had no turn since. Until then it cannot have noticed what it has missed.
     pub(crate) fn is_paused(&self, now: Duration) -> bool {
-        !self.paused_until.is_zero() && now < self.paused_until.saturating_add(RESUME_TIME)
+        self.is_up()
+            && !self.paused_until.is_zero()
+            && now < self.paused_until.saturating_add(RESUME_TIME)
     }
 
     pub(crate) fn cut_off_left(&self, now: Duration, member: MemberId) -> Duration {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use lessor::Request;
 
-use super::parts::agenda::ClientDue;
-use super::parts::client::Process;
-use super::{ClientTask, World};
+use super::client::Process;
 use crate::judge::RecipeEvent;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::world::parts::agenda::ClientDue;
+use crate::world::{ClientTask, World};
 
 impl World {
     pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
@@ -17,15 +17,10 @@ impl World {
         }
     }
 
-    /// Whether [`client_wakes`](Self::client_wakes) has anything to do.
-    pub(crate) fn watches_awaits(&self, client: usize) -> bool {
-        self.clients.watches_awaits(self.now(), client)
-    }
-
     /// A task is about to continue from an `await`. Returns the time until which it must not.
     pub(crate) fn client_wakes(&mut self, client: usize) -> Duration {
         self.client_reaches(client, ClientWindow::Await);
-        self.clients.get_mut(client).take_stall()
+        self.clients[client].take_stall()
     }
 
     /// A request reaches a server. Returns whether it is refused before the engine sees it.
@@ -33,7 +28,7 @@ impl World {
         use Request::{Attach, Claim, Grant, GrantOnce};
         let needs_room =
             matches!(request, Grant { .. } | GrantOnce { .. } | Attach { .. } | Claim { .. });
-        let is_refused = needs_room && self.clients.get(client).is_over_quota(self.now());
+        let is_refused = needs_room && self.clients[client].is_over_quota(self.now());
         if is_refused {
             self.client_note(client, "operation", &format!("{request}: refused by the quota"));
             self.recipe_event(client, &RecipeEvent::OverQuota(request));
@@ -42,11 +37,11 @@ impl World {
     }
 
     /// Returns whether there is such a client.
-    pub(super) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
+    pub(in crate::world) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
         self.clients.prepare_recipes(&self.scenario);
         let Some(client) = self.clients.target_of(&fault) else { return false };
         if fault.on.is_some() {
-            self.clients.arm(fault);
+            self.clients.armed.push(fault);
         } else {
             self.inject_client_fault(client, &fault);
         }
@@ -56,7 +51,7 @@ impl World {
     fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
         let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
         let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
-        let state = self.clients.get(client);
+        let state = &self.clients[client];
         // Without a handler a stop would be a kill, which seeds have anyway.
         let is_ignored =
             fault.action == ClientAction::Stop && state.process() != Process::Stoppable;
@@ -64,13 +59,13 @@ impl World {
             return;
         }
         let until = self.now().saturating_add(lasts);
-        self.clients.get_mut(client).inject(self.run.now(), fault, lasts);
+        self.clients[client].inject(self.run.now(), fault, lasts);
         #[expect(clippy::wildcard_enum_match_arm, reason = "the others leave the process alone")]
         match fault.action {
             ClientAction::Kill => self.end_client(client, true, Some(lasts)),
             ClientAction::Stop => {
                 self.push_task(ClientTask::Stop(client));
-                self.plan_client(lasts, ClientDue::Kill(client, self.clients.get(client).starts()));
+                self.plan_client(lasts, ClientDue::Kill(client, self.clients[client].starts()));
             }
             ClientAction::Pause if self.clients.are_of_user() => {
                 self.push_task(ClientTask::Pause(client));

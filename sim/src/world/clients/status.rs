@@ -4,30 +4,18 @@ use std::time::Duration;
 
 use lessor::{Item, LeaseId, LogIndex};
 
-use super::World;
-use super::parts::locks::Wait;
+use super::locks::Wait;
 use crate::judge::Finding;
 use crate::scenario::client_fault::ClientWindow;
+use crate::world::World;
 
 impl World {
-    pub(crate) fn client_named(&self, name: &str) -> Option<usize> {
-        self.clients.position(name)
-    }
-
-    pub(crate) fn client_is_up(&self, client: usize) -> bool {
-        self.clients.get(client).is_up()
-    }
-
-    pub(crate) fn client_is_paused(&self, client: usize) -> bool {
-        self.client_is_up(client) && self.clients.get(client).is_paused(self.now())
-    }
-
     pub(crate) fn faults_end(&self) -> Duration {
         self.scenario.ending.as_ref().map_or(self.scenario.duration, |ending| ending.at)
     }
 
     pub(crate) fn client_waits(&mut self, client: usize, lock: &Item) {
-        let holder = self.clients.locks_mut().wait(client, lock);
+        let holder = self.clients.locks.wait(client, lock);
         if holder.is_some() && self.clients.are_of_user() {
             let text = self.describe_wait(Wait { client, lock, holder });
             self.client_note(client, "operation", &text);
@@ -50,8 +38,8 @@ impl World {
     /// A client gives up a lock that it holds with this token, or else its wait.
     pub(crate) fn client_leaves(&mut self, client: usize, lock: &Item, token: Option<LogIndex>) {
         match token {
-            Some(token) => self.clients.locks_mut().release(lock, token),
-            None => self.clients.locks_mut().end_wait(client, lock),
+            Some(token) => self.clients.locks.release(lock, token),
+            None => self.clients.locks.end_wait(client, lock),
         }
         if self.clients.are_of_user() {
             let verb = if token.is_some() { "releases" } else { "stops waiting for" };
@@ -81,7 +69,7 @@ impl World {
         let describe = |wait: Wait<'_>| {
             format!("{} {}", self.clients.name(wait.client), self.describe_wait(wait))
         };
-        let (locks, now) = (self.clients.locks(), self.now());
+        let (locks, now) = (&self.clients.locks, self.now());
         let (cycle, waits) = (locks.cycle(), locks.waits());
         let others = waits.filter(|wait| !cycle.contains(wait)).map(describe);
         let mut lines: Vec<_> = others.map(|text| format!("waiting: {text}")).collect();
