@@ -8,10 +8,10 @@ use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use strum::{Display, EnumDiscriminants, IntoStaticStr, VariantArray, VariantNames};
 
-use super::client_fault::ClientFault;
+use super::client_fault::{ClientAction, ClientFault};
 use super::recipe::{CLIENTS, Recipe};
 use super::trigger::TriggerSpec;
-use super::{Instruction, Need, Span};
+use super::{Instruction, Need, Span, unknown_member};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Operation {
@@ -213,6 +213,13 @@ impl Activity {
         match self {
             Self::Fault(Disruption::Descriptors { limit }) if *limit < least => {
                 Some(format!("`limit` is {limit}, but the members need {least}; raise it"))
+            }
+            Self::Fault(Disruption::Client(ClientFault { from: Some(from), action, .. })) => {
+                match action {
+                    ClientAction::CutOff if (1..=members.into()).contains(&from.0) => None,
+                    ClientAction::CutOff => Some(unknown_member(from, members)),
+                    _ => Some("only `cut-off` takes `from`; remove it".to_owned()),
+                }
             }
             Self::Client(Workload::Recipe(recipe)) if recipe.client().is_none() => {
                 Some(format!("`client` must be one of {}", CLIENTS.join(", ")))

@@ -71,6 +71,7 @@ fn unfired_crash_is_vacuous() {
 #[test]
 fn invalid_operations() {
     for (step, expected) in [
+        ("client = { action = 'cut-off', from = 4, lasts = '1s' }", "there is no member 4"),
         ("reset = {}", "`member`"),
         ("reset = { member = 4 }", "there is no member 4"),
         ("reset = { member = 1, often = true }", "often"),
