@@ -106,7 +106,7 @@ impl Environment<'_> {
             let skip = on.and(self.draw.pick(&[None, None, Some(1), Some(2)]));
             self.steps.push(client_step(
                 at,
-                &ClientFault { action, lasts, client, on, holder: None, skip, from: None },
+                &ClientFault { on, skip, ..ClientFault::new(action, lasts, client) },
             ));
         }
     }
@@ -117,7 +117,7 @@ impl Environment<'_> {
         let action = self.draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
         let (client, skip) = (Some(self.draw.pick(self.clients)), Some(self.draw.below(3)));
         let (lasts, on) = (self.span(), Some(ClientWindow::Request));
-        let fault = ClientFault { action, lasts, client, on, holder: None, skip, from: None };
+        let fault = ClientFault { on, skip, ..ClientFault::new(action, lasts, client) };
         self.steps.push(client_step(Duration::ZERO, &fault));
     }
 
@@ -126,15 +126,7 @@ impl Environment<'_> {
         use ClientAction::{ClockBack, ClockForward, CutOff};
         let (at, client) = (self.draw.moment(self.until), self.target());
         let action = self.draw.pick(&[ClockBack, ClockBack, ClockForward]);
-        let fault = ClientFault {
-            action,
-            lasts: self.long_span(),
-            client,
-            on: None,
-            holder: None,
-            skip: None,
-            from: None,
-        };
+        let fault = ClientFault::new(action, self.long_span(), client);
         if self.draw.chance(60) {
             let holder = fault.client.is_none().then_some(true);
             let cut_off = ClientFault {
@@ -163,15 +155,7 @@ impl Environment<'_> {
                 None => (self.draw.weighted(&actions), self.draw.span_ms(1, 2_000)),
             };
             let (lasts, client) = (self.long_span(), Some(client));
-            let fault = ClientFault {
-                action,
-                lasts,
-                client,
-                on: None,
-                holder: None,
-                skip: None,
-                from: None,
-            };
+            let fault = ClientFault::new(action, lasts, client);
             self.steps.push(client_step((start + delay).min(self.until), &fault));
         }
     }

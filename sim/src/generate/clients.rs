@@ -65,7 +65,7 @@ pub(super) fn single_cut_offs(
         let (action, from) = (ClientAction::CutOff, Some(draw.member(members)));
         let lasts = Span(draw.span_ms(100, longest_fault_ms(until)));
         let client = draw.chance(50).then(|| draw.pick(clients));
-        let fault = ClientFault { action, lasts, client, on: None, holder: None, skip: None, from };
+        let fault = ClientFault { from, ..ClientFault::new(action, lasts, client) };
         client_step(draw.moment(until), &fault)
     };
     (0..count).map(fault).collect()
@@ -83,13 +83,9 @@ fn delayed_awaits(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
         let is_long = draw.chance(if action == Delay { 40 } else { 10 });
         let lasts = if is_long { draw.span_ms(2_500, 4_900) } else { draw.span_ms(20, 1_000) };
         let fault = ClientFault {
-            action,
-            lasts: Span(lasts),
-            client: None,
             on: Some(on),
-            holder: None,
             skip: Some(draw.below(skip)),
-            from: None,
+            ..ClientFault::new(action, Span(lasts), None)
         };
         client_step(draw.pick(recipes).at, &fault)
     };
@@ -101,13 +97,9 @@ fn quotas(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
     let count = draw.pick(&[0, 0, 3, 6]).min(recipes.len());
     let fault = |_| {
         let fault = ClientFault {
-            action: ClientAction::Quota,
-            lasts: Span(draw.span_ms(20, 3_000)),
-            client: None,
             on: Some(ClientWindow::Request),
-            holder: None,
             skip: Some(draw.below(4)),
-            from: None,
+            ..ClientFault::new(ClientAction::Quota, Span(draw.span_ms(20, 3_000)), None)
         };
         client_step(draw.pick(recipes).at, &fault)
     };

@@ -61,18 +61,7 @@ fn broken_streams(
     let (at, lasts) = (draw.moment(until), draw.span_ms(100, longest_fault_ms(until)));
     let action = draw.weighted(&[(2, ClientAction::Disconnect), (1, ClientAction::HalfOpen)]);
     let client = Some(draw.pick(clients));
-    steps.push(client_step(
-        at,
-        &ClientFault {
-            action,
-            lasts: Span(lasts),
-            client,
-            on: None,
-            holder: None,
-            skip: None,
-            from: None,
-        },
-    ));
+    steps.push(client_step(at, &ClientFault::new(action, Span(lasts), client)));
     if draw.chance(60) {
         let at = (at + lasts).min(until).saturating_sub(Duration::from_millis(100));
         steps.push(step(at, Activity::Admin(Procedure::Compact {}).once()));

@@ -23,6 +23,13 @@ pub(crate) struct ClientFault {
     pub(crate) from: Option<MemberId>,
 }
 
+impl ClientFault {
+    /// One that waits for no window.
+    pub(crate) fn new(action: ClientAction, lasts: Span, client: Option<String>) -> Self {
+        Self { action, lasts, client, on: None, holder: None, skip: None, from: None }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientAction {

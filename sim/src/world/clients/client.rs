@@ -25,6 +25,12 @@ pub(crate) struct Client {
     storage: ClientStorage,
     /// In nanoseconds, without the steps.
     wall_clock_skew: i64,
+    pub(super) faults: Effects,
+}
+
+/// What faults have done to a client.
+#[derive(Default)]
+pub(super) struct Effects {
     /// In nanoseconds, each with the time at which it is corrected.
     wall_clock_steps: Vec<(i64, Duration)>,
     paused_until: Duration,
@@ -83,19 +89,7 @@ impl Client {
             starts: 0,
             storage: ClientStorage::default(),
             wall_clock_skew: (skew_ms - i64::from(MAX_SKEW_MS)) * 1_000_000,
-            wall_clock_steps: Vec::new(),
-            paused_until: Duration::ZERO,
-            cut_offs: Vec::new(),
-            disconnected_at: Duration::ZERO,
-            silenced_at: Duration::ZERO,
-            disconnected_until: Duration::ZERO,
-            partitioned_until: Duration::ZERO,
-            over_quota_until: Duration::ZERO,
-            stalled_until: Duration::ZERO,
-            call_fault: None,
-            delay: Duration::ZERO,
-            hold: Duration::ZERO,
-            successor: None,
+            faults: Effects::default(),
         }
     }
 
@@ -105,7 +99,7 @@ impl Client {
 
     /// How many nanoseconds its wall clock is ahead of the true time.
     pub(crate) fn wall_clock_offset(&self, now: Duration) -> i64 {
-        let steps = self.wall_clock_steps.iter().filter(|(_, until)| now < *until);
+        let steps = self.faults.wall_clock_steps.iter().filter(|(_, until)| now < *until);
         steps.fold(self.wall_clock_skew, |sum, (step, _)| sum.saturating_add(*step))
     }
 
@@ -158,43 +152,44 @@ impl Client {
     }
 
     pub(crate) fn pause_left(&self, now: Duration) -> Duration {
-        self.paused_until.saturating_sub(now)
+        self.faults.paused_until.saturating_sub(now)
     }
 
     /// Whether it is paused, or has had no turn since. Until then it cannot have noticed what it has missed.
     pub(crate) fn is_paused(&self, now: Duration) -> bool {
         self.is_up()
-            && !self.paused_until.is_zero()
-            && now < self.paused_until.saturating_add(RESUME_TIME)
+            && !self.faults.paused_until.is_zero()
+            && now < self.faults.paused_until.saturating_add(RESUME_TIME)
     }
 
     pub(crate) fn cut_off_left(&self, now: Duration, member: MemberId) -> Duration {
-        let cut_offs = self.cut_offs.iter().filter(|(from, _)| from.is_none_or(|it| it == member));
+        let cut_offs =
+            self.faults.cut_offs.iter().filter(|(from, _)| from.is_none_or(|it| it == member));
         cut_offs.map(|(_, until)| until.saturating_sub(now)).max().unwrap_or_default()
     }
 
     pub(crate) fn disconnect_left(&self, now: Duration) -> Duration {
-        self.disconnected_until.saturating_sub(now)
+        self.faults.disconnected_until.saturating_sub(now)
     }
 
     pub(crate) fn partition_left(&self, now: Duration) -> Duration {
-        self.partitioned_until.saturating_sub(now)
+        self.faults.partitioned_until.saturating_sub(now)
     }
 
     pub(crate) fn is_over_quota(&self, now: Duration) -> bool {
-        self.over_quota_until > now
+        self.faults.over_quota_until > now
     }
 
     pub(super) fn is_stalled(&self, now: Duration) -> bool {
-        self.stalled_until > now
+        self.faults.stalled_until > now
     }
 
     pub(crate) fn take_stall(&mut self) -> Duration {
-        std::mem::take(&mut self.stalled_until)
+        std::mem::take(&mut self.faults.stalled_until)
     }
 
     pub(crate) fn call_fault(&self, now: Duration) -> Option<CallFault> {
-        self.call_fault.filter(|(_, until)| now < *until).map(|(fault, _)| fault)
+        self.faults.call_fault.filter(|(_, until)| now < *until).map(|(fault, _)| fault)
     }
 
     /// To or from its member. Like TCP, a link that is cut off delivers late.
@@ -208,22 +203,22 @@ impl Client {
     }
 
     pub(crate) fn take_delay(&mut self) -> Duration {
-        std::mem::take(&mut self.delay)
+        std::mem::take(&mut self.faults.delay)
     }
 
     /// For a call of the resource: the time there, the longest time that it is then held, and the time back.
     pub(crate) fn call_latencies(&mut self) -> [Duration; 3] {
-        let Self { random: (_, draw), delay, hold, .. } = self;
+        let Self { random: (_, draw), faults: Effects { delay, hold, .. }, .. } = self;
         [draw.span_ms(1, 20) + std::mem::take(delay), std::mem::take(hold), draw.span_ms(1, 20)]
     }
 
     pub(super) fn set_successor(&mut self, client: usize) {
-        self.successor = Some(client);
+        self.faults.successor = Some(client);
     }
 
     /// Whether `client` is its successor, which counts once.
     pub(super) fn take_successor(&mut self, client: usize) -> bool {
-        self.successor.take_if(|successor| *successor == client).is_some()
+        self.faults.successor.take_if(|successor| *successor == client).is_some()
     }
 
     /// Its member has served a request.
@@ -246,32 +241,32 @@ impl Client {
 
     /// Applies a fault. Ending the process is left to the caller.
     pub(crate) fn inject(&mut self, now: Duration, fault: &ClientFault, lasts: Duration) {
-        let until = now.saturating_add(lasts);
+        let (faults, until) = (&mut self.faults, now.saturating_add(lasts));
         let extend = |end: &mut Duration| *end = until.max(*end);
         let step = i64::try_from(lasts.as_nanos()).unwrap_or(i64::MAX);
         match fault.action {
-            ClientAction::Pause => extend(&mut self.paused_until),
-            ClientAction::CutOff => self.cut_offs.push((fault.from, until)),
-            ClientAction::Partition => extend(&mut self.partitioned_until),
-            ClientAction::Quota => extend(&mut self.over_quota_until),
+            ClientAction::Pause => extend(&mut faults.paused_until),
+            ClientAction::CutOff => faults.cut_offs.push((fault.from, until)),
+            ClientAction::Partition => extend(&mut faults.partitioned_until),
+            ClientAction::Quota => extend(&mut faults.over_quota_until),
             ClientAction::Disconnect => {
-                self.cut_offs.push((None, until));
-                extend(&mut self.disconnected_until);
-                self.disconnected_at = now;
+                faults.cut_offs.push((None, until));
+                extend(&mut faults.disconnected_until);
+                faults.disconnected_at = now;
             }
-            ClientAction::Delay => self.delay = lasts,
+            ClientAction::Delay => faults.delay = lasts,
             ClientAction::Overtake => {
-                self.cut_offs.push((None, until));
-                (self.hold, self.successor) = (lasts, None);
+                faults.cut_offs.push((None, until));
+                (faults.hold, faults.successor) = (lasts, None);
             }
-            ClientAction::Stall => self.stalled_until = until,
+            ClientAction::Stall => faults.stalled_until = until,
             ClientAction::Stop => self.process = Process::Stopping,
-            ClientAction::FailCalls => self.call_fault = Some((CallFault::FailsBefore, until)),
-            ClientAction::LoseResponses => self.call_fault = Some((CallFault::FailsAfter, until)),
-            ClientAction::HangCalls => self.call_fault = Some((CallFault::Hangs, until)),
-            ClientAction::ClockForward => self.wall_clock_steps.push((step, until)),
-            ClientAction::ClockBack => self.wall_clock_steps.push((-step, until)),
-            ClientAction::HalfOpen => self.silenced_at = now,
+            ClientAction::FailCalls => faults.call_fault = Some((CallFault::FailsBefore, until)),
+            ClientAction::LoseResponses => faults.call_fault = Some((CallFault::FailsAfter, until)),
+            ClientAction::HangCalls => faults.call_fault = Some((CallFault::Hangs, until)),
+            ClientAction::ClockForward => faults.wall_clock_steps.push((step, until)),
+            ClientAction::ClockBack => faults.wall_clock_steps.push((-step, until)),
+            ClientAction::HalfOpen => faults.silenced_at = now,
             ClientAction::Kill => {}
         }
     }

@@ -156,12 +156,12 @@ impl Clients {
     }
 
     pub(crate) fn was_disconnected(&self, pipe: &Pipe) -> bool {
-        self.among(pipe.ends()).any(|client| client.disconnected_at > pipe.opened())
+        self.among(pipe.ends()).any(|client| client.faults.disconnected_at > pipe.opened())
     }
 
     pub(crate) fn is_half_open(&self, pipe: &Pipe) -> bool {
         !matches!(pipe.ends(), (Endpoint::Client(_), Endpoint::Client(_)))
-            && self.among(pipe.ends()).any(|client| client.silenced_at > pipe.opened())
+            && self.among(pipe.ends()).any(|client| client.faults.silenced_at > pipe.opened())
     }
 
     fn among(&self, (from, to): (Endpoint, Endpoint)) -> impl Iterator<Item = &Client> {
