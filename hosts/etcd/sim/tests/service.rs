@@ -113,3 +113,81 @@ fn plain_simulation_names_the_remedy() {
     let text = simulation.regressions(directory.path()).try_run().unwrap_err().to_string();
     assert!(text.contains("lessor_etcd_sim::simulation"), "{text}");
 }
+
+/// Replays steps, each with its second, while a client reads from one member at 4, 7, 10 and 13 s.
+#[track_caller]
+fn assert_reads(member: u8, steps: &[(u8, &str)], expected: &'static str) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut text = "schema = 2\nmembers = 3\nduration = '16s'\nforwards = true\n\
+                    store = 'application'\n[log]\nname = 'raft'\n"
+        .to_owned();
+    text.extend(steps.iter().map(|(at, step)| format!("[[step]]\nat = '{at}s'\n{step}\n")));
+    std::fs::write(directory.path().join("steps.toml"), text).unwrap();
+    simulation(Vec::new)
+        .client("a", async move |client| {
+            let channel =
+                Channel::new(&client, |_| format!("http://member-{member}:2379").parse().unwrap());
+            for at in [4, 7, 10, 13] {
+                sleep(at * SECOND - client.elapsed()).await;
+                let get =
+                    RangeRequest { key: vec![1; 10_000], serializable: true, ..Default::default() };
+                let outcome = match call::<_, RangeResponse>(&channel, "KV/Range", get).await {
+                    Ok(_) => "ok",
+                    Err(status) if status.code() == tonic::Code::DeadlineExceeded => "timeout",
+                    Err(_) => "error",
+                };
+                client.state(|outcomes| outcomes.push(outcome));
+            }
+            Ok(())
+        })
+        .finally(expected, move |outcomes| outcomes.join(" ") == expected)
+        .seeds(0..0)
+        .regressions(directory.path())
+        .run();
+}
+
+const CRASH: &str = "crash = { member = 1 }";
+const RESTART: &str = "restart = { member = 1 }";
+
+#[test]
+fn connect_hangs_without_power() {
+    assert_reads(1, &[(3, CRASH), (9, RESTART)], "timeout timeout ok ok");
+    assert_reads(1, &[(3, "kill = { member = 1 }"), (9, RESTART)], "error error ok ok");
+}
+
+#[test]
+fn power_loss_leaves_connection_half_open() {
+    assert_reads(1, &[(5, CRASH), (11, RESTART)], "ok timeout error ok");
+    assert_reads(1, &[(5, CRASH), (6, RESTART)], "ok error ok ok");
+}
+
+#[test]
+fn member_faults_reach_grpc() {
+    for (at, fault, expected) in [
+        (5, "'reset'", "ok error ok ok"),
+        (3, "'refuse', for = '2s'", "error ok ok ok"),
+        (5, "'throttle', bytes_per_second = 2000, for = '5s'", "ok timeout ok ok"),
+    ] {
+        assert_reads(1, &[(at, &format!("inject = {{ member = 1, fault = {fault} }}"))], expected);
+    }
+}
+
+#[test]
+fn client_faults_reach_grpc() {
+    for (member, action, expected) in [
+        (2, "'cut-off', from = 2", "ok timeout ok ok"),
+        (1, "'cut-off', from = 2", "ok ok ok ok"),
+        (1, "'disconnect'", "ok error ok ok"),
+        (1, "'half-open'", "ok timeout timeout timeout"),
+    ] {
+        let step = format!(
+            "inject = {{ member = 1, fault = 'client', lasts = '4.5s', action = {action} }}"
+        );
+        assert_reads(member, &[(5, &step)], expected);
+    }
+}
+
+#[test]
+fn connect_to_unknown_member() {
+    assert_reads(9, &[], "error error error error");
+}
