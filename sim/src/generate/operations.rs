@@ -486,7 +486,7 @@ fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
     (settings.linger, settings.datagrams, settings.legacy) = (true, datagrams, legacy);
 }
 
-fn rate(bytes_per_second: u32) -> NonZeroU32 {
+pub(super) fn rate(bytes_per_second: u32) -> NonZeroU32 {
     NonZeroU32::new(bytes_per_second).expect("it is not 0")
 }
 

@@ -7,9 +7,10 @@ use lessor::MemberId;
 use super::clients::{client_step, longest_fault_ms};
 use super::draw::Draw;
 use super::faults::Limits;
+use super::operations::rate;
 use super::step;
 use crate::scenario::client_fault::{ClientAction, ClientFault};
-use crate::scenario::operation::{Activity, Procedure};
+use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::{Fault, FaultKind, Instruction, ScriptStep, Span};
 
 pub(super) fn add_server_faults(
@@ -30,10 +31,10 @@ pub(super) fn add_server_faults(
         broken_streams(draw, clients, limits.until, steps);
     }
     for _ in 0..draw.pick(&[0, 0, 1, 2]) {
-        let throttle = ("throttle", toml::toml! { bytes_per_second = 4_000 });
-        let (fault, parameters) = draw.pick(&[("reset", toml::Table::new()), throttle]);
-        let (member, span) = (draw.member(limits.members), draw.span_ms(200, 8_000));
-        steps.push(step(draw.moment(limits.until), inject(fault, member, Some(span), parameters)));
+        let (member, span) = (draw.member(limits.members), Span(draw.span_ms(200, 8_000)));
+        let throttle = Disruption::Throttle { bytes_per_second: rate(4_000) };
+        let (fault, span) = draw.pick(&[(Disruption::Reset {}, None), (throttle, Some(span))]);
+        steps.push(step(draw.moment(limits.until), Activity::Fault(fault).at(member, span)));
     }
 }
 
