@@ -1,6 +1,7 @@
 //! Checks a member's outputs, state and timer against the specification.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use lessor::{
     Command, Input, Instant, LeaseId, LogIndex, Member, Output, Proposal, Request, RequestError,
@@ -386,20 +387,22 @@ impl Specification {
             let expiry = self.core.primary.then_some(row.expiry);
             let found = lessor.lookup(*id).and_then(|lease| lease.expiry).map(Instant::as_nanos);
             if expiry != found {
-                let describe = |at: Option<u64>| {
-                    at.map_or("no deadline".into(), |at| {
-                        format!("the deadline {}", Instant::from_nanos(at))
-                    })
-                };
+                let describe = |at| self.describe_time("deadline", at);
                 let role = if self.core.primary { "the primary" } else { "a follower" };
-                let (found, now) = (describe(found), Instant::from_nanos(self.core.now));
-                let actual = format!("lease {id} has {found} at {role}, whose clock reads {now}");
+                let actual = format!("at {role}, lease {id} has {}", describe(found));
                 return Err(
                     Deviation::new(Clause::Deadline, describe(expiry), actual).about(Some(*id))
                 );
             }
         }
         Ok(())
+    }
+
+    /// Formats a time relative to the member's clock, whose readings appear in no trace.
+    fn describe_time(&self, noun: &str, at: Option<u64>) -> String {
+        let Some(at) = at else { return format!("no {noun}") };
+        let direction = if at < self.core.now { "in the past" } else { "from now" };
+        format!("a {noun} {:?} {direction}", Duration::from_nanos(at.abs_diff(self.core.now)))
     }
 
     /// The earliest deadline.
@@ -423,14 +426,15 @@ impl Specification {
 
     fn check_timer(&mut self, timer: Option<Instant>) -> Result<(), Deviation> {
         let timer = timer.map(Instant::as_nanos);
-        let describe = |at: Option<u64>| {
-            at.map_or("no timer".into(), |at| format!("a timer at {}", Instant::from_nanos(at)))
-        };
-        let now = Instant::from_nanos(self.core.now);
-        let actual = || format!("the member set {} when its clock read {now}", describe(timer));
         let next = self.next();
         if next.is_some_and(|next| timer.is_none_or(|at| at > next.max(self.core.now))) {
-            return Err(Deviation::new(Clause::Timer, describe(next), actual()));
+            let due = next.filter(|_| next == self.core.next()).and_then(|at| self.core.due(at));
+            let work = due.map_or("a pending request or backpressure".into(), |(id, work)| {
+                format!("the {work} of lease {id}")
+            });
+            let expected = format!("{}, for {work}", self.describe_time("timer", next));
+            let actual = format!("the member set {}", self.describe_time("timer", timer));
+            return Err(Deviation::new(Clause::Timer, expected, actual).about(due.map(|it| it.0)));
         }
         // The timer may fire again immediately only to build or tear down an index in chunks.
         let at_once = self.timer_came && timer.is_some_and(|at| at <= self.core.now);
@@ -440,8 +444,8 @@ impl Specification {
         if self.at_once > 2 * chunks.saturating_sub(1) {
             return Err(Deviation::new(
                 Clause::Timer,
-                "a later timer, as this one spins",
-                actual(),
+                "a later one",
+                "the timer fired and is due again at once",
             ));
         }
         Ok(())

@@ -450,6 +450,16 @@ impl Core {
         expired.chain(checkpoints).min().filter(|at| *at < u64::MAX)
     }
 
+    /// A lease that has work due by `at`, and the name of that work.
+    pub(crate) fn due(&self, at: u64) -> Option<(LeaseId, &'static str)> {
+        self.leases.iter().find_map(|(id, row)| {
+            if row.fires() <= at && !self.held {
+                return Some((*id, if row.again.is_some() { "revoke retry" } else { "expiry" }));
+            }
+            (row.checkpoint? <= at && row.proposal(at).is_some()).then_some((*id, "checkpoint"))
+        })
+    }
+
     /// The digest of the replicated state.
     pub(crate) fn digest(&self) -> u64 {
         digest(self.leases.iter().map(|(id, row)| row.record(*id)), &self.items)
