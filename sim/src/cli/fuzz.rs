@@ -262,9 +262,8 @@ pub(super) fn directory(outcome: &Outcome) -> PathBuf {
 
 /// Saves what is needed to inspect a failure, and to replay it after the generator has changed.
 fn save(tool: &Tool, outcome: &Outcome, scenario: &Scenario) {
-    let directory = directory(outcome);
     let report = tool.testbed.replay_closely(scenario);
-    keep(&directory, scenario, &report, &tool.testbed.events(scenario, &report));
+    keep(&directory(outcome), scenario, &report, &tool.testbed.events(scenario, &report));
 }
 
 /// Writes a failed run's scenario, trace and timeline to a directory. Returns whether that

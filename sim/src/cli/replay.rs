@@ -346,9 +346,8 @@ fn text(
     let verdict = replayed.verdict();
 
     if verdict == Verdict::Stopped {
-        let at = report.stopped_at.unwrap_or_default();
-        let (secs, millis) = (at.as_secs(), at.subsec_millis());
-        let _ = writeln!(text, "  no failure up to {secs}.{millis:03}; the rest was not replayed");
+        let at = crate::model::text::moment(report.stopped_at.unwrap_or_default());
+        let _ = writeln!(text, "  no failure up to {at}; the rest was not replayed");
     }
     for finding in replayed.findings() {
         let _ = writeln!(text, "  {finding}");

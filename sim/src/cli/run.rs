@@ -241,13 +241,9 @@ pub(crate) fn record(replayed: &Replayed) -> serde_json::Value {
         "events": report.trace.events(),
         "virtual_ms": millis(report.virtual_time),
         "wall_ms": millis(replayed.wall),
-        "judged": judged(&report.judged),
+        "judged": report.judged.by_id().collect::<BTreeMap<_, _>>(),
         "faults": report.faults,
     })
-}
-
-fn judged(judged: &Judgements) -> serde_json::Value {
-    judged.by_id().map(|(id, count)| (id.to_owned(), json!(count))).collect()
 }
 
 fn millis(span: Duration) -> u64 {

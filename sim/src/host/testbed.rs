@@ -37,7 +37,7 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Why the member failed. Failing on a healthy disk violates S43, or S4 if the host uses the
+    /// Why the member failed. Failing on a healthy disk violates S43, or S4 or S4b if the host uses the
     /// scenario's store.
     fn run(&self, seat: Seat) -> impl Future<Output = Result<(), HostError>> + Send;
 

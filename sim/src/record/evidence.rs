@@ -10,9 +10,14 @@ use super::report::Report;
 use super::trace::{Line, Run, runs};
 use crate::judge::Violation;
 
-/// The lines for a report's first failure and any earlier deviation, each after `indent`. The causes
-/// in `events`, among them the active faults, are always shown.
+/// The text of [`select`], with each line after `indent`.
 pub(crate) fn evidence(report: &Report, events: &str, indent: &str) -> String {
+    select(report, events).iter().map(|run| format!("{indent}{run}\n")).collect()
+}
+
+/// The lines for a report's first failure and its first deviation. The causes in `events`, among
+/// them the active faults, are always included.
+pub(super) fn select<'a>(report: &'a Report, events: &str) -> Vec<Run<'a>> {
     let at = report.failed_at();
     let lines: Vec<_> = report.trace.lines().iter().filter(|line| line.at <= at).collect();
     let (runs, causes) = (runs(&lines), super::events::causes(events));
@@ -20,8 +25,9 @@ pub(crate) fn evidence(report: &Report, events: &str, indent: &str) -> String {
     let mut shown = report.violations.first().map_or_else(unmet, Subject::of).select(&runs);
     shown.extend(report.deviation.iter().flat_map(|first| Subject::of(first).select(&runs)));
     let is_cause = |line: &Line| causes.contains(&(line.at, line.words.clone()));
-    let runs = runs.iter().enumerate().filter(|(at, run)| shown.contains(at) || is_cause(run.line));
-    runs.map(|(_, run)| format!("{indent}{run}\n")).collect()
+    let runs = runs.into_iter().enumerate();
+    runs.filter_map(|(at, run)| (shown.contains(&at) || is_cause(run.line)).then_some(run))
+        .collect()
 }
 
 /// What a failure is about.
@@ -51,8 +57,9 @@ impl<'a> Subject<'a> {
         };
         // The lines that precede a fault show what it interrupted.
         let (mut faults, mut disk_operation) = (0, None);
+        let is_of_clients = self.member.is_none() && runs.iter().any(|it| it.line.kind == "client");
         let lines = runs.iter().map(|run| run.line).enumerate().rev();
-        for (position, line) in lines.filter(|(_, line)| line.at <= self.at) {
+        for (position, line) in lines.filter(|(_, line)| line.at <= self.at && !is_noise(line)) {
             let actor = line.words.split_once(": ").unwrap_or_default().0;
             let is_local = self.member.zip(line.member).is_none_or(|(one, other)| one == other.0);
             let is_involved = self.leases.iter().any(|lease| line.names(*lease))
@@ -64,7 +71,7 @@ impl<'a> Subject<'a> {
                     faults += usize::from(is_local);
                     take(Topic::Faults, 16)
                 }
-                "boot" | "stop" | "log" | "role" if !is_consensus_traffic(line) => {
+                "boot" | "stop" | "log" | "role" | "audit" | "expect" => {
                     (is_local || line.kind != "role") && take(Topic::Cluster, 8)
                 }
                 "disk" if is_local && self.is_of_storage && faults <= 4 => {
@@ -74,19 +81,21 @@ impl<'a> Subject<'a> {
                         && take(Topic::Disk { faults }, 6)
                 }
                 "disk" | "locks" => false,
+                "input" | "output" | "recv" if is_of_clients => false,
                 "client" if is_keep_alive(line) => may_matter && take(Topic::KeepAlives(actor), 1),
                 _ if is_keep_alive(line) => is_involved && take(Topic::KeepAlives(""), 6),
-                "client" if may_matter => {
+                "client" if may_matter || is_of_clients => {
+                    let is_error = CLIENT_ERRORS.iter().any(|error| line.words.contains(error));
                     take(Topic::Clients, 20)
+                        | (is_error && take(Topic::ClientErrors, 6))
                         | take(Topic::Client(actor), 3)
                         | (faults <= 8 && take(Topic::Interrupted { faults }, 2))
                 }
                 "expire" => may_matter && take(Topic::Expiries, 4),
                 _ if is_involved => is_local && take(Topic::Subject, 16),
-                "apply" | "commit" | "request" if self.member.is_some() => {
-                    is_local && may_matter && take(Topic::Subject, 10)
-                }
-                _ => self.member.is_some() && is_local && may_matter && take(Topic::Member, 8),
+                _ if is_of_clients || !is_local || !may_matter => false,
+                "apply" | "commit" | "request" => take(Topic::Subject, 10),
+                _ => take(Topic::Member, 8),
             };
             shown.extend(is_shown.then_some(position));
         }
@@ -101,6 +110,7 @@ enum Topic<'a> {
     Disk { faults: usize },
     KeepAlives(&'a str),
     Clients,
+    ClientErrors,
     Client(&'a str),
     Interrupted { faults: usize },
     Expiries,
@@ -112,9 +122,15 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
     text.split([' ', ',', ':', ';', '"', ')']).filter(|token| !token.is_empty())
 }
 
-fn is_consensus_traffic(line: &Line) -> bool {
-    line.words.starts_with("receives proposal") || line.words.starts_with("ReadIndex")
+/// Whether the line is periodic, or repeats what another says.
+fn is_noise(line: &Line) -> bool {
+    let starts = ["receives proposal", "ReadIndex request", "this second"];
+    starts.iter().any(|start| line.words.starts_with(start))
+        || line.words.ends_with(": address gossip")
 }
+
+/// A lost connection, a failed call or process, and a lost lease.
+const CLIENT_ERRORS: [&str; 3] = [": breaks", ": fail", ": TTL 0"];
 
 /// Whether the line shows a renew that is sent or succeeds, in lessor's or etcd's terms.
 fn is_keep_alive(line: &Line) -> bool {

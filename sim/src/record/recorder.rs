@@ -21,7 +21,7 @@ use crate::record::trace::{Focus, Line, Trace};
 use crate::scenario::{Fault, Herd};
 
 /// Writes the trace of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Recorder {
     trace: Trace,
     /// Selects events beyond the default ones.
@@ -44,14 +44,7 @@ impl Recorder {
     /// Creates a recorder for a run with these client groups.
     #[must_use]
     pub fn new(herds: &[Herd]) -> Self {
-        Self {
-            trace: Trace::default(),
-            focus: Focus::default(),
-            herds: herds.to_vec(),
-            hash_only: false,
-            decoded: None,
-            file: "store",
-        }
+        Self { herds: herds.to_vec(), file: "store", ..Self::default() }
     }
 
     /// Adds the selected events to the trace.
@@ -357,9 +350,7 @@ impl Recorder {
             | Command::Detach { id, .. }
             | Command::Claim { id, .. } => self.is_of_herd(*id),
             Command::Host(_) => false,
-            Command::Checkpoint { checkpoints } => {
-                checkpoints.iter().all(|checkpoint| self.is_of_herd(checkpoint.id))
-            }
+            Command::Checkpoint { checkpoints: all } => all.iter().all(|it| self.is_of_herd(it.id)),
         };
         if of_herd {
             self.trace.aggregate(at, member, "apply", entry, text::label(command));

@@ -233,27 +233,8 @@ impl Report {
     /// it: those that name the same lease, and the events of members, links and the log.
     #[must_use]
     pub fn relevant(&self, most: usize) -> Vec<&Line> {
-        let violation = self.violations.first();
-        let unmet = self.unmet.first().map(|unmet| (unmet.at, unmet.lease));
-        let first = violation.map(|first| (first.at, first.lease)).or(unmet);
-        let until = first.map_or(Duration::MAX, |(at, _)| at + Duration::from_millis(1));
-        let lease = first.and_then(|(_, lease)| lease);
-        // Disk events matter only for storage properties.
-        let of_disk = violation.is_some_and(|first| first.property.is_of_storage());
-        let bears = |line: &&Line| {
-            let concerned = match line.kind {
-                "disk" => of_disk,
-                _ => line.is_general() || lease.is_none_or(|lease| line.names(lease)),
-            };
-            line.at <= until && concerned
-        };
-        let mut lines: Vec<_> = self.trace.lines().iter().filter(bears).collect();
-        // A violation that is found at the end of the run began at the lease's last event.
-        let names = |line: &&Line| lease.is_some_and(|lease| line.names(lease));
-        if let Some(last) = lines.iter().rposition(names) {
-            lines.truncate(last + 1 + BEHIND);
-        }
-        lines[lines.len().saturating_sub(most)..].to_vec()
+        let runs = super::evidence::select(self, "");
+        runs[runs.len().saturating_sub(most)..].iter().map(|run| run.line).collect()
     }
 
     /// The trace lines that led to the first violation, following the causes in `events`. Falls
@@ -302,9 +283,6 @@ pub(crate) const LIVENESS_MARKER: Property = Property::L6;
 
 /// In characters.
 const LONGEST_WORD: usize = 100;
-
-/// The number of lines shown after the last one that names the lease.
-const BEHIND: usize = 4;
 
 #[cfg(test)]
 mod tests {

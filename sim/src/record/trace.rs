@@ -14,7 +14,7 @@ use twox_hash::xxhash3_128::Hasher;
 use crate::model::text::moment;
 
 /// The events of a run.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Trace {
     lines: Vec<Line>,
     hasher: Hasher,
@@ -102,19 +102,6 @@ impl Line {
     #[must_use]
     pub fn is_general(&self) -> bool {
         ["boot", "fault", "log", "role", "stop"].contains(&self.kind)
-    }
-}
-
-impl Default for Trace {
-    fn default() -> Self {
-        Self {
-            lines: Vec::new(),
-            hasher: Hasher::new(),
-            events: 0,
-            aggregated: BTreeMap::new(),
-            second: 0,
-            buffer: Vec::new(),
-        }
     }
 }
 
@@ -286,26 +273,27 @@ impl fmt::Display for Run<'_> {
 }
 
 pub(super) fn runs<'a>(lines: &[&'a Line]) -> Vec<Run<'a>> {
+    type ByRequest<'a> = BTreeMap<&'a str, Vec<usize>>;
     let mut runs = Vec::<Run<'a>>::new();
-    // By request: the positions of its pending attempt, and of its failures since the last result.
-    let (mut pending, mut failures) = (BTreeMap::new(), BTreeMap::<_, Vec<usize>>::new());
+    // By request: the positions of its pending attempts, and of its failures since the last result.
+    let (mut pending, mut failures) = <(ByRequest<'a>, ByRequest<'a>)>::default();
     for &line in lines {
         let (request, outcome) = line.words.rsplit_once(": ").unwrap_or_default();
-        let attempt = pending.remove(request);
+        let attempt = pending.get_mut(request).and_then(Vec::pop);
         let mut earlier = runs.len().checked_sub(1).filter(|last| runs[*last].line.repeats(line));
         if RETRIED.iter().any(|error| outcome.starts_with(error)) {
             let failures = failures.entry(request).or_default();
             failures.retain(|run| line.at <= runs[*run].last + LONGEST_BACKOFF);
             earlier = failures.iter().copied().find(|run| runs[*run].line.repeats(line));
-            match (earlier, attempt.map(|attempt: usize| &mut runs[attempt])) {
+            match (earlier, attempt) {
                 (None, _) => failures.push(runs.len()),
-                (Some(_), Some(attempt)) => attempt.count -= 1,
+                (Some(_), Some(attempt)) => runs[attempt].count -= 1,
                 (Some(_), None) => {}
             }
         } else {
             failures.remove(request);
             earlier = earlier.filter(|run| runs[*run].count > 0);
-            pending.insert(line.words.as_str(), earlier.unwrap_or(runs.len()));
+            pending.entry(line.words.as_str()).or_default().push(earlier.unwrap_or(runs.len()));
         }
         match earlier.map(|run| &mut runs[run]) {
             Some(run) => (run.count, run.last) = (run.count + 1, line.at),

@@ -3,41 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId};
+use lessor::MemberId;
 
 use super::parts::observers::Unseen;
 use super::{HostAction, World};
 use crate::env::packet::Content;
-use crate::judge::{Property, Violation};
+use crate::judge::Property;
 use crate::record::coverage::MARKS;
-use crate::record::trace::Line;
 use crate::scenario::{Fault, PartName, Script, Span};
-
-#[test]
-fn relevant_lines_follow_lease() {
-    let mut report = World::new(&scenario()).report();
-    let what = "member 1 never answered request 3, renew lease 7, which came at 20.000";
-    report.violations = vec![Violation {
-        property: Property::L6,
-        what: what.to_owned(),
-        at: Duration::from_secs(99),
-        member: Some(MemberId(1)),
-        lease: LeaseId::new(7),
-        lessee: None,
-    }];
-    for second in 1..90 {
-        let (kind, words) = match second {
-            20 => ("apply", "#5 renew lease 7".to_owned()),
-            21 => ("apply", "#6 renew lease 77".to_owned()),
-            _ => ("role", format!("request {second}: promote; it is primary")),
-        };
-        let at = Duration::from_secs(second);
-        report.trace.show(Line { at, member: None, kind, words });
-    }
-    let shown = report.relevant(6);
-    let seconds: Vec<_> = shown.iter().map(|line| line.at.as_secs()).collect();
-    assert_eq!(seconds, [19, 20, 22, 23, 24, 25]);
-}
 
 #[test]
 fn unmet_needs_hide() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lessor_sim::campaign::bank::Figures;
 use lessor_sim::campaign::seeds::fingerprint;
-use lessor_sim::record::trace::{Line, folded};
+use lessor_sim::record::trace::{Line, Trace, folded};
 use lessor_spec::{Clause, Deviation};
 
 use crate::events::with_lies;
@@ -31,6 +31,51 @@ fn deviation_leads_with_what_happened() {
     assert_eq!(fingerprint(&report), "SPEC-response");
 }
 
+#[test]
+fn rare_lines_outlast_frequent_ones() {
+    let mut report = with_lies("8s");
+    report.violations[0].what = "item job is gone".into();
+    report.trace = Trace::default();
+    let rare = [
+        ("fault", "is paused"),
+        ("apply", "#2 grant lease 7"),
+        ("apply", "#3 attach job to lease 8"),
+        ("client", "a: Put with lease 7 at member-1: breaks: reset"),
+    ];
+    let frequent = [
+        ("role", "demoted"),
+        ("apply", "#4 grant lease 77"),
+        ("client", "a: Put with lease 7 at member-1: sent"),
+        ("client", "a: LeaseKeepAlive lease 7 at member-1: TTL 9"),
+    ];
+    for (kind, words) in rare.into_iter().chain(frequent.repeat(100)) {
+        report.trace.show(Line { at: Duration::ZERO, member: None, kind, words: words.into() });
+    }
+    let shown: Vec<_> = report.relevant(40).iter().map(|line| (line.kind, &*line.words)).collect();
+    assert!(shown.starts_with(&rare) && !shown.contains(&frequent[1]), "{shown:?}");
+    assert_eq!(shown.iter().filter(|line| **line == frequent[3]).count(), 1);
+}
+
+#[test]
+fn missing_timer_names_its_work() {
+    use lessor::{
+        Config, Instant, LeaseId, LeaseRecord, LogIndex, Member, MemberInput, Role, StateAt, Term,
+        Ttl,
+    };
+
+    let (config, mut state) = (Config::default(), StateAt::default());
+    let (id, ttl) = (LeaseId::new(7).unwrap(), Ttl::from_secs(5));
+    state.snapshot.leases.push(LeaseRecord { id, ttl, remaining: None });
+    let mut specification = lessor_spec::Specification::new(&config, &state);
+    let mut member = Member::new(&config, &state).unwrap();
+    let leads = MemberInput::Role(Role::Leader { term: Term(1), barrier: LogIndex(0) });
+    specification.input(Instant::ZERO, &leads);
+    member.handle_input(Instant::ZERO, leads).unwrap();
+    let deviation = specification.seen(&member, member.outputs(), None).unwrap_err();
+    assert_eq!((&*deviation.came, deviation.lease), ("the member set no timer", Some(id)));
+    assert!(deviation.expected.ends_with("from now, for the expiry of lease 7"), "{deviation}");
+}
+
 /// Folds lines that are one second apart, and returns their text.
 fn fold(lines: &[&str]) -> Vec<String> {
     let lines = (0..).map(Duration::from_secs).zip(lines);
@@ -53,6 +98,8 @@ fn retries_are_folded_until_a_result() {
         fold(&[sent, failed, "b: put", sent, failed, sent, done, failed]),
         [sent, "a: get: not primary (2 times until 4.000)", "b: put", sent, done, failed]
     );
+    let concurrent = fold(&[failed, sent, sent, failed, failed]);
+    assert_eq!(concurrent, ["a: get: not primary (3 times until 4.000)"]);
     let far_apart = [failed, "x", "y", "z", failed];
     assert_eq!(fold(&far_apart), far_apart);
 }

@@ -22,6 +22,7 @@ pub(super) struct ExpectedMetrics {
     pub(super) is_partial: bool,
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "few inputs and outputs have a metric")]
 impl ExpectedMetrics {
     pub(super) fn applied(&mut self, entry: &Entry, applied: &Applied) {
         let command = entry.proposal.as_ref().map(|proposal| &proposal.command);
@@ -43,15 +44,7 @@ impl ExpectedMetrics {
                 self.counters[Metric::Commit] += took.as_secs_f64();
             }
             MemberInput::HoldExpired(has_backpressure) => self.has_backpressure = *has_backpressure,
-            MemberInput::Request { .. }
-            | MemberInput::Forget(_)
-            | MemberInput::Committed(_)
-            | MemberInput::Role(_)
-            | MemberInput::Confirmed { .. }
-            | MemberInput::Installed(_)
-            | MemberInput::GoOn
-            | MemberInput::Timeout
-            | MemberInput::Stop => {}
+            _ => {}
         }
     }
 
@@ -65,12 +58,7 @@ impl ExpectedMetrics {
                 self.counters[Metric::Missed] += f64::from(u8::from(self.has_backpressure));
             }
             Output::Commit(_) => self.commit_began = clock,
-            Output::Answer { .. }
-            | Output::Propose(_)
-            | Output::Confirm(_)
-            | Output::Campaign
-            | Output::Resign
-            | Output::Waits(_) => {}
+            _ => {}
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::scenario::{Fault, FaultKind, Signed};
 
 impl EventLog {
     /// Records an event, unless only checkers need it.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`Kind` is released, and cannot grow")]
     pub(super) fn happened(&mut self, at: &mut At, kind: &Kind<'_>) {
         match kind {
             Kind::Input(input) => self.input(at, input),
@@ -113,32 +114,7 @@ impl EventLog {
                 let line = asked.copied();
                 self.note_log_input(at, line);
             }
-            Kind::Handed { .. }
-            | Kind::MayDrop(_)
-            | Kind::OpenedAgain(_)
-            | Kind::RefusedAndChanged
-            | Kind::CreatedAtOnce(_)
-            | Kind::Compared { .. }
-            | Kind::SlowDisk(_)
-            | Kind::Scheduled
-            | Kind::StoreHeld
-            | Kind::Struck { .. }
-            | Kind::ForwardingEnded { .. }
-            | Kind::BroughtBack { .. }
-            | Kind::Forwards { .. }
-            | Kind::DeletionRefused(_)
-            | Kind::KeysLeft { .. }
-            | Kind::EndsWrongly(_)
-            | Kind::KeysWrong { .. }
-            | Kind::DataCompared { .. }
-            | Kind::ReadBack(_)
-            | Kind::CommittedAgain { refused: false }
-            | Kind::BatchTaken { .. }
-            | Kind::StreamEnded
-            | Kind::ClockUnsteady { .. }
-            | Kind::Healed { .. }
-            | Kind::NobodyToAsk { .. }
-            | Kind::Ended(_) => {}
+            _ => {}
         }
     }
 
