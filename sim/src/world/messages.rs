@@ -175,6 +175,10 @@ impl World {
             // In the middle of a frame.
             count = count.div_ceil(2);
             pipe.close(self.now());
+            // An idle connection breaks long after the fault.
+            if let Some((from, to)) = pipe.peers() {
+                self.impair(Part::Link { from, to }, RETRANSMISSION_TIMEOUT);
+            }
         }
         let bytes = bytes[..count].to_vec();
         let segment = match pipe.peers() {
