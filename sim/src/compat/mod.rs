@@ -13,7 +13,7 @@ const SAFETY: Property = Property::SPEC;
 const LIVENESS: Property = Property::L12;
 
 /// Retired properties, each with the property that covers it. Their IDs stay reserved.
-pub(crate) const RETIRED: [(&str, &str); 15] = [
+pub(crate) const RETIRED: [(&str, &str); 18] = [
     ("S1b", "SPEC"),
     ("S3b", "SPEC"),
     ("S4c", "SPEC"),
@@ -23,6 +23,9 @@ pub(crate) const RETIRED: [(&str, &str); 15] = [
     ("S9f", "S23"),
     ("S13", "SPEC"),
     ("S16", "SPEC"),
+    ("S17", "S14 and S40"),
+    ("S17a", "S41"),
+    ("S24", "a unit test"),
     ("S35", "S25 and L17"),
     ("L4", "SPEC"),
     ("L4a", "SPEC"),

@@ -137,11 +137,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<expiry::rate_limit::RateLimit>::default(),
         Box::<replication::fencing::Fencing>::default(),
         Box::<client::linearizability::Linearizability>::default(),
-        Box::<client::claim::Claims>::default(),
         Box::<liveness::bounded_lifetime::BoundedLifetime>::default(),
         Box::<expiry::smoothing::Smoothing>::default(),
         Box::<storage::commit_order::CommitOrder>::default(),
-        Box::<client::display_text::DisplayText>::default(),
     ]
 }
 

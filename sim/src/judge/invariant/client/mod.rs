@@ -1,8 +1,6 @@
 //! Guarantees that clients can observe.
 
-pub(super) mod claim;
 pub(super) mod denied_write;
-pub(super) mod display_text;
 pub(super) mod keep_alive;
 pub(super) mod linearizability;
 mod revokes;
