@@ -237,7 +237,7 @@ impl<B: Backend> Backend for KeyStore<B> {
             self.is_loaded = true;
             if let Some(choose) = self.advance_to.take().filter(|_| stored.applied > LogIndex(0)) {
                 self.rewrite(&stored, |space| {
-                    space.advance(choose(space.history().revision(), stored.applied))
+                    space.advance(choose(space.history().revision(), stored.applied));
                 })?;
             }
         }

@@ -63,8 +63,8 @@ pub(crate) async fn read(machine: &Arc<Machine>, expected: &Keys) -> Option<Keys
     let process = machine.process();
     let node = process.server()?.node;
     let all = RangeRequest {
-        key: vec![0].into(),
-        range_end: vec![0].into(),
+        key: vec![0],
+        range_end: vec![0],
         keys_only: true,
         ..RangeRequest::default()
     };

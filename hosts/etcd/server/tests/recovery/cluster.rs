@@ -98,10 +98,10 @@ impl Cluster {
             match process.error() {
                 _ if process.disarm() => {}
                 Some(error) if error.contains("remove the flag") && !was_forced => {
-                    start = Start::Alone
+                    start = Start::Alone;
                 }
                 Some(error) if error.contains(&format!("delete {FORCED}")) => {
-                    lock(&machine.disk).put(FORCED, None)
+                    lock(&machine.disk).put(FORCED, None);
                 }
                 error => return error.map_or(Ok(()), Err),
             }
@@ -110,7 +110,9 @@ impl Cluster {
 
     pub(crate) async fn must_start(&self, machine: &Arc<Machine>, start: Start) {
         if let Err(error) = self.start(machine, start).await {
-            self.world.fail(Rule::Recoverable, format!("{machine} refuses to start: {error}")).await
+            self.world
+                .fail(Rule::Recoverable, format!("{machine} refuses to start: {error}"))
+                .await;
         }
     }
 
@@ -195,7 +197,7 @@ impl Cluster {
         if let Err(error) = self.restore(backup, machine) {
             self.world
                 .fail(Rule::Recoverable, format!("{} cannot be restored: {error}", backup.name))
-                .await
+                .await;
         }
         // The next command reads a later time, unless a script runs them all at once.
         sleep(std::time::Duration::from_millis(self.world.pick(&[0, 1, 900]))).await;
@@ -226,9 +228,9 @@ impl Cluster {
                 continue;
             }
             if self.world.one_in(3) {
-                process.cut_power()
+                process.cut_power();
             } else {
-                process.end(None)
+                process.end(None);
             }
             return result
                 .map_err(|error| error.to_string())

@@ -31,9 +31,9 @@ pub(crate) async fn run(world: &Arc<World>) {
         }
         let (roster, is_idle) = (cluster.settle().await, world.one_in(6));
         if is_idle {
-            cluster.idle().await
+            cluster.idle().await;
         } else {
-            cluster.disturb().await
+            cluster.disturb().await;
         }
         for machine in world.shuffled(&cluster.members) {
             cluster.crash(&machine).await;
@@ -97,7 +97,7 @@ impl Cluster {
                     Rule::Recoverable,
                     format!("{machine} was idle, but refuses a backup: {error}"),
                 )
-                .await
+                .await;
         }
     }
 
@@ -163,7 +163,7 @@ impl Cluster {
             refusal = self.back_up(machine).await.err();
         }
         if let Some(error) = refusal {
-            self.has_no_remedy(machine, &error).await
+            self.has_no_remedy(machine, &error).await;
         }
     }
 

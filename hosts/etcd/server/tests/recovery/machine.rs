@@ -87,7 +87,7 @@ impl Machine {
         let process = self.new_process();
         self.process().spawn_detached(Box::pin(async move {
             let on_start = |server| {
-                *lock(&process.life.server) = Some(server).filter(|_| !process.has_ended())
+                *lock(&process.life.server) = Some(server).filter(|_| !process.has_ended());
             };
             let terminated = process.life.terminated.notified();
             let result =
