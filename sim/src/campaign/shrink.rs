@@ -580,11 +580,7 @@ fn lease_of(request: &mut Request) -> Option<&mut LeaseId> {
         | Request::Lookup { id }
         | Request::TimeToLive { id }
         | Request::Items { id, .. } => Some(id),
-        Request::GrantOnce { .. }
-        | Request::Leases { .. }
-        | Request::LeaseOf { .. }
-        | Request::Promote
-        | Request::Demote => None,
+        _ => None,
     }
 }
 

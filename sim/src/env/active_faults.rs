@@ -1,7 +1,7 @@
 //! The active faults, and their combined effect on links, disks and clocks.
+#![expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
 
 use std::collections::BTreeMap;
-use std::slice;
 use std::time::Duration;
 
 use lessor::MemberId;
@@ -17,31 +17,6 @@ pub struct Lasting(BTreeMap<usize, ActiveFault>);
 struct ActiveFault {
     fault: Fault,
     had_effect: bool,
-}
-
-/// The effect of a fault while it is active.
-#[derive(Clone, Copy, Debug)]
-enum Effect<'a> {
-    /// Partitions these members from the others.
-    Partitions(&'a [MemberId]),
-    /// Blocks messages in one direction.
-    Blocks { from: MemberId, to: MemberId },
-    /// Delays messages in one direction.
-    Slows { from: MemberId, to: MemberId, by: Duration },
-    /// Drops or duplicates messages at random.
-    Noise { loss_ppm: u32, duplicate_ppm: u32 },
-    /// Slows a member's disk.
-    SlowsDisk { member: MemberId, by: Duration },
-    /// Starves a member's engine of CPU time.
-    Starves { member: MemberId, by: Duration },
-    /// Changes the rate of a member's clock.
-    Drifts { member: MemberId, ppm: i32 },
-    /// Holds a resource in a member's process, and ends when the process exits.
-    HoldsResource(MemberId),
-    /// The world polls for the fault with [`Lasting::has`].
-    Polled,
-    /// The fault has no duration.
-    Nothing,
 }
 
 /// The combined effect of the active faults on messages from one member to another.
@@ -109,15 +84,13 @@ impl Lasting {
         let mut link = Link::default();
         for fault in self.faults() {
             link.blocked |= fault.blocks(from, to);
-            let effect = fault.effect();
-            if let Effect::Slows { by, .. } = effect
-                && fault.slows(from, to)
-            {
-                link.slower += by;
-            }
-            if let Effect::Noise { loss_ppm, duplicate_ppm } = effect {
-                link.loss_ppm = link.loss_ppm.max(loss_ppm);
-                link.duplicate_ppm = link.duplicate_ppm.max(duplicate_ppm);
+            match *fault {
+                Fault::Delay { by, .. } if fault.slows(from, to) => link.slower += by.0,
+                Fault::Noise { loss_ppm, duplicate_ppm, .. } => {
+                    link.loss_ppm = link.loss_ppm.max(loss_ppm);
+                    link.duplicate_ppm = link.duplicate_ppm.max(duplicate_ppm);
+                }
+                _ => {}
             }
         }
         link
@@ -132,29 +105,19 @@ impl Lasting {
     /// The latency added to a member's disk.
     #[must_use]
     pub fn slower_disk(&self, member: MemberId) -> Duration {
-        let mut slower = Duration::ZERO;
-        for fault in self.faults() {
-            if let Effect::SlowsDisk { member: of, by } = fault.effect()
-                && of == member
-            {
-                slower += by;
-            }
-        }
-        slower
+        self.faults().fold(Duration::ZERO, |sum, fault| match *fault {
+            Fault::SlowDisk { member: of, by, .. } if of == member => sum + by.0,
+            _ => sum,
+        })
     }
 
     /// The scheduling delay of a member's engine at each wake-up.
     #[must_use]
     pub fn starved(&self, member: MemberId) -> Duration {
-        let mut waits = Duration::ZERO;
-        for fault in self.faults() {
-            if let Effect::Starves { member: of, by } = fault.effect()
-                && of == member
-            {
-                waits = waits.max(by);
-            }
-        }
-        waits
+        self.faults().fold(Duration::ZERO, |max, fault| match *fault {
+            Fault::Starve { member: of, by, .. } if of == member => max.max(by.0),
+            _ => max,
+        })
     }
 
     /// Whether a fault of this kind is active on this member.
@@ -171,21 +134,16 @@ impl Lasting {
 
     /// Ends and returns the faults that held a resource in a member's process, which has exited.
     pub fn process_ended(&mut self, member: MemberId) -> Vec<(usize, Fault)> {
-        self.end_if(|fault| matches!(fault.effect(), Effect::HoldsResource(of) if of == member))
+        self.end_if(|it| it.is(FaultKind::Subscribe, member) || it.is(FaultKind::HoldStore, member))
     }
 
     /// The drift added to a member's clock, in parts per million.
     #[must_use]
     pub fn drift_ppm(&self, member: MemberId) -> i32 {
-        let mut drift = 0_i32;
-        for fault in self.faults() {
-            if let Effect::Drifts { member: of, ppm } = fault.effect()
-                && of == member
-            {
-                drift = drift.saturating_add(ppm);
-            }
-        }
-        drift
+        self.faults().fold(0, |sum, fault| match *fault {
+            Fault::Drift { member: of, ppm, .. } if of == member => ppm.saturating_add(sum),
+            _ => sum,
+        })
     }
 }
 
@@ -193,75 +151,27 @@ impl Fault {
     /// Whether the fault blocks messages from `from` to `to`.
     #[must_use]
     pub fn blocks(&self, from: MemberId, to: MemberId) -> bool {
-        let effect = self.effect();
-        matches!(effect, Effect::Partitions(side) if side.contains(&from) != side.contains(&to))
-            || matches!(effect, Effect::Blocks { from: a, to: b } if (from, to) == (a, b))
+        match *self {
+            Self::Isolate { member, .. } => (member == from) != (member == to),
+            Self::Partition { ref side, .. } => side.contains(&from) != side.contains(&to),
+            Self::Block { from: a, to: b, .. } => (from, to) == (a, b),
+            _ => false,
+        }
     }
 
     /// Whether the fault delays messages from `from` to `to`.
     #[must_use]
     pub fn slows(&self, from: MemberId, to: MemberId) -> bool {
-        matches!(self.effect(), Effect::Slows { from: a, to: b, .. } if (from, to) == (a, b))
+        matches!(*self, Self::Delay { from: a, to: b, .. } if (from, to) == (a, b))
     }
 
     fn is_network_fault(&self) -> bool {
-        matches!(
-            self.effect(),
-            Effect::Partitions(_)
-                | Effect::Blocks { .. }
-                | Effect::Slows { .. }
-                | Effect::Noise { .. }
-        )
+        use FaultKind::{Block, Delay, Isolate, Noise, Partition};
+        matches!(self.kind(), Isolate | Partition | Block | Delay | Noise)
     }
 
     fn affects(&self, member: MemberId) -> bool {
         self.members().contains(&member)
-    }
-
-    /// The match is exhaustive, so that a new fault must be classified here.
-    fn effect(&self) -> Effect<'_> {
-        match self {
-            Self::Isolate { member, .. } => Effect::Partitions(slice::from_ref(member)),
-            Self::Partition { side, .. } => Effect::Partitions(side),
-            Self::Block { from, to, .. } => Effect::Blocks { from: *from, to: *to },
-            Self::Delay { from, to, by, .. } => Effect::Slows { from: *from, to: *to, by: by.0 },
-            Self::Noise { loss_ppm, duplicate_ppm, .. } => {
-                Effect::Noise { loss_ppm: *loss_ppm, duplicate_ppm: *duplicate_ppm }
-            }
-            Self::SlowDisk { member, by, .. } => Effect::SlowsDisk { member: *member, by: by.0 },
-            Self::Starve { member, by, .. } => Effect::Starves { member: *member, by: by.0 },
-            Self::Drift { member, ppm, .. } => Effect::Drifts { member: *member, ppm: *ppm },
-            Self::Subscribe { member, .. } | Self::HoldStore { member, .. } => {
-                Effect::HoldsResource(*member)
-            }
-            Self::FullDisk { .. }
-            | Self::RefuseDeletion { .. }
-            | Self::LoseRequests { .. }
-            | Self::LoseAnswers { .. } => Effect::Polled,
-            Self::Elect { .. }
-            | Self::Crash(_)
-            | Self::Kill { .. }
-            | Self::Restart { .. }
-            | Self::Stop { .. }
-            | Self::Pause { .. }
-            | Self::Depose {}
-            | Self::Heal { .. }
-            | Self::Lose { .. }
-            | Self::Repeat { .. }
-            | Self::FailSync { .. }
-            | Self::Rot { .. }
-            | Self::ReplaceDisk { .. }
-            | Self::CopyDisk { .. }
-            | Self::PutBack { .. }
-            | Self::Restore { .. }
-            | Self::Jump { .. }
-            | Self::Abort { .. }
-            | Self::OpenAgain { .. }
-            | Self::CreateAtOnce { .. }
-            | Self::Join { .. }
-            | Self::Leave { .. }
-            | Self::FailLog { .. } => Effect::Nothing,
-        }
     }
 }
 

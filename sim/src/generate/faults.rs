@@ -22,6 +22,7 @@ impl FaultKind {
     }
 
     /// The percentage of swarms that enable this kind. Faults that disable checks are rarer.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
     pub(super) fn share(self) -> u32 {
         match self {
             Self::Elect
@@ -41,25 +42,7 @@ impl FaultKind {
             | Self::FailLog
             | Self::Jump
             | Self::Drift => 10,
-            Self::Kill
-            | Self::Stop
-            | Self::Pause
-            | Self::Starve
-            | Self::Isolate
-            | Self::Partition
-            | Self::Block
-            | Self::Delay
-            | Self::Noise
-            | Self::Depose
-            | Self::Repeat
-            | Self::SlowDisk
-            | Self::FullDisk
-            | Self::FailSync
-            | Self::Subscribe
-            | Self::HoldStore
-            | Self::Abort
-            | Self::LoseRequests
-            | Self::LoseAnswers => 22,
+            _ => 22,
         }
     }
 

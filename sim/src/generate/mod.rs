@@ -123,7 +123,28 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
         herds: workload::herds(&mut stream("herds"), fault_phase),
         expects: Vec::new(),
     };
-    for herd in scenario.herds.iter_mut().filter(|_| is_dense) {
+    if is_dense {
+        shrink_herds(&mut scenario);
+    }
+    extremes(&mut stream("extremes"), &mut scenario.config.all);
+    let mut keys = stream("keys");
+    if scenario.store == PartName::REDB && keys.chance(40) {
+        scenario.store = PartName::REDB_KEYS;
+        faults::refuse_deletions(&mut keys, fault_phase, &mut scenario);
+    }
+    add_requests(&mut scenario, fault_phase);
+    add_faults(&mut scenario, fault_phase, !standalone && !is_dense);
+    vary_requests(&mut scenario, fault_phase, is_dense);
+    if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
+        faults::keep_only_owners(&mut scenario);
+    }
+    fit_store(&mut scenario);
+    fit_duration(&mut scenario);
+    scenario
+}
+
+fn shrink_herds(scenario: &mut Script) {
+    for herd in &mut scenario.herds {
         if herd.leases > 800 {
             // Just past the default chunk and batch size.
             (herd.leases, herd.ttl, herd.renew_every) =
@@ -132,14 +153,13 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
             herd.leases = 1 + herd.leases % 6;
         }
     }
-    extremes(&mut stream("extremes"), &mut scenario.config.all);
-    let mut keys = stream("keys");
-    if scenario.store == PartName::REDB && keys.chance(40) {
-        scenario.store = PartName::REDB_KEYS;
-        faults::refuse_deletions(&mut keys, fault_phase, &mut scenario);
-    }
+}
+
+fn add_requests(scenario: &mut Script, fault_phase: Duration) {
+    let (seed, members) = (scenario.seed, scenario.members);
+    let stream = |name| Draw::stream(seed, name);
     if scenario.store != PartName::REDB_KEYS {
-        workload::host_commands(&mut stream("host-commands"), fault_phase, &mut scenario);
+        workload::host_commands(&mut stream("host-commands"), fault_phase, scenario);
     }
     let steps = &mut scenario.steps;
     steps.extend(workload::single_requests(&mut stream("lessees"), members, fault_phase));
@@ -148,8 +168,14 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
     steps.extend(workload::moves(&mut stream("moves"), fault_phase));
     steps.extend(workload::large_lease(&mut stream("large-lease"), fault_phase));
     steps.extend(workload::ties(&mut stream("ties"), fault_phase));
+}
+
+fn add_faults(scenario: &mut Script, fault_phase: Duration, may_rotate: bool) {
+    let (seed, members) = (scenario.seed, scenario.members);
+    let stream = |name| Draw::stream(seed, name);
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
     let (mut swarm, limits) = (stream("swarm"), Limits { members, until: fault_phase, operations });
+    let steps = &mut scenario.steps;
     let calm = swarm.chance(5);
     for kind in FaultKind::drawn() {
         let (drawn, most) = (swarm.chance(kind.share()), swarm.weighted(&[(5, 1), (3, 3), (2, 8)]));
@@ -161,7 +187,7 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
         }
     }
     faults::abort_by_handle(&mut stream("by-handle"), steps);
-    let by_itself = upkeep.election_timeout.is_some();
+    let by_itself = scenario.upkeep.election_timeout.is_some();
     faults::elections(&mut stream("elections"), &limits, by_itself, steps);
     let mut during_transitions = stream("in-passing");
     if members > 1 && !calm && during_transitions.chance(10) {
@@ -177,30 +203,37 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
         faults::promotions(&mut promotions, &limits, steps);
     }
     let mut turns = stream("succession");
-    if !standalone && !is_dense && turns.chance(8) {
-        succession::rotate_leaders(&mut turns, &mut scenario);
+    if may_rotate && turns.chance(8) {
+        succession::rotate_leaders(&mut turns, scenario);
     } else {
-        own_configs(&mut stream("own-configs"), &mut scenario);
+        own_configs(&mut stream("own-configs"), scenario);
     }
     let mut overtaken = stream("overtaken");
     if members > 2 && scenario.members == members && overtaken.chance(4) {
-        faults::overtake(&mut overtaken, &limits, &mut scenario);
+        faults::overtake(&mut overtaken, &limits, scenario);
     }
-    workload::limit_renews(&mut scenario, if is_dense { 50 } else { 1_000 });
-    workload::before_pauses(&mut stream("before-pauses"), &mut scenario);
-    workload::in_starvation(&mut stream("in-starvation"), &mut scenario);
-    workload::long_keys(&mut stream("long-keys"), &mut scenario);
-    workload::empty_keys(&mut stream("empty-keys"), &mut scenario);
-    workload::shuffle_items(&mut stream("disorder"), &mut scenario);
+}
+
+/// Aims requests at the faults, and gives them unusual arguments.
+fn vary_requests(scenario: &mut Script, fault_phase: Duration, is_dense: bool) {
+    let seed = scenario.seed;
+    let stream = |name| Draw::stream(seed, name);
+    workload::limit_renews(scenario, if is_dense { 50 } else { 1_000 });
+    workload::before_pauses(&mut stream("before-pauses"), scenario);
+    workload::in_starvation(&mut stream("in-starvation"), scenario);
+    workload::long_keys(&mut stream("long-keys"), scenario);
+    workload::empty_keys(&mut stream("empty-keys"), scenario);
+    workload::shuffle_items(&mut stream("disorder"), scenario);
     scenario.steps.sort_by_key(|step| step.at);
-    workload::watched(&mut stream("watched"), &mut scenario, fault_phase);
-    workload::timeouts(&mut stream("patience"), &mut scenario);
-    workload::guards(&mut stream("guards"), &mut scenario);
-    workload::stall_under_guards(&mut stream("stalls"), &mut scenario, fault_phase);
-    workload::bound_backlog(&mut scenario);
-    if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
-        faults::keep_only_owners(&mut scenario);
-    }
+    workload::watched(&mut stream("watched"), scenario, fault_phase);
+    workload::timeouts(&mut stream("patience"), scenario);
+    workload::guards(&mut stream("guards"), scenario);
+    workload::stall_under_guards(&mut stream("stalls"), scenario, fault_phase);
+    workload::bound_backlog(scenario);
+}
+
+/// Chooses the cheapest store that the faults need.
+fn fit_store(scenario: &mut Script) {
     if scenario.store == PartName::REDB && !scenario.steps.iter().any(is_disk_fault) {
         scenario.store = PartName::JOURNAL;
     }
@@ -212,8 +245,6 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
         // Most journals are too short to have a page to corrupt.
         scenario.store = PartName::REDB;
     }
-    fit_duration(&mut scenario);
-    scenario
 }
 
 /// Whether a step tests what redb does with its file. Without any, the journal shows as much for less.

@@ -241,6 +241,7 @@ pub(super) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
 }
 
 /// Gives items long keys with a common prefix.
+#[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
 pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Script) {
     let is_large = |step: &ScriptStep| matches!(&step.action, Instruction::Request { request: Request::Attach { items, .. }, .. } if items.len() > 4);
     let few = scenario.steps.len() < 100 && !scenario.steps.iter().any(is_large);
@@ -261,16 +262,7 @@ pub(super) fn long_keys(draw: &mut Draw, scenario: &mut Script) {
             | Request::Claim { items, .. }
             | Request::Host(HostCommand { items, .. }) => items.iter_mut().for_each(longer),
             Request::Items { after: Some(item), .. } | Request::LeaseOf { item } => longer(item),
-            Request::Grant { .. }
-            | Request::GrantOnce { .. }
-            | Request::Revoke { .. }
-            | Request::Renew { .. }
-            | Request::Lookup { .. }
-            | Request::TimeToLive { .. }
-            | Request::Items { after: None, .. }
-            | Request::Leases { .. }
-            | Request::Promote
-            | Request::Demote => {}
+            _ => {}
         }
     }
 }

@@ -151,13 +151,11 @@ impl Oracle {
                 let handed = Fact::Handed { entry, agreed: agreed.as_ref() };
                 self.check_fact(now, member, clock, &handed);
             }
-            Kind::Log(note) => {
-                if let Note::Elected { term, leader, barrier, .. } = **note {
-                    if let Err(broken) = check_barrier(self.log.last(), term, barrier) {
-                        self.report_violation(now, leader, broken);
-                    }
-                    self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
+            &Kind::Log(&Note::Elected { term, leader, barrier, .. }) => {
+                if let Err(broken) = check_barrier(self.log.last(), term, barrier) {
+                    self.report_violation(now, leader, broken);
                 }
+                self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
             }
             // Without the log, the member's starting state is unknown.
             Kind::Input(_) | Kind::Handled { .. } | Kind::Output(_) if self.is_log_opaque => {}

@@ -32,6 +32,7 @@ impl Cell {
 
     /// Why the cell is unreachable, if it is.
     #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
     pub fn why_not(self) -> Option<&'static str> {
         let Self(kind, situation) = self;
         let is_down = situation == Situation::Down;
@@ -72,40 +73,7 @@ impl Cell {
             {
                 Some("only for a leader")
             }
-            FaultKind::Elect
-            | FaultKind::Crash
-            | FaultKind::Kill
-            | FaultKind::Restart
-            | FaultKind::Stop
-            | FaultKind::Pause
-            | FaultKind::Starve
-            | FaultKind::Isolate
-            | FaultKind::Partition
-            | FaultKind::Block
-            | FaultKind::Delay
-            | FaultKind::Depose
-            | FaultKind::Lose
-            | FaultKind::Repeat
-            | FaultKind::SlowDisk
-            | FaultKind::FullDisk
-            | FaultKind::FailSync
-            | FaultKind::Rot
-            | FaultKind::ReplaceDisk
-            | FaultKind::CopyDisk
-            | FaultKind::Jump
-            | FaultKind::Drift
-            | FaultKind::Subscribe
-            | FaultKind::HoldStore
-            | FaultKind::RefuseDeletion
-            | FaultKind::Abort
-            | FaultKind::PutBack
-            | FaultKind::Restore
-            | FaultKind::OpenAgain
-            | FaultKind::LoseRequests
-            | FaultKind::LoseAnswers
-            | FaultKind::Join
-            | FaultKind::Leave
-            | FaultKind::FailLog => None,
+            _ => None,
         }
     }
 }

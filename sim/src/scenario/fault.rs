@@ -337,6 +337,7 @@ impl Fault {
     }
 
     /// The fault's duration, if its kind can have one.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
     pub fn span_mut(&mut self) -> Option<&mut Option<Span>> {
         match self {
             Self::Starve { span, .. }
@@ -353,29 +354,7 @@ impl Fault {
             | Self::Drift { span, .. }
             | Self::LoseRequests { span, .. }
             | Self::LoseAnswers { span, .. } => Some(span),
-            Self::Elect { .. }
-            | Self::Crash(_)
-            | Self::Kill { .. }
-            | Self::Restart { .. }
-            | Self::Stop { .. }
-            | Self::Pause { .. }
-            | Self::Depose {}
-            | Self::Heal { .. }
-            | Self::Lose { .. }
-            | Self::Repeat { .. }
-            | Self::FailSync { .. }
-            | Self::Rot { .. }
-            | Self::ReplaceDisk { .. }
-            | Self::CopyDisk { .. }
-            | Self::Jump { .. }
-            | Self::Abort { .. }
-            | Self::PutBack { .. }
-            | Self::Restore { .. }
-            | Self::OpenAgain { .. }
-            | Self::CreateAtOnce { .. }
-            | Self::Join { .. }
-            | Self::Leave { .. }
-            | Self::FailLog { .. } => None,
+            _ => None,
         }
     }
 

@@ -171,103 +171,31 @@ pub(super) enum Ask {
     Host(OfHost),
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Grant {
-    pub(super) lease: Option<Spanned<i64>>,
-    pub(super) ttl: Spanned<Span>,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
+/// Adds the fields that all requests have. `serde(flatten)` would lose their spans, and accept unknown ones.
+macro_rules! requests {
+    ($($name:ident { $($(#[$attribute:meta])? $field:ident: $type:ty),* })*) => {$(
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub(super) struct $name {
+            $($(#[$attribute])? pub(super) $field: $type,)*
+            pub(super) member: Option<Spanned<i64>>,
+            pub(super) lessee: Option<String>,
+            pub(super) answer: Option<super::AnswerKind>,
+            #[serde(rename = "timeout", alias = "patience")]
+            pub(super) patience: Option<Spanned<Span>>,
+        }
+    )*};
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct GrantOnce {
-    pub(super) request: Spanned<u32>,
-    pub(super) ttl: Spanned<Span>,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OfLease {
-    pub(super) lease: Spanned<i64>,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OfItems {
-    pub(super) lease: Spanned<i64>,
-    pub(super) items: Vec<String>,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OfHost {
-    pub(super) lease: Option<Spanned<i64>>,
-    pub(super) items: Vec<String>,
-    #[serde(default)]
-    pub(super) payload: String,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Items {
-    pub(super) lease: Spanned<i64>,
-    pub(super) after: Option<String>,
-    pub(super) limit: u32,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Leases {
-    #[serde(default)]
-    pub(super) order: lessor::LeaseOrder,
-    pub(super) after: Option<Spanned<i64>>,
-    pub(super) limit: u32,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct LeaseOf {
-    pub(super) item: String,
-    pub(super) member: Option<Spanned<i64>>,
-    pub(super) lessee: Option<String>,
-    pub(super) answer: Option<super::AnswerKind>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
+requests! {
+    Grant { lease: Option<Spanned<i64>>, ttl: Spanned<Span> }
+    GrantOnce { request: Spanned<u32>, ttl: Spanned<Span> }
+    OfLease { lease: Spanned<i64> }
+    OfItems { lease: Spanned<i64>, items: Vec<String> }
+    OfHost { lease: Option<Spanned<i64>>, items: Vec<String>, #[serde(default)] payload: String }
+    Items { lease: Spanned<i64>, after: Option<String>, limit: u32 }
+    Leases { #[serde(default)] order: lessor::LeaseOrder, after: Option<Spanned<i64>>, limit: u32 }
+    LeaseOf { item: String }
 }
 
 #[derive(Deserialize)]

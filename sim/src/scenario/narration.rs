@@ -3,7 +3,6 @@
 use super::operation::{Activity, Disruption, Operation, Procedure, Rebuild, Workload};
 use super::trigger::{RoleFilter, TriggerSpec};
 use super::{Need, PartName, Script, Span, write};
-use crate::model::text::list;
 
 impl Script {
     /// The opening lines.
@@ -61,7 +60,7 @@ fn burst(spec: &TriggerSpec) -> String {
     parts.extend(spec.faults.iter().map(|fault| fault.kind().name().to_owned()));
     parts.extend(spec.restart_after.map(|span| format!("restart after {span}")));
     parts.extend(spec.times.filter(|times| *times > 1).map(|times| format!("up to {times} times")));
-    list(&parts, "nothing").to_string()
+    parts.join(", ")
 }
 
 impl Operation {

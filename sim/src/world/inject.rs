@@ -24,6 +24,7 @@ pub(super) enum HasEffect {
     Never,
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
 impl World {
     /// Injects the built-in fault of a step.
     pub(super) fn inject_fault(&mut self, step: usize, fault: &Fault) {
@@ -51,7 +52,6 @@ impl World {
     }
 
     /// Whether the fault's target is in a state in which it can be hit.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other faults have no precondition")]
     fn is_applicable(&self, fault: &Fault) -> bool {
         let (machines, oracle) = (&self.machines, self.observers.oracle());
         match *fault {
@@ -92,17 +92,6 @@ impl World {
 
     fn apply(&mut self, step: usize, fault: &Fault) -> HasEffect {
         match *fault {
-            Fault::Elect { member } => {
-                self.health.record_mut().disturb(self.run.now());
-                self.faults.campaigns(member, true);
-                self.with_modelled_log(|raft, now| raft.elect(now, member));
-                HasEffect::Later
-            }
-            Fault::Depose {} => {
-                self.health.record_mut().disturb(self.run.now());
-                self.with_modelled_log(Raft::depose);
-                HasEffect::Now
-            }
             Fault::Crash(crash) => self.crash(step, fault, crash),
             Fault::Kill { member } => {
                 self.emit_fault(Some(member), fault, "process killed");
@@ -126,6 +115,40 @@ impl World {
                 let words = format!("CPU starvation delays each wake-up by {by}");
                 self.activate_now(step, Some(member), fault, &words)
             }
+            Fault::Abort { member, by_handle } => {
+                self.emit_fault(Some(member), fault, "its engine is aborted");
+                self.agenda.push_action(HostAction::Abort { member, by_handle });
+                self.process_exited(member);
+                HasEffect::Now
+            }
+            Fault::Subscribe { member, then, .. } => {
+                self.activate(step, Some(member), fault, "a subscriber to expired leases stalls");
+                let leaves = then == Then::Leave;
+                self.agenda.push_action(HostAction::Subscribe { member, step, leaves });
+                HasEffect::Later
+            }
+            Fault::RefuseDeletion { member, .. } => {
+                self.activate_now(step, Some(member), fault, "its host does not delete keys")
+            }
+            Fault::Jump { member, by } => self.jump(fault, member, by),
+            Fault::Drift { member, ppm, .. } => {
+                self.activate_now(
+                    step,
+                    Some(member),
+                    fault,
+                    &format!("its clock runs {ppm} ppm faster"),
+                );
+                if self.machines.is_up(member) {
+                    self.faults.count_hit(|begun| begun == fault);
+                }
+                HasEffect::Later
+            }
+            _ => self.apply_to_network(step, fault),
+        }
+    }
+
+    fn apply_to_network(&mut self, step: usize, fault: &Fault) -> HasEffect {
+        match *fault {
             Fault::Isolate { member, .. } => {
                 self.disturb_links(step, fault, &format!("member {member} is cut off"))
             }
@@ -149,6 +172,18 @@ impl World {
                 self.disturb_links(step, fault, &words)
             }
             Fault::Heal { member } => self.heal(fault, member),
+            Fault::LoseRequests { member, .. } => {
+                self.activate_now(step, Some(member), fault, "client requests to it are dropped")
+            }
+            Fault::LoseAnswers { member, .. } => {
+                self.activate_now(step, Some(member), fault, "its responses to clients are dropped")
+            }
+            _ => self.apply_to_storage(step, fault),
+        }
+    }
+
+    fn apply_to_storage(&mut self, step: usize, fault: &Fault) -> HasEffect {
+        match *fault {
             Fault::SlowDisk { member, by, .. } => {
                 let words = format!("its disk takes {} longer", text::span(by.0));
                 self.activate(step, Some(member), fault, &words)
@@ -177,54 +212,37 @@ impl World {
                 HasEffect::Now
             }
             Fault::Restore { member } => self.restore(fault, member),
-            Fault::Abort { member, by_handle } => {
-                self.emit_fault(Some(member), fault, "its engine is aborted");
-                self.agenda.push_action(HostAction::Abort { member, by_handle });
-                self.process_exited(member);
-                HasEffect::Now
-            }
             Fault::OpenAgain { member } => {
                 self.agenda.push_action(HostAction::OpenAgain(member, self.process_number(member)));
-                HasEffect::Later
-            }
-            Fault::FailLog { member } => {
-                self.machines.process_mut(member).fail_log();
-                self.emit_fault(Some(member), fault, "its log fails");
-                self.agenda.push_action(HostAction::EndLog(member));
                 HasEffect::Later
             }
             Fault::CreateAtOnce { engines, count, power_fails } => {
                 self.create_at_once(fault, engines, count, power_fails)
             }
-            Fault::Subscribe { member, then, .. } => {
-                self.activate(step, Some(member), fault, "a subscriber to expired leases stalls");
-                let leaves = then == Then::Leave;
-                self.agenda.push_action(HostAction::Subscribe { member, step, leaves });
-                HasEffect::Later
-            }
             Fault::HoldStore { member, .. } => {
                 self.activate(step, Some(member), fault, "a host transaction blocks commits")
             }
-            Fault::RefuseDeletion { member, .. } => {
-                self.activate_now(step, Some(member), fault, "its host does not delete keys")
+            _ => self.apply_to_log(fault),
+        }
+    }
+
+    fn apply_to_log(&mut self, fault: &Fault) -> HasEffect {
+        match *fault {
+            Fault::Elect { member } => {
+                self.health.record_mut().disturb(self.run.now());
+                self.faults.campaigns(member, true);
+                self.with_modelled_log(|raft, now| raft.elect(now, member));
+                HasEffect::Later
             }
-            Fault::LoseRequests { member, .. } => {
-                self.activate_now(step, Some(member), fault, "client requests to it are dropped")
+            Fault::Depose {} => {
+                self.health.record_mut().disturb(self.run.now());
+                self.with_modelled_log(Raft::depose);
+                HasEffect::Now
             }
-            Fault::LoseAnswers { member, .. } => {
-                self.activate_now(step, Some(member), fault, "its responses to clients are dropped")
-            }
-            Fault::Jump { member, by } => self.jump(fault, member, by),
-            Fault::Drift { member, ppm, .. } => {
-                self.activate_now(
-                    step,
-                    Some(member),
-                    fault,
-                    &format!("its clock runs {ppm} ppm faster"),
-                );
-                if self.machines.is_up(member) {
-                    self.faults.count_hit(|begun| begun == fault);
-                }
+            Fault::FailLog { member } => {
+                self.machines.process_mut(member).fail_log();
+                self.emit_fault(Some(member), fault, "its log fails");
+                self.agenda.push_action(HostAction::EndLog(member));
                 HasEffect::Later
             }
             Fault::Repeat { member, count } => {
@@ -248,6 +266,7 @@ impl World {
             Fault::Leave { member, loses_disk, gets_copy } => {
                 self.leave(fault, member, loses_disk, gets_copy)
             }
+            _ => unreachable!("the callers apply the other faults"),
         }
     }
 

@@ -45,10 +45,10 @@ impl World {
         };
         match started {
             Started::Running(injector) => {
-                self.start_injector(step, (what.name(), injector), member, span)
+                self.start_injector(step, (what.name(), injector), member, span);
             }
             Started::Done(false) => {
-                self.faults.count_operation(what.name(), Some(self.steps.no_effect(step)))
+                self.faults.count_operation(what.name(), Some(self.steps.no_effect(step)));
             }
             Started::Done(true) => {
                 self.faults.count_operation(what.name(), None);

@@ -13,7 +13,7 @@ use crate::campaign::bank::{Bug, Figures};
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::fuzz::HANGS_AT;
 use crate::record::report::Verdict;
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 /// Runs what the workspace copy holds.
 pub(super) struct Runner<'a> {
@@ -79,7 +79,7 @@ impl<'a> Runner<'a> {
                 .arg(&file)
                 .args(self.log);
             within(shrink, budget + SHRINK_GRACE, &LogFile(kept.join("shrink.txt")))?;
-            let shrunk = Scenario::load(&file).map_err(|error| error.to_string())?;
+            let shrunk = Script::from_file(&file).map_err(|error| error.to_string())?;
             figures.steps = Some((shrunk.steps.len() + shrunk.herds.len()) as u64);
         }
         if self.runs_tests(&figures) {
