@@ -111,7 +111,7 @@ impl Cluster {
     pub(crate) async fn must_start(&self, machine: &Arc<Machine>, start: Start) {
         if let Err(error) = self.start(machine, start).await {
             self.world
-                .fail(Rule::Recoverable, format!("{machine} refuses to start: {error}"))
+                .fail::<()>(Rule::Recoverable, format!("{machine} refuses to start: {error}"))
                 .await;
         }
     }
@@ -196,7 +196,10 @@ impl Cluster {
     pub(crate) async fn must_restore(&self, backup: &Backup, machine: &Arc<Machine>) {
         if let Err(error) = self.restore(backup, machine) {
             self.world
-                .fail(Rule::Recoverable, format!("{} cannot be restored: {error}", backup.name))
+                .fail::<()>(
+                    Rule::Recoverable,
+                    format!("{} cannot be restored: {error}", backup.name),
+                )
                 .await;
         }
         // The next command reads a later time, unless a script runs them all at once.

@@ -93,7 +93,7 @@ impl Cluster {
         self.must_start(&machine, Start::Usual).await;
         if let Err(error) = self.back_up(&machine).await {
             self.world
-                .fail(
+                .fail::<()>(
                     Rule::Recoverable,
                     format!("{machine} was idle, but refuses a backup: {error}"),
                 )
@@ -163,7 +163,7 @@ impl Cluster {
             refusal = self.back_up(machine).await.err();
         }
         if let Some(error) = refusal {
-            self.has_no_remedy(machine, &error).await;
+            self.has_no_remedy::<()>(machine, &error).await;
         }
     }
 

@@ -78,7 +78,7 @@ impl Cluster {
                 return self.has_no_remedy(machine, &error).await;
             }
         }
-        self.has_no_remedy(machine, "its advice goes in circles").await;
+        self.has_no_remedy::<()>(machine, "its advice goes in circles").await;
     }
 
     pub(crate) async fn replace(&self, machine: &Arc<Machine>, id: MemberId) {
