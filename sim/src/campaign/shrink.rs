@@ -14,6 +14,7 @@ use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 use super::{deadline, fingerprint, pool};
 use crate::generate::recipe_steps;
 use crate::host::{Options, Testbed};
+use crate::scenario::deployment::Settings;
 use crate::scenario::operation::{Activity, Disruption, Operation, Workload};
 use crate::scenario::{
     Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault, Herd,
@@ -136,10 +137,27 @@ impl<'a> Search<'a> {
                 break;
             }
         }
+        self.imply_settings();
         Shrunk {
             complete: !self.is_over(),
             tried: self.tried,
             scenario: Scenario::from(&self.best),
+        }
+    }
+
+    /// Tries the settings that a seed implies, since any others cost a [`Scenario`] a step.
+    fn imply_settings(&mut self) {
+        let parts = |it: Settings| (it.custom_storage, it.defers_commits);
+        let alike = (0..).filter(|it| parts(Settings::of_seed(*it)) == parts(self.best.deployment));
+        let implied =
+            |seed| Script { seed, deployment: Settings::of_seed(seed), ..self.best.clone() };
+        let mut candidates = alike.take(2).chain([self.best.seed]).map(implied);
+        if !self.best.has_implied_settings()
+            && let Some(found) =
+                candidates.find(|it| !self.is_over() && (self.fails)(it, &self.over))
+        {
+            self.best = found;
+            (self.progress)(&self.best);
         }
     }
 

@@ -206,7 +206,7 @@ macro_rules! convert {
 impl From<&Script> for Scenario {
     fn from(script: &Script) -> Self {
         let (mut scenario, keys) = (convert!(script), script.deployment.keys(script));
-        if keys != Settings::of_seed(script.seed).keys(script) {
+        if !script.has_implied_settings() {
             let keys = toml::Table::try_from(keys).expect("it is a struct");
             let at = script.steps.last().map_or(Duration::ZERO, |step| step.at);
             let action = (&inject(TUNE, MemberId(1), None, keys)).into();
@@ -229,6 +229,10 @@ impl From<&Scenario> for Script {
 pub(crate) const TUNE: &str = "tune";
 
 impl Script {
+    pub(crate) fn has_implied_settings(&self) -> bool {
+        self.deployment.keys(self) == Settings::of_seed(self.seed).keys(self)
+    }
+
     /// An invalid step stays, for a testbed to reject. In a file, one after the start has no effect.
     pub(crate) fn take_settings_from_steps(&mut self) {
         self.steps.retain(|step| {

@@ -99,13 +99,14 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 2\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 3\nduration = \"1.5s\"\n\n\
+        [deployment]\ncustom_storage = true\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 1\n", "schema = 1\nseed = 0\nmembers = 1\n")
+        .replace("schema = 3\n", "schema = 3\nseed = 0\nmembers = 1\n")
         .replace(
             "\n\n[[expect]]",
             "\n\n[log]\ncommit_delay = \"2ms\"\n[config]\nqueue = 4096\n[[expect]]",
@@ -133,7 +134,7 @@ fn syntax_error_messages() {
         ),
         (
             of_step("explode = { member = 1 }"),
-            "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, inject",
+            "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, recipe, recipes, await-leader, load, retry, oversized, compact, mistakes, move, rebuild, client, descriptors, edit-store, flap, full-spool, refuse, reset, throttle, throttle-disk, trigger, inject",
         ),
         (
             of_step("depose = { member = 1 }"),
@@ -408,7 +409,7 @@ fn invalid_header() {
         assert_eq!(refusal(text), expected);
     }
     let other = Scenario::parse("x.toml", "schema = 4");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 3, line: 1, .. })));
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 4, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

@@ -101,12 +101,15 @@ fn unknown_fault_or_parameter_rejected() {
     for (inject, hint) in [
         ("fault = 'mut'", "mute"),
         ("fault = 'kill-on-expiry', lease = 1", "leases"),
-        ("fault = 'tune', max_log_bytes = 4096, keep = 8, legacy = 4", "there is no member 4"),
+        ("fault = 'tune', max_log_bytes = 4096, kep = 8", "keep"),
         ("fault = 'descriptors', limit = 5", "the members need 24"),
     ] {
         let error = testbed().validate(&scenario(inject)).unwrap_err().to_string();
         assert!(error.contains("line 6") && error.contains(hint), "{error}");
     }
+    let legacy = "schema = 3\nduration = '1s'\nlog.name = 'raft'\ndeployment.legacy = 4";
+    let error = testbed().validate(&Scenario::parse("x.toml", legacy).unwrap()).unwrap_err();
+    assert!(error.to_string().contains("there is no member 4"), "{error}");
 }
 
 #[test]
