@@ -109,6 +109,8 @@ impl<'a> Connection<'a> {
 pub(crate) fn default_settings(member: MemberId) -> Settings {
     let mut settings = Settings::default();
     (settings.member, settings.progress_interval) = (member, Duration::from_millis(400));
+    // With the default, a watch that spins takes ten minutes to reach the simulator's limit on polls.
+    settings.limits.changes_per_poll = 30;
     settings
 }
 

@@ -244,10 +244,14 @@ impl Router {
         let failures = self.failures.values().filter(|_| !self.is_connected());
         let refusals = failures.clone().filter(|it| it.kind() != RejectionKind::Unavailable);
         refusals.max_by_key(|it| it.is_retryable()).cloned().unwrap_or_else(|| {
-let reasons = String::from_iter(failures.map(|failure| format!(" ({failure})")));
-let why = format!("no member has served the call within {:?}{reasons}; check that a majority runs and is reachable", self.request_timeout);
-Rejection::new(RejectionKind::Unavailable, why)
-})
+            let reasons = String::from_iter(failures.map(|failure| format!(" ({failure})")));
+            let why = format!(
+                "no member has served the call within {:?}{reasons}; check that a majority runs \
+                 and is reachable",
+                self.request_timeout
+            );
+            Rejection::new(RejectionKind::Unavailable, why)
+        })
     }
 
     fn check_resuming(&mut self, now: Instant) {
