@@ -121,6 +121,8 @@ pub mod driver;
 #[cfg(feature = "redb")]
 mod entropy;
 mod error;
+#[doc(hidden)]
+pub mod knobs;
 mod lessor;
 mod member;
 #[cfg(feature = "recording")]

@@ -32,6 +32,8 @@
 
 mod error;
 mod key_space;
+#[doc(hidden)]
+pub mod knobs;
 mod limits;
 mod node;
 pub mod proto;

@@ -36,6 +36,8 @@ mod format_tests;
 mod fuzz_tests;
 mod group;
 mod identity;
+#[doc(hidden)]
+pub mod knobs;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::config::Limits;
 use crate::group::{Ask, Change, Flush, Goal, Group, GroupError};
+use crate::knobs;
 use crate::peer::{Founding, Output, Peer, Tick};
 use crate::storage::disk::Saved;
 use crate::storage::journal_file::JournalFile;
@@ -56,9 +57,6 @@ pub struct RaftLog<R, T> {
 }
 
 type Saving = BoxFuture<'static, Result<(), RaftError>>;
-
-/// After so many inputs without an event, the driver gets a turn for its timers and callers.
-const INPUTS_PER_TURN: u32 = 32;
 
 impl<R: Runtime, T: Transport> RaftLog<R, T> {
     /// Reads the log of a member from the redb file with its leases. This blocks. Unlike a member of
@@ -158,7 +156,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
 
     async fn next_event(&mut self) -> Result<LogEvent, LogError> {
         loop {
-            for _ in 0..INPUTS_PER_TURN {
+            for _ in 0..knobs::INPUTS_PER_TURN.get() {
                 if let Some((writing, _)) = &mut self.barring {
                     // Even if that fails, the reason matters more.
                     let _ = writing.await;

@@ -22,6 +22,7 @@ use self::tables::{META, Tables, begin_write, check_meta, initialize, write_meta
 use self::undeleted::RangeDeleter;
 use super::error::BackendError;
 use super::store::{Backend, Stored, Undeleted};
+use crate::knobs;
 use crate::{Change, Digest, LeaseId, LogIndex, RangeDelete, Transaction, Write, entropy};
 
 mod create;
@@ -399,7 +400,7 @@ impl RedbBackend {
                 Err(WriteError::Failed(error)) => return Err(error),
                 Err(WriteError::Undeleted { position, reason }) => {
                     deferred.insert(position, reason);
-                    if deferred.len() == MAX_DELETER_FAILURES {
+                    if deferred.len() == knobs::MAX_DELETER_FAILURES.get() {
                         // Trying every deletion would take quadratic time with a broken deleter.
                         for (position, change) in transaction.changes.iter().enumerate() {
                             if matches!(change, Change::RangeDelete(_)) {
@@ -515,7 +516,9 @@ impl Backend for RedbBackend {
         self.check_poisoned("write")?;
         self.poisoned = true;
         self.with_file_checks(|store| {
-            for lease in store.undeleted.next_batch(store.retry_cursor, MAX_RETRY_BATCH) {
+            for lease in
+                store.undeleted.next_batch(store.retry_cursor, knobs::MAX_RETRY_BATCH.get())
+            {
                 store.retry_deletion(lease)?;
                 store.retry_cursor = Some(lease);
             }
@@ -550,11 +553,6 @@ impl From<BackendError> for WriteError {
         Self::Failed(error)
     }
 }
-
-/// Deleter failures in one commit after which its other deletions are deferred.
-const MAX_DELETER_FAILURES: usize = 3;
-/// Leases per deletion retry. Bounds how long a commit waits behind one.
-const MAX_RETRY_BATCH: usize = 16;
 
 /// Bounds the retries when the path keeps appearing and disappearing during an open.
 const ATTEMPTS: usize = 16;

@@ -26,6 +26,7 @@ use super::snapshot::SnapshotRequest;
 use super::subscribers::Subscribers;
 use super::watchers::Watchers;
 use crate::backend::{Backend, BackendError, DeletionRetry, Undeleted};
+use crate::knobs;
 use crate::{
     Config, Instant, LeaseId, LogIndex, Member, MemberInput, Output, RequestError, Response,
     StateAt, Ticket, Transaction,
@@ -236,7 +237,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             self.do_outputs();
             self.watchers.start_ready(&self.member);
             let gathers = std::mem::take(&mut self.gathers) && self.is_worth_gathering();
-            if gathers && rounds < ROUNDS_TO_GATHER {
+            if gathers && rounds < knobs::ROUNDS_TO_GATHER.get() {
                 rounds += 1;
                 self.gather().await?;
                 continue;
@@ -497,7 +498,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             () = timeout => Wake::Timeout,
             () = retry => Wake::Retry,
             () = self.subscribers.ready() => Wake::Subscribers,
-            _ = self.calls.recv_many(&mut calls, CALL_BATCH), if !no_more => Wake::Calls(calls),
+            _ = self.calls.recv_many(&mut calls, knobs::CALL_BATCH.get()), if !no_more => Wake::Calls(calls),
             // Last, so that pending inputs are served between chunks.
             () = std::future::ready(()), if self.member.is_applying() => Wake::Apply,
             never = observed => match never {},
@@ -571,13 +572,13 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     /// Batches concurrent requests (group commit). Callers answered together often send their next requests together,
     /// and a large commit costs little more than a small one.
     async fn gather(&mut self) -> Result<(), DriverError> {
-        for _ in 0..TURNS_TO_GATHER {
+        for _ in 0..knobs::TURNS_TO_GATHER.get() {
             self.yield_to_callers().await;
             if self.aborted.load(Ordering::Acquire) {
                 return Err(DriverError::Aborted);
             }
         }
-        for _ in 0..CALL_BATCH {
+        for _ in 0..knobs::CALL_BATCH.get() {
             let Ok(call) = self.calls.try_recv() else { break };
             self.take(call)?;
         }
@@ -586,7 +587,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
 
     /// Changes are batched anyway while a commit is in flight, and a large commit gains little from more.
     fn is_worth_gathering(&mut self) -> bool {
-        let is_small = |commit: &Transaction| commit.changes.len() < ENOUGH_CHANGES;
+        let is_small = |commit: &Transaction| commit.changes.len() < knobs::ENOUGH_CHANGES.get();
         self.backend.is_some() && self.member.next_commit().is_none_or(is_small)
     }
 
@@ -657,13 +658,5 @@ enum Done {
 type BackendJob<B> =
     Pin<Box<dyn Future<Output = (Result<Done, BackendError>, B)> + Send + 'static>>;
 
-/// The maximum number of calls handled before the member's outputs are drained.
-const CALL_BATCH: usize = 256;
-/// Yields per batching round, before a commit or proposal that could hold more.
-const TURNS_TO_GATHER: usize = 3;
-/// The maximum number of consecutive batching rounds.
-const ROUNDS_TO_GATHER: usize = 10;
-/// Batching ends once a commit has this many changes.
-const ENOUGH_CHANGES: usize = 100;
 /// Log filters name the public module.
 const TARGET: &str = "lessor::driver";

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::call::Call;
 use super::watchers::{Holders, QUEUES, Scope, WatchEvent, Watcher};
 use super::{CallError, Handle, Milestone, may_succeed_later};
+use crate::knobs;
 use crate::{Item, LogIndex};
 
 /// The holders of an item or a prefix, then every change in log order. Like a handle, it keeps the engine running.
@@ -55,7 +56,8 @@ impl Handle {
     }
 
     async fn watch_once(&self, scope: Scope, min_index: LogIndex) -> Result<Watch, CallError> {
-        let subscription = Subscription::open(self, scope.clone(), min_index, CAPACITY).await?;
+        let subscription =
+            Subscription::open(self, scope.clone(), min_index, knobs::WATCH_CAPACITY.get()).await?;
         Ok(Watch { handle: self.clone(), scope, subscription })
     }
 }
@@ -153,5 +155,3 @@ impl Drop for Subscription {
 }
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Unread events per watch.
-const CAPACITY: usize = 4_096;

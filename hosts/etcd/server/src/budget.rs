@@ -13,14 +13,13 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::class::CLASSES;
+use crate::knobs;
 use crate::status::refuse;
 
 const MAX_UNSENT_BYTES: usize = 128 << 20;
 /// Beyond this much in all connections, only those that have no backlog get large responses.
 const MAX_TOTAL_BYTES: usize = 512 << 20;
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
-/// Writes in flight that return keys. Their responses cannot be refused, so this bounds the excess over the budget.
-const MAX_READING_WRITES: usize = 128;
 /// A connection that has no room for so long, and takes less than one large response, is closed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,7 +44,7 @@ impl Budget {
             unsent,
             total,
             written,
-            reading_writes: Semaphore::new(MAX_READING_WRITES),
+            reading_writes: Semaphore::new(knobs::MAX_READING_WRITES.get()),
         }
     }
 

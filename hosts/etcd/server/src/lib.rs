@@ -21,6 +21,8 @@ pub mod embedded;
 mod engine;
 mod flags;
 mod identity;
+#[doc(hidden)]
+pub mod knobs;
 mod lifecycle;
 mod listener;
 mod logging;

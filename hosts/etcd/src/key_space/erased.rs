@@ -4,12 +4,8 @@
 use std::cmp::Reverse;
 
 use super::KeyRange;
+use crate::knobs;
 use crate::proto::store::{Erased as Record, erased::Span};
-
-/// Beyond so many spans, neighbours are merged. That can only make a watch look as if it had missed a change.
-const MAX_SPANS: usize = 1_024;
-/// Keys that begin with the same so many bytes count as one.
-const MAX_KEY_BYTES: usize = 128;
 
 pub(super) struct Erased(pub(super) Record);
 
@@ -26,11 +22,11 @@ impl Erased {
         let mut spans = Vec::from_iter(known.chain(new));
         spans.sort_by_key(|(first, ..)| *first);
         spans.dedup_by(|next, span| next.0 <= span.1 && join(span, *next));
-        if spans.len() > MAX_SPANS {
+        if spans.len() > knobs::ERASED_SPANS.get() {
             // Close the gaps with the longest common prefix, where a watched prefix is least likely.
             let common = spans.windows(2).map(|pair| common_prefix(pair[0].1, pair[1].0));
             let mut gaps = Vec::from_iter(common.map(Reverse).zip(0..));
-            let (closed, ..) = gaps.select_nth_unstable(spans.len() - MAX_SPANS);
+            let (closed, ..) = gaps.select_nth_unstable(spans.len() - knobs::ERASED_SPANS.get());
             let mut is_closed = vec![false; spans.len()];
             closed.iter().for_each(|(_, gap)| is_closed[*gap] = true);
             let mut is_closed = is_closed.into_iter();
@@ -67,7 +63,7 @@ fn common_prefix(one: &[u8], other: &[u8]) -> usize {
 }
 
 fn shorten(key: &[u8]) -> &[u8] {
-    &key[..key.len().min(MAX_KEY_BYTES)]
+    &key[..key.len().min(knobs::ERASED_KEY_BYTES.get())]
 }
 
 #[cfg(test)]
@@ -76,7 +72,7 @@ mod tests {
 
     #[test]
     fn merging_forgets_no_change_and_spares_quiet_prefixes() {
-        let long = "x".repeat(MAX_KEY_BYTES);
+        let long = "x".repeat(knobs::ERASED_KEY_BYTES.get());
         let key = |revision: i64| {
             let prefix = ["/jobs/a/", "/jobs/c/", &long][usize::try_from(revision % 3).unwrap()];
             format!("{prefix}{:x}", revision.wrapping_mul(0x2545_f491_4f6c_dd1d)).into_bytes()
@@ -86,7 +82,7 @@ mod tests {
         for batch in keys.chunks(700) {
             erased.extend(batch.iter().map(|(key, revision)| (&**key, *revision)).collect());
         }
-        assert_eq!(erased.0.spans.len(), MAX_SPANS);
+        assert_eq!(erased.0.spans.len(), knobs::ERASED_SPANS.get());
         assert!((1..20_000).all(|at| erased.overlaps(KeyRange::new(&key(at), b""), at)));
         assert!(erased.overlaps(KeyRange::new(b"/", b"\0"), 19_999));
         assert!(!erased.overlaps(KeyRange::new(b"/", b"\0"), 20_000));

@@ -8,6 +8,7 @@ use super::Key;
 use super::erased::Erased;
 use super::history::{History, Logged, Position, Version};
 use crate::StoreLimits;
+use crate::knobs;
 use crate::proto::store::{Change, Digest, Erased as ErasedRecord, Meta, Row};
 
 pub(super) const FORMAT: u32 = 2;
@@ -15,8 +16,6 @@ const META: Position = Position { revision: 0, sequence: 0 };
 const ERASED: Position = Position { revision: 0, sequence: 1 };
 /// Last, so that it shares its page with the changes that a commit appends.
 const DIGEST: Position = Position { revision: i64::MAX, sequence: 0 };
-/// Consecutive deletions share a row of about this size. A row for each would make a large revoke take seconds.
-const PACKED_BYTES: usize = 60 << 10;
 
 /// What the table lacks.
 #[derive(Default)]
@@ -93,7 +92,7 @@ impl Rows {
             }
             let mut bytes = key.len();
             while logged.is_deletion
-                && bytes < PACKED_BYTES
+                && bytes < knobs::PACKED_BYTES.get()
                 && let Some(Logged { key, .. }) =
                     changes.next_if(|next| next.is_deletion && next.at().revision == at.revision)
             {

@@ -26,6 +26,7 @@ use crate::codec::{self, Chunk, Control, Envelope};
 use crate::config::Limits;
 use crate::directory::Directory;
 use crate::identity::Mismatch;
+use crate::knobs;
 use crate::storage::cache::Cache;
 use crate::storage::disk::{Batch, Saved};
 use crate::storage::snapshot::{JobResult, Spools};
@@ -48,9 +49,6 @@ mod tests;
 
 /// A time since the start of the peer, or a duration, in ticks.
 pub(crate) type Tick = u64;
-
-/// After so long without a change, the lease store is made durable, and a restart needs no leader to apply the log.
-const IDLE_CHECKPOINT_TICKS: Tick = 30;
 
 type Node = RawNode<Cache>;
 
@@ -192,7 +190,10 @@ impl Peer {
         }
         // A slow save makes a leader append a no-op, which would need the next checkpoint.
         let would_probe = self.leads() && self.persistence.last_duration() >= timeout.div_ceil(2);
-        if self.stored_at.take_if(|at| now - *at >= IDLE_CHECKPOINT_TICKS && !would_probe).is_some()
+        if self
+            .stored_at
+            .take_if(|at| now - *at >= knobs::IDLE_CHECKPOINT_TICKS.get() as u64 && !would_probe)
+            .is_some()
         {
             // A batch without entries is a checkpoint.
             self.persistence.write();

@@ -10,10 +10,8 @@ use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Node, Tick};
+use crate::knobs;
 use crate::storage::cache::entry_bytes;
-
-/// A larger probe is sent without its entries, since it is repeated and often rejected.
-const MAX_PROBE_BYTES: u64 = 4 << 10;
 
 /// Lives for one term of leadership.
 pub(super) struct Replication {
@@ -121,7 +119,7 @@ impl Replication {
         }
         let bytes = message.entries.iter().map(entry_bytes).sum();
         if progress(node, message.to).state != ProgressState::Replicate {
-            if bytes > MAX_PROBE_BYTES {
+            if bytes > knobs::MAX_PROBE_BYTES.get() as u64 {
                 message.entries.clear();
             }
             return true;

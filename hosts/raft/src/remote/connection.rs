@@ -15,14 +15,12 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 use super::protocol::{Call, Cost, EventRecord, Load, MAX_CALL_BYTES, Reply, View};
 use super::server::{ClientServer, Engine};
+use crate::knobs;
 use crate::transport::frame::{Connection, FrameReader};
 use crate::transport::platform::timeout;
 
-const QUEUED_REPLIES: usize = 64;
 /// A connection is closed if a reply finds no room for so long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// As for a watch in the member's own process.
-const UNSENT_EVENTS: usize = 4_096;
 
 /// Returns why the connection has ended.
 pub(super) async fn serve(
@@ -33,7 +31,7 @@ pub(super) async fn serve(
     protocol: u16,
 ) -> io::Error {
     let large_replies = Semaphore::new(1);
-    let (replies, mut queued) = mpsc::channel(QUEUED_REPLIES);
+    let (replies, mut queued) = mpsc::channel(knobs::QUEUED_REPLIES.get());
     let client = Client { server, engine, protocol, replies, large_replies: &large_replies };
     tokio::select! {
         biased;
@@ -166,7 +164,9 @@ impl<'a> Client<'a> {
     async fn subscribe(&self, scope: Scope, min_index: LogIndex) -> io::Result<Subscription> {
         let handle =
             self.engine.handle().ok_or_else(|| io::Error::other("the member has ended"))?;
-        Subscription::open(&handle, scope, min_index, UNSENT_EVENTS).await.map_err(io::Error::other)
+        Subscription::open(&handle, scope, min_index, knobs::UNSENT_EVENTS.get())
+            .await
+            .map_err(io::Error::other)
     }
 
     async fn turn(&self, is_large: bool) -> Option<SemaphorePermit<'a>> {

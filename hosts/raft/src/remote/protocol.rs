@@ -9,6 +9,7 @@ use lessor::{Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response,
 use serde::{Deserialize, Serialize};
 
 use crate::codec::to_postcard;
+use crate::knobs;
 
 const MAGIC: &[u8] = b"lessor-client\0";
 const OLDEST: u16 = 1;
@@ -20,10 +21,6 @@ pub(super) const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// Leaves room for the lengths of the keys.
 pub(super) const MAX_CALL_BYTES: u32 = (1 << 20) + (32 << 10);
 pub(super) const MAX_WATCH_KEY_BYTES: usize = 4 << 10;
-/// In flight on one connection, as are the next three. Renews have their own limit, so that they wait for no write.
-const MAX_RENEWS: usize = 4_096;
-pub(super) const MAX_REQUESTS: usize = 256;
-const MAX_BYTES: usize = 4 << 20;
 pub(super) const MAX_WATCHES: usize = 4_096;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -237,8 +234,11 @@ impl Load {
 
     pub(super) fn has_room(&self, cost: Cost) -> bool {
         match cost {
-            Cost::Renew => self.renews < MAX_RENEWS,
-            Cost::Request(_) => self.requests < MAX_REQUESTS && self.bytes < MAX_BYTES,
+            Cost::Renew => self.renews < knobs::CLIENT_RENEWS.get(),
+            Cost::Request(_) => {
+                self.requests < knobs::CLIENT_REQUESTS.get()
+                    && self.bytes < knobs::CLIENT_BYTES.get()
+            }
             Cost::Watch => self.watches < MAX_WATCHES,
         }
     }

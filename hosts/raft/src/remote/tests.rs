@@ -12,12 +12,13 @@ use lessor::driver::{
 use lessor::{Instant, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::protocol::{self, Call, EventRecord, MAX_REQUESTS, Reply, ScopeRecord, View};
+use super::protocol::{self, Call, EventRecord, Reply, ScopeRecord, View};
 use super::router::Router;
 use super::server::{ClientServer, Engine, Outcome};
 use crate::Security;
 use crate::format_tests::frames;
 use crate::fuzz_tests::mutants_of;
+use crate::knobs;
 use crate::transport::frame::Connection;
 use crate::transport::platform::TokioPlatform;
 
@@ -108,16 +109,20 @@ fn unreachable_leader_is_served_by_its_follower() {
 #[test]
 fn only_a_sent_request_times_out_as_unknown() {
     let mut router = router();
-    let mut writes =
-        Vec::from_iter((0..=MAX_REQUESTS as u64).map(|id| request(&mut router, id, REVOKE)));
-    assert_eq!(sent(&mut router).len(), MAX_REQUESTS);
+    let mut writes = Vec::from_iter(
+        (0..=knobs::CLIENT_REQUESTS.get() as u64).map(|id| request(&mut router, id, REVOKE)),
+    );
+    assert_eq!(sent(&mut router).len(), knobs::CLIENT_REQUESTS.get());
     let _renewed = request(&mut router, 999, RENEW);
     assert_eq!(sent(&mut router).len(), 1, "a renew waits for no write");
     let deadline = router.poll_timeout().unwrap();
     router.handle_timeout(deadline);
     assert_eq!(deadline, Instant::ZERO.saturating_add(TIMEOUT));
     assert_eq!(writes[0].try_recv(), Ok(Err(RequestError::Unknown)));
-    assert_eq!(writes[MAX_REQUESTS].try_recv(), Ok(Err(RequestError::NotPrimary { leader: None })));
+    assert_eq!(
+        writes[knobs::CLIENT_REQUESTS.get()].try_recv(),
+        Ok(Err(RequestError::NotPrimary { leader: None }))
+    );
 }
 
 #[test]

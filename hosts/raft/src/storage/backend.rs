@@ -8,7 +8,8 @@ use lessor::backend::{Backend, BackendError, RedbBackend, Stored, Undeleted};
 use lessor::{LogIndex, StateAt, Transaction};
 
 use super::snapshot::{self, Exchange, Spools};
-use super::spool::{BUFFER_BYTES, Spool};
+use super::spool::Spool;
+use crate::knobs;
 use crate::lock;
 
 /// A store whose snapshots go through spools.
@@ -35,9 +36,10 @@ impl Backend for StreamingBackend {
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         let host_state = lock(&self.exchange.incoming).take_if(|_| transaction.reset);
         match host_state {
-            Some(spool) => self
-                .store
-                .commit_snapshot(transaction, BufReader::with_capacity(BUFFER_BYTES, spool)),
+            Some(spool) => self.store.commit_snapshot(
+                transaction,
+                BufReader::with_capacity(knobs::SPOOL_BUFFER_BYTES.get(), spool),
+            ),
             None => self.store.commit(transaction),
         }
     }
@@ -53,7 +55,8 @@ impl Backend for StreamingBackend {
         };
         let spool = Spool::new(directory);
         let mut image = snapshot::encode(&self.store.load()?.into(), spool).map_err(failed)?;
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, image.spool.clone());
+        let mut out =
+            BufWriter::with_capacity(knobs::SPOOL_BUFFER_BYTES.get(), image.spool.clone());
         self.store.write_host_state(&mut out)?;
         out.flush().map_err(failed)?;
         image.len = image.spool.len().map_err(failed)?;

@@ -13,10 +13,11 @@ use super::disk;
 use super::files::FileSystem;
 use super::origin::Origin;
 use super::snapshot::Spools;
-use super::spool::{BUFFER_BYTES, Spool, directory_of};
+use super::spool::{Spool, directory_of};
 use crate::Group;
 use crate::config::DEFAULT_CACHE_BYTES;
 use crate::group::Flush;
+use crate::knobs;
 use crate::transport::platform::{Platform, run_blocking};
 
 /// The store of a running member.
@@ -66,7 +67,7 @@ impl BackupSource {
 }
 
 pub(crate) fn copy(from: impl Read, to: &mut dyn Write) -> io::Result<()> {
-    io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, from), to).map(drop)
+    io::copy(&mut BufReader::with_capacity(knobs::SPOOL_BUFFER_BYTES.get(), from), to).map(drop)
 }
 
 /// Turns a copy of a store into a backup, and returns its index. Without its log, it has no uncommitted entry and

@@ -31,15 +31,12 @@ use crate::RaftError;
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
 use crate::identity::Stores;
+use crate::knobs;
 
 const FORMAT: u64 = 3;
 const META: TableDefinition<&str, &[u8]> = RedbBackend::LOG;
 /// Runs of length-delimited entries, by the index of the first. A row overrides earlier rows from its index on.
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries");
-/// Just under a power of two, to which redb rounds a row up. Compaction frees only whole rows.
-const MAX_ROW_BYTES: usize = (256 << 10) - 256;
-/// The journal writes each byte twice, and holds it in memory meanwhile, so larger batches bypass it.
-const MAX_RECORD_BYTES: usize = 128 << 10;
 
 /// The Raft configuration, and the index from which it holds.
 #[derive(Clone, Default, Debug)]
@@ -136,7 +133,9 @@ impl Batch {
         };
         let mut record = Vec::new();
         for entry in entries {
-            if entry.data.is_empty() || record.len() + entry.data.len() > MAX_RECORD_BYTES {
+            if entry.data.is_empty()
+                || record.len() + entry.data.len() > knobs::MAX_RECORD_BYTES.get()
+            {
                 return None;
             }
             encode(entry, &mut record);
@@ -234,7 +233,7 @@ fn write_entries(write: &WriteTransaction, batch: &Batch) -> Result<(), redb::Er
     entries.retain_in(first.., |_, _| false)?;
     let mut row = Vec::new();
     for entry in &batch.entries {
-        if !row.is_empty() && row.len() + entry.data.len() > MAX_ROW_BYTES {
+        if !row.is_empty() && row.len() + entry.data.len() > knobs::MAX_ROW_BYTES.get() {
             entries.insert(first, &*row)?;
             row.clear();
             first = entry.index;

@@ -106,5 +106,3 @@ impl Drop for Content {
 pub(crate) fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
-
-pub(crate) const BUFFER_BYTES: usize = 256 << 10;

@@ -15,10 +15,10 @@ use super::frame::Connection;
 use super::handshake::{Endpoint, Hello};
 use super::platform::{Listener, Stream, Task};
 use super::rpc::server::{self, Service};
+use crate::knobs;
 use crate::lock;
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
-const REMEMBERED_REFUSALS: usize = 16;
 
 pub(super) struct Acceptor {
     pub(super) endpoint: Endpoint,
@@ -66,7 +66,7 @@ impl Acceptor {
         if !refusals.contains(&why) {
             warn!(why, "refused a connection");
             refusals.push_front(why);
-            refusals.truncate(REMEMBERED_REFUSALS);
+            refusals.truncate(knobs::REMEMBERED_REFUSALS.get());
         }
     }
 

@@ -8,12 +8,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter, ReadHalf, Wri
 use tokio::sync::mpsc;
 
 use super::platform::{Platform, Stream, timeout};
+use crate::knobs;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The system would take minutes to notice a black hole.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Beyond this, memory grows with what arrives, not with what is announced.
-const MAX_PREALLOCATION: u32 = 512 << 10;
 
 pub(crate) struct Connection {
     pub(crate) reader: FrameReader,
@@ -57,7 +56,7 @@ impl FrameReader {
         if len > max_len {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        let mut frame = Vec::with_capacity(len.min(MAX_PREALLOCATION) as usize);
+        let mut frame = Vec::with_capacity(knobs::MAX_PREALLOCATION.get().min(len as usize));
         let mut rest = (&mut self.stream).take(len.into());
         while rest.limit() > 0 {
             if timeout(&*self.platform, IDLE_TIMEOUT, rest.read_buf(&mut frame)).await?? == 0 {

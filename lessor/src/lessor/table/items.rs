@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::Item;
+use crate::knobs;
 
 /// Most leases have one item, stored inline, or a few, in an exact-size slice. Large sets use a tree, so that one
 /// insert does not shift a million items.
@@ -72,7 +73,7 @@ impl Items {
             Self::One(one) if one < item => Self::Few(Box::new([one, item])),
             Self::One(one) => Self::Few(Box::new([item, one])),
             Self::Few(items) if items.is_empty() => Self::One(item),
-            Self::Few(items) if items.len() < FEW => {
+            Self::Few(items) if items.len() < knobs::INLINE_ITEMS.get() => {
                 let position = items.partition_point(|other| *other < item);
                 let mut items = items.into_vec();
                 items.reserve_exact(1);
@@ -102,7 +103,7 @@ impl Items {
                 if !items.remove(item) {
                     return false;
                 }
-                if items.len() <= FEW / 2 {
+                if items.len() <= knobs::INLINE_ITEMS.get() / 2 {
                     *self = Self::few(core::mem::take(&mut **items).into_iter().collect());
                 }
             }
@@ -127,9 +128,6 @@ impl Items {
     }
 }
 
-/// The maximum length of `Items::Few`.
-const FEW: usize = 32;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,7 +142,7 @@ mod tests {
         for number in (0..100).rev() {
             items.insert(item(number));
             let (many, len) = (matches!(items, Items::Many(_)), items.len());
-            assert_eq!((many, len), (len > FEW, 100 - number));
+            assert_eq!((many, len), (len > knobs::INLINE_ITEMS.get(), 100 - number));
             assert!(items.after(None).cloned().eq((number..100).map(item)));
             assert!(items.after(Some(&item(90))).cloned().eq((number.max(91)..100).map(item)));
         }
@@ -158,7 +156,7 @@ mod tests {
 
     #[test]
     fn take_first_at_any_size() {
-        for count in [1, 2, FEW, 100] {
+        for count in [1, 2, knobs::INLINE_ITEMS.get(), 100] {
             let mut items = Items::default();
             (0..count).for_each(|number| items.insert(item(number)));
             let mut taken = Vec::new();

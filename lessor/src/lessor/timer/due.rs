@@ -2,6 +2,7 @@
 
 use alloc::vec;
 
+use crate::knobs;
 use crate::{Instant, LeaseId};
 
 /// A lease that is due.
@@ -44,14 +45,14 @@ pub(crate) trait Source {
 
 /// Sorts by due time, equal ones by ID.
 pub(crate) fn sort(dues: &mut [Due]) {
-    let capacity = if dues.len() < FEW { 0 } else { dues.len() };
+    let capacity = if dues.len() < knobs::RADIX_SORT_TIMERS.get() { 0 } else { dues.len() };
     sort_parts(dues, &mut vec![Due { at: Instant::ZERO, rank: 0, slot: 0 }; capacity]);
 }
 
 /// MSD radix sort, linear because there may be millions of leases. Partitions by the highest differing bits, which
 /// usually yields small parts.
 fn sort_parts(dues: &mut [Due], scratch: &mut [Due]) {
-    if dues.len() < FEW {
+    if dues.len() < knobs::RADIX_SORT_TIMERS.get() {
         return dues.sort_unstable_by_key(Due::key);
     }
     let key = |due: &Due| u128::from(due.at.as_nanos()) << 64 | u128::from(due.rank);
@@ -82,9 +83,6 @@ fn sort_parts(dues: &mut [Due], scratch: &mut [Due]) {
         start = end;
     }
 }
-
-/// Shorter slices use a comparison sort.
-const FEW: usize = 512;
 
 /// With more parts than 2^12, each write would miss the caches.
 const MOST_BITS: u32 = 12;

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::due::{Due, Source, sort};
 use crate::Instant;
+use crate::knobs;
 #[cfg(feature = "recording")]
 use crate::recording::state as record;
 
@@ -67,7 +68,7 @@ impl Front {
             return (at <= now).then(|| Due { at, rank, slot: late.remove() });
         }
         let due = self.bucket.pop_if(|due| due.at <= now)?;
-        if self.bucket.len().is_multiple_of(PREFETCH) {
+        if self.bucket.len().is_multiple_of(knobs::PREFETCHED_TIMERS.get()) {
             self.prefetch(now, source);
         }
         self.trim();
@@ -76,7 +77,12 @@ impl Front {
 
     /// Resolves the slots of the next leases in one batch, so that their cache misses overlap.
     fn prefetch(&mut self, now: Instant, source: &impl Source) {
-        let next = self.bucket.iter_mut().rev().take(PREFETCH).take_while(|due| due.at <= now);
+        let next = self
+            .bucket
+            .iter_mut()
+            .rev()
+            .take(knobs::PREFETCHED_TIMERS.get())
+            .take_while(|due| due.at <= now);
         for due in next.filter(|due| due.slot != TOMBSTONE) {
             due.slot = source.slot(due);
         }
@@ -97,8 +103,6 @@ impl Front {
     }
 }
 
-/// Slots resolved per batch.
-const PREFETCH: usize = 64;
 /// Marks a removed entry. Above [every valid slot](super::wheel::MAX_SLOTS).
 const TOMBSTONE: u32 = u32::MAX;
 

@@ -18,10 +18,9 @@ use super::handler::{Context, Handler, Method, Requests, Responses, Running, Sha
 use super::statistics::Proposal;
 use crate::budget::LARGE_BYTES;
 use crate::class::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
+use crate::knobs;
 use crate::status::status;
 
-/// Renews of one stream that are in flight together. They share a ReadIndex round.
-const PIPELINED_RENEWS: usize = 4_096;
 /// For the message of a call that has only one.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -208,7 +207,7 @@ fn pipeline<T: Message, F: Future<Output = Result<T, Status>> + Send + 'static>(
     requests: Requests,
     renew: impl FnMut(Bytes) -> F + Send + 'static,
 ) -> Responses {
-    encode(requests.map_ok(renew).try_buffer_unordered(PIPELINED_RENEWS))
+    encode(requests.map_ok(renew).try_buffer_unordered(knobs::PIPELINED_RENEWS.get()))
 }
 
 fn observe(context: Context, requests: Requests) -> Running {

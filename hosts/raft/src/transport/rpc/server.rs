@@ -15,6 +15,7 @@ use tokio::task::unconstrained;
 use super::{Call, GroupErrorRecord, Reply};
 use crate::Group;
 use crate::codec::Checksummed;
+use crate::knobs;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::QUEUE;
@@ -22,7 +23,6 @@ use crate::transport::admission::Slot;
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, run_blocking};
 
-const BACKUP_CHUNK_BYTES: u64 = 1 << 20;
 const NO_LEADER: RequestError = RequestError::NotPrimary { leader: None };
 
 /// The member behind the calls.
@@ -124,7 +124,7 @@ impl Service {
 
     async fn backup(&self, backup: &OnceCell<Spool>, offset: u64) -> Result<Checksummed, LogError> {
         let spool = backup.get_or_try_init(|| self.store.spool()).await?.clone();
-        let read = move || spool.read_at(offset, BACKUP_CHUNK_BYTES);
+        let read = move || spool.read_at(offset, knobs::BACKUP_CHUNK_BYTES.get() as u64);
         Ok(Checksummed::new(run_blocking(&*self.platform, read).await?))
     }
 }

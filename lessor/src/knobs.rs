@@ -1,0 +1,95 @@
+//! Thresholds that a simulation lowers, so that small runs cross them. Not a stable API.
+//!
+//! Every promise must hold for each value of a knob. Without the feature `knobs`, which only simulators enable, each is a constant.
+
+/// A threshold.
+#[derive(Clone, Copy, Debug)]
+pub struct Knob {
+    /// Its name in scenario files.
+    pub name: &'static str,
+    /// Its value in production.
+    pub default: usize,
+    /// The lowest value that works.
+    pub least: usize,
+}
+
+impl Knob {
+    /// Its value on this thread.
+    #[inline]
+    #[must_use]
+    pub fn get(&self) -> usize {
+        #[cfg(feature = "knobs")]
+        if let Some(value) = VALUES.with_borrow(|values| values.get(self.name).copied()) {
+            return value;
+        }
+        self.default
+    }
+}
+
+/// The knobs that differ from their default, by name.
+pub type Values = alloc::collections::BTreeMap<alloc::string::String, usize>;
+
+#[cfg(feature = "knobs")]
+std::thread_local! {
+    static VALUES: core::cell::RefCell<Values> = const { core::cell::RefCell::new(Values::new()) };
+}
+
+/// Sets the knobs of this thread.
+#[cfg(feature = "knobs")]
+pub fn set(values: Values) {
+    VALUES.set(values);
+}
+
+/// Lowers about a third of the knobs: half of those to their least value, and the others to any order of magnitude.
+#[cfg(feature = "knobs")]
+pub fn draw<'a>(
+    knobs: impl IntoIterator<Item = &'a Knob>,
+    mut random: impl FnMut() -> u64,
+) -> Values {
+    let lower = |&Knob { name, default, least }| {
+        let value = match random() % 6 {
+            0 => least,
+            1 => least << (random() % u64::from((default / least).ilog2() + 1)),
+            _ => return None,
+        };
+        Some((name.into(), value))
+    };
+    knobs.into_iter().filter_map(lower).collect()
+}
+
+/// Defines the knobs of a crate, and `ALL`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! define_knobs {
+    ($($(#[$doc:meta])* $name:ident = $default:expr, least $least:expr;)*) => {
+        $($(#[$doc])*
+        pub const $name: $crate::knobs::Knob =
+            $crate::knobs::Knob { name: stringify!($name), default: $default, least: $least };)*
+
+        /// The knobs of this crate.
+        pub const ALL: &[$crate::knobs::Knob] = &[$($name),*];
+    };
+}
+
+define_knobs! {
+    /// A lease keeps up to so many items in a slice, and more in a tree.
+    INLINE_ITEMS = 32, least 2;
+    /// Fewer timers use a comparison sort.
+    RADIX_SORT_TIMERS = 512, least 32;
+    /// Timers whose slots are resolved together.
+    PREFETCHED_TIMERS = 64, least 1;
+    /// The maximum number of calls handled before the member's outputs are drained.
+    CALL_BATCH = 256, least 1;
+    /// Yields per batching round, before a commit or proposal that could hold more.
+    TURNS_TO_GATHER = 3, least 1;
+    /// The maximum number of consecutive batching rounds.
+    ROUNDS_TO_GATHER = 10, least 1;
+    /// Batching ends once a commit has this many changes.
+    ENOUGH_CHANGES = 100, least 1;
+    /// Unread events per watch.
+    WATCH_CAPACITY = 4_096, least 1;
+    /// Deleter failures in one commit after which its other deletions are deferred.
+    MAX_DELETER_FAILURES = 3, least 1;
+    /// Leases per deletion retry. Bounds how long a commit waits behind one.
+    MAX_RETRY_BATCH = 16, least 1;
+}
