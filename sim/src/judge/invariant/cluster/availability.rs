@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId, Output, Request, RequestError};
+use lessor::{LeaseId, MemberId, MemberInput, Output, Request, RequestError, Ticket};
 
 use super::is_fast_cluster;
 use crate::judge::bound::{Bounds, Promise};
@@ -89,7 +89,8 @@ pub(crate) struct Service {
     /// Since when each member is in the healthy majority.
     quorum: BTreeMap<MemberId, Duration>,
     gap: Gap,
-    /// A renew of one of these may wait for its revoke without a timeout.
+    renews: BTreeMap<(MemberId, Ticket), LeaseId>,
+    /// The leases whose renew has waited for their revoke, which the rate limit can delay beyond any timeout.
     expired: BTreeSet<LeaseId>,
     /// A failed request, and when it failed. A member may notice a gap before the old primary does.
     suspect: Option<(Duration, Check)>,
@@ -127,7 +128,12 @@ impl Checker for Service {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         let Some(member) = event.member else { return Check::skip() };
         match &event.kind {
-            Kind::Output(Output::Expired(batch)) => self.expired.extend(&batch.leases),
+            Kind::Input(MemberInput::Request { ticket, request: Request::Renew { id } }) => {
+                self.renews.insert((member, *ticket), *id);
+            }
+            Kind::Output(Output::Waits(ticket)) => {
+                self.expired.extend(self.renews.remove(&(member, *ticket)));
+            }
             Kind::Answered { request: Request::Renew { id }, .. } if self.expired.contains(id) => {}
             Kind::Answered { request, sent, answer, by, .. } if self.is_owed(member, *sent) => {
                 let error = match answer {
