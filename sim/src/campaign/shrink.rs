@@ -147,8 +147,9 @@ impl<'a> Search<'a> {
 
     /// Tries the settings that a seed implies, since any others cost a [`Scenario`] a step.
     fn imply_settings(&mut self) {
-        let parts = |it: Settings| (it.custom_storage, it.defers_commits);
-        let alike = (0..).filter(|it| parts(Settings::of_seed(*it)) == parts(self.best.deployment));
+        let parts = |it: &Settings| (it.custom_storage, it.defers_commits);
+        let alike =
+            (0..).filter(|it| parts(&Settings::of_seed(*it)) == parts(&self.best.deployment));
         let implied =
             |seed| Script { seed, deployment: Settings::of_seed(seed), ..self.best.clone() };
         let mut candidates = alike.take(2).chain([self.best.seed]).map(implied);
@@ -554,6 +555,10 @@ fn settings(scenario: &Script) -> Vec<Script> {
     }
     change(&|s| s.deployment.custom_storage = false);
     change(&|s| s.deployment.defers_commits &= s.log_name != PartName::RAFT);
+    change(&|s| s.deployment.knobs.clear());
+    for name in scenario.deployment.knobs.keys() {
+        change(&|s| _ = s.deployment.knobs.remove(name));
+    }
     change(&|s| s.deployment.linger = false);
     change(&|s| s.deployment.legacy = None);
     change(&|s| s.deployment.datagrams = false);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::draw::Draw;
+use super::operations::is_as_deployed;
 use super::{recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::operation::{Activity, Disruption};
@@ -14,7 +15,7 @@ pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
     if let Some(Ending { at, .. }) = scenario.ending
         && scenario.host == PartName::DRIVER
         && at <= Duration::from_secs(30)
-        && draw.chance(10)
+        && draw.chance(if is_as_deployed(scenario) { 90 } else { 10 })
     {
         let recipes = recipe_steps(scenario, Duration::ZERO);
         scenario.steps.extend(client_faults(draw, clients, at));

@@ -28,6 +28,7 @@ mod recipes;
 mod servers;
 mod staged;
 mod standalone;
+mod stress;
 mod succession;
 mod triggers;
 mod workload;
@@ -38,6 +39,7 @@ pub(crate) use self::interrupted_writes::add_interrupted_writes;
 pub(crate) use self::operations::{is_raft_seed, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::staged::{add_staged, place};
+pub(crate) use self::stress::add_stress;
 pub(crate) use self::triggers::add_triggers;
 
 /// Generates a seed's scenario, named `seed-` and the number.

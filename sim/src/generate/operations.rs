@@ -14,15 +14,27 @@ use super::{faults, step, to_leader, workload};
 use crate::scenario::operation::{Activity, Disruption, LogEdit, Procedure, Rebuild, Workload};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
-    Crash, CrashWhen, Ending, Fault, Instruction, NetworkSettings, PartName, Script, ScriptStep,
-    Span, Unsynced,
+    Crash, CrashWhen, Ending, Fault, Instruction, Need, NetworkSettings, PartName, Script,
+    ScriptStep, Span, Unsynced,
 };
 
 /// Whether a campaign without `--log` runs this scenario on Raft.
 pub(crate) fn is_raft_seed(scenario: &Script) -> bool {
     // A long scenario costs Raft a heartbeat for each tick, and shows nothing new.
     let is_short = scenario.ending.as_ref().is_some_and(|ending| ending.at.as_secs() <= 60);
-    scenario.members > 1 && is_short && Draw::stream(scenario.seed, "raft").chance(20)
+    // Half of a campaign's time should go to the stack that users run.
+    let percent = || if is_as_deployed(&on_raft(scenario.clone())) { 60 } else { 12 };
+    scenario.members > 1 && is_short && Draw::stream(scenario.seed, "raft").chance(percent())
+}
+
+/// Whether it has TCP, the journal, deferred commits, and clients.
+pub(super) fn is_as_deployed(scenario: &Script) -> bool {
+    let grants = |it: &ScriptStep| {
+        matches!(it.action, Instruction::Request { request: Request::Grant { .. }, .. })
+    };
+    scenario.offers(&[Need::Streams])
+        && scenario.defers_commits()
+        && scenario.steps.iter().any(grants)
 }
 
 pub(crate) fn on_raft(scenario: Script) -> Script {
@@ -218,7 +230,14 @@ impl Plan<'_> {
         let (leader, follower) = self.settle();
         let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
         let span = Some(by);
-        match self.draw.below(12) {
+        match self.draw.below(13) {
+            12 => {
+                // What follows a failed fsync must not build on the writes that it has lost.
+                self.load(0);
+                self.fault(1_000, Fault::FailSync { member, count: 1, unsynced: Unsynced::Drop });
+                self.add(1_350, Activity::Admin(Procedure::Reopen {}).once());
+                self.fault(3_000, Fault::Restart { member });
+            }
             10 => {
                 // Only the snapshot that a follower needs can show that the leader's disk hangs.
                 self.is_idle = true;
@@ -371,8 +390,14 @@ impl Plan<'_> {
                 self.fault(4_000, Fault::Join { member: last });
             }
             1 => {
-                self.fault(0, Fault::Kill { member: second });
-                let member = self.draw.pick(&[second, last]);
+                if self.draw.chance(50) {
+                    self.fault(0, Fault::Kill { member: second });
+                } else {
+                    for from in self.all().filter(|from| *from != second) {
+                        self.fault(0, Fault::Block { from, to: second, span: None });
+                    }
+                }
+                let member = self.draw.pick(&[second, last, last]);
                 self.fault(4_000, leave(member));
             }
             2 => {
@@ -484,6 +509,7 @@ fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
     let legacy = datagrams.then(|| draw.member(scenario.members)).filter(|_| draw.chance(50));
     let settings = &mut scenario.deployment;
     (settings.linger, settings.datagrams, settings.legacy) = (true, datagrams, legacy);
+    settings.defers_commits = draw.chance(80);
 }
 
 pub(super) fn rate(bytes_per_second: u32) -> NonZeroU32 {

@@ -10,7 +10,7 @@ use crate::scenario::{Instruction, Script, ScriptStep, Span};
 
 pub(crate) fn add_staged(scenario: &mut Script) {
     // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores so.
-    let edits = if scenario.deployment.custom_storage { 40 } else { 10 };
+    let edits = if scenario.deployment.custom_storage { 90 } else { 10 };
     let (is_editable, has_peers) = (scenario.has_editable_stores(), scenario.members > 1);
     let mut add = |stream, percent, what: fn(&mut Draw) -> Activity| {
         let draw = &mut Draw::stream(scenario.seed, stream);

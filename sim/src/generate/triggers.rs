@@ -28,9 +28,15 @@ pub(crate) fn add_triggers(scenario: &mut Script) {
     // A cluster must be left alone for a while to owe availability.
     let none = if scenario.log_name == PartName::RAFT { 8 } else { 1 };
     let count = draw.weighted(&[(none, 0), (3, 3), (5, 8)]);
+    // Some seeds hold one activity open again and again, so that all others meet it.
+    let focus = draw.chance(25).then(|| window(draw, &scenario.log_name));
     for _ in 0..count {
-        let on = window(draw, &scenario.log_name);
+        let on = focus.unwrap_or_else(|| window(draw, &scenario.log_name));
         let mut spec = trigger(draw, on, &limits);
+        if focus.is_some() {
+            spec.hold = Some(Span(draw.span_ms(200, 1_200)));
+            spec.requests.extend((0..3).map(|_| draw.pick(Related::VARIANTS)));
+        }
         spec.snapshot =
             scenario.log_name == PartName::MODELLED && limits.members > 1 && draw.chance(12);
         spec.faults.retain(|fault| fault.is_possible_on(&scenario.log_name));

@@ -236,6 +236,7 @@ impl Cluster {
                     }
                 }));
             }
+            HostAction::Reopen => super::reopen::all(&self.shared),
             HostAction::SendOversized(member) => {
                 let operator = self.operator();
                 madsim::task::spawn(async move { operator.send_oversized(member).await });

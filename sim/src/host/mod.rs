@@ -40,6 +40,7 @@ mod mistakes;
 mod operator;
 mod platform;
 mod raft;
+mod reopen;
 mod runtime;
 mod seat;
 mod socket;
@@ -176,11 +177,12 @@ impl Testbed {
         let (parts, faults) = (self.parts_of(scenario), self.faults.clone());
         let (application, is_of_user) = (self.application.clone(), self.starts_clients);
         let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
-        let watched = pulse.clone();
+        let (watched, knobs) = (pulse.clone(), scenario.deployment.knobs.clone());
         // Hash keys and RNGs are thread-local, so each replay needs a new thread.
         let thread = std::thread::spawn(move || {
             let _is_running = is_running;
             PANIC.set(Some(None));
+            lessor::knobs::set(knobs);
             let mut config = madsim::Config::default();
             config.net.send_latency = latency.start..latency.end + Duration::from_nanos(1);
             let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);

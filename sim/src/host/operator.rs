@@ -180,11 +180,18 @@ impl Operator {
             .with_platform(SimPlatform::of_operator(&self.shared, at))
     }
 
+    /// Gives up only on a call that a fault may have hit. The audit waits for any other.
     pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            result = work => Some(result),
-            () = self.shared.time.sleep(TIMEOUT) => None,
+        let (sent, mut work) = (self.shared.world().operator_calls(), std::pin::pin!(work));
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut work => return Some(result),
+                () = self.shared.time.sleep(TIMEOUT) => {}
+            }
+            if !self.shared.world().is_unimpaired_since(*sent) {
+                return None;
+            }
         }
     }
 }

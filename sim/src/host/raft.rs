@@ -27,7 +27,7 @@ pub(super) struct RaftProcess {
 /// Opens a member's log as `lessor_raft::open` does, or as a host with its own transport does.
 pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     let (shared, member) = (seat.shared.clone(), seat.member);
-    let tuning = shared.world().scenario().deployment;
+    let tuning = shared.world().scenario().deployment.clone();
     let mut config = Config::new(member, Mount::STORE, shared.world().configured_members(member));
     config.joins = seat.members().all(|founder| founder != member);
     config.leases = shared.world().config(member).clone();

@@ -21,8 +21,8 @@ use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::{
-    add_interrupted_writes, add_recipes, add_staged, add_triggers, for_cluster, for_standalone,
-    is_raft_seed, on_raft,
+    add_interrupted_writes, add_recipes, add_staged, add_stress, add_triggers, for_cluster,
+    for_standalone, is_raft_seed, on_raft,
 };
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario, Script};
@@ -226,7 +226,10 @@ impl Testbed {
     pub(crate) fn validate_script(&self, scenario: &Script) -> Result<(), HostError> {
         self.faults.validate(scenario)?;
         self.check_parts(scenario)?;
-        let Script { name, host, members, .. } = scenario;
+        let Script { name, host, members, deployment, .. } = scenario;
+        let knobs =
+            [lessor::knobs::ALL, lessor_raft::knobs::ALL, self.application.knobs()].concat();
+        deployment.check_knobs(&knobs).map_err(|error| format!("{name}: {error}"))?;
         if *members > 1 && !self.guarantees(host).replication {
             let error = format!(
                 "{name}: it has {members} members, but the host \"{host}\" does not promise replication; set members = 1"
@@ -377,6 +380,9 @@ impl Testbed {
         add_triggers(&mut scenario);
         add_recipes(&mut scenario, &self.application.names());
         add_staged(&mut scenario);
+        if is_built_in {
+            add_stress(&mut scenario, &[]);
+        }
         self.faults.generate(&mut scenario);
         Scenario::from(&scenario)
     }

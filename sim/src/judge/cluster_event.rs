@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::backend::Stored;
-use lessor::{LogIndex, MemberId, Term};
+use lessor::{LogIndex, MemberId, Request, Term};
 use lessor_raft::simulation::Stats;
 use lessor_raft::{GroupError, Remedy, Roster, Status};
 
@@ -70,6 +70,10 @@ pub enum ClusterEvent<'a> {
         /// How it differs from the log; `None` if it matches at some index from `persisted` on.
         difference: Option<&'a str>,
     },
+    /// A caller has given a request to its remote client.
+    Called(&'a Request),
+    /// A member has received a request from a remote client, and is about to send it to its engine.
+    Relayed(&'a Request),
     /// An event of the named built-in client.
     Recipe(&'a str, &'a RecipeEvent<'a>),
 }

@@ -58,7 +58,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         duration: checker.duration,
         store: file.store,
         host: file.host,
-        deployment: Settings::new(file.seed, file.deployment),
+        deployment: Settings::new(file.seed, file.deployment.clone()),
         config: checker.configs(&file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
         upkeep: checker.upkeep(&log).map_err(diagnostic)?,

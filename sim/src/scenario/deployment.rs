@@ -1,13 +1,13 @@
 //! How the members are built and operated: the `[deployment]` table.
 
-use lessor::MemberId;
+use lessor::{MemberId, knobs};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use super::{PartName, Script};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Settings {
     /// Whether hosts open redb on storage of their own instead of a file.
     pub(crate) custom_storage: bool,
@@ -23,10 +23,11 @@ pub(crate) struct Settings {
     pub(crate) datagrams: bool,
     /// This member sends and reads only what protocol 4 has. It implies `datagrams`.
     pub(crate) legacy: Option<MemberId>,
+    pub(crate) knobs: knobs::Values,
 }
 
 /// The settings in a file. The seed decides those that are absent.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keys {
     custom_storage: Option<bool>,
@@ -37,6 +38,8 @@ pub(crate) struct Keys {
     keep: Option<u64>,
     datagrams: Option<bool>,
     legacy: Option<MemberId>,
+    #[serde(default, skip_serializing_if = "knobs::Values::is_empty")]
+    knobs: knobs::Values,
 }
 
 impl Settings {
@@ -54,6 +57,7 @@ impl Settings {
             max_log_bytes: keys.max_log_bytes.unwrap_or((256 << 10) << (random.next_u64() % 8)),
             datagrams: keys.datagrams.unwrap_or(false),
             legacy: keys.legacy,
+            knobs: keys.knobs,
         }
     }
 
@@ -61,8 +65,22 @@ impl Settings {
         Self::new(seed, Keys::default())
     }
 
+    pub(crate) fn check_knobs(&self, known: &[knobs::Knob]) -> Result<(), String> {
+        for (name, value) in &self.knobs {
+            let Some(&knobs::Knob { least, default, .. }) = known.iter().find(|it| it.name == name)
+            else {
+                let names = Vec::from_iter(known.iter().map(|it| it.name)).join(", ");
+                return Err(format!("unknown knob {name:?}; this program has: {names}"));
+            };
+            if !(least..=default).contains(value) {
+                return Err(format!("the knob {name} is {value}; use {least} to {default}"));
+            }
+        }
+        Ok(())
+    }
+
     /// All that make a difference on the scenario's store and log.
-    pub(crate) fn keys(self, scenario: &Script) -> Keys {
+    pub(crate) fn keys(&self, scenario: &Script) -> Keys {
         let is_raft = scenario.log_name == PartName::RAFT;
         Keys {
             custom_storage: (scenario.store != PartName::JOURNAL).then_some(self.custom_storage),
@@ -73,6 +91,7 @@ impl Settings {
             keep: is_raft.then_some(self.keep),
             datagrams: self.datagrams.then_some(true),
             legacy: self.legacy,
+            knobs: self.knobs.clone(),
         }
     }
 }

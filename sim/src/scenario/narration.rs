@@ -29,6 +29,9 @@ impl Script {
             ));
         }
         lines.extend(write::settings_in_words(self));
+        let knobs =
+            Vec::from_iter(deployment.knobs.iter().map(|(name, it)| format!("{name} {it}")));
+        lines.extend((!knobs.is_empty()).then(|| format!("knobs: {}", knobs.join(", "))));
         for step in &self.steps {
             if let Some(Operation {
                 member,
@@ -92,6 +95,7 @@ fn admin(procedure: &Procedure) -> String {
     match procedure {
         Procedure::Compact {} => "compacts the history".into(),
         Procedure::Mistakes {} => "makes calls that must change nothing".into(),
+        Procedure::Reopen {} => "opens copies of all disks, as a power cut would leave them".into(),
         Procedure::Move {} => "moves it to a new address".into(),
         Procedure::Rebuild(Rebuild { from_backup, dry_run, .. }) => {
             let verb = if *dry_run { "rehearses a rebuild" } else { "rebuilds the cluster" };

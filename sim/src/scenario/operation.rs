@@ -52,6 +52,7 @@ pub(crate) enum Procedure {
     Mistakes {},
     Move {},
     Rebuild(Rebuild),
+    Reopen {},
 }
 
 /// The faults for which the released [`Fault`](super::Fault) has no variant.
@@ -172,7 +173,9 @@ impl Activity {
             Self::Client(workload) => {
                 matches!(workload, Workload::Retry { .. } | Workload::Oversized {})
             }
-            Self::Admin(procedure) => *procedure != Procedure::Compact {},
+            Self::Admin(procedure) => {
+                !matches!(procedure, Procedure::Compact {} | Procedure::Reopen {})
+            }
             Self::Fault(fault) => !matches!(fault, Disruption::Client(_)),
         }
     }
@@ -190,6 +193,7 @@ impl Activity {
         match self {
             Self::Fault(fault) => DisruptionKind::from(fault).needs(),
             Self::Admin(Procedure::Compact {}) => &[],
+            Self::Admin(Procedure::Reopen {}) => &[Need::LogInStore, Need::HostCommands],
             Self::Client(Workload::Oversized {}) | Self::Admin(_) => &[Need::Streams],
             Self::Client(_) => &[],
         }

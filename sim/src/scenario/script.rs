@@ -92,7 +92,8 @@ impl Script {
 
     /// Whether its file loads as the same scenario, apart from name, story and settings that have no effect.
     pub(crate) fn round_trips(&self) -> bool {
-        let (name, story, deployment) = (self.name.clone(), self.story.clone(), self.deployment);
+        let (name, story, deployment) =
+            (self.name.clone(), self.story.clone(), self.deployment.clone());
         Self::from_toml("", &self.to_toml())
             .is_ok_and(|loaded| Self { name, story, deployment, ..loaded } == *self)
     }

@@ -37,9 +37,13 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .maybe("store", part(&scenario.store, &PartName::REDB))
         .maybe("host", part(&scenario.host, &PartName::DRIVER));
     text.push_str(&head.lines());
-    let deployment = toml::to_string(&scenario.deployment.keys(scenario)).expect("it is a struct");
+    let deployment =
+        toml::Table::try_from(scenario.deployment.keys(scenario)).expect("it is a struct");
     let tables = [
-        ("[deployment]", Fields(deployment.lines().map(str::to_owned).collect())),
+        (
+            "[deployment]",
+            Fields(deployment.iter().map(|(key, value)| format!("{key} = {value}")).collect()),
+        ),
         ("[config]", config(&scenario.config.all, &Config::default())),
         ("[log]", log(scenario)),
         ("[disk]", disks(scenario.disks)),

@@ -119,11 +119,21 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     pub fn servers(
         self,
         prepare: fn(RedbBackend) -> RedbBackend,
-        open: impl Fn(Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync + 'static,
+        open: impl Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, Program)
+        + Send
+        + Sync
+        + 'static,
     ) -> Self {
         let mut this = self.store(prepare, |_, _, store| store);
         this.application.server = Some(Box::new(open));
         this
+    }
+
+    /// Tests the members too: seeds lower these knobs and the built-in ones, keep short logs, and restart all members.
+    #[doc(hidden)]
+    pub fn knobs(mut self, knobs: &[lessor::knobs::Knob]) -> Self {
+        self.application.knobs.extend(knobs);
+        self
     }
 
     /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
@@ -231,6 +241,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         let has_servers = application.server.is_some();
         let (clients, situations) = (application.names(), situations.collect());
         Runner {
+            knobs: application.knobs.clone(),
             testbed: Testbed::new().with_application(application),
             clients,
             has_servers,

@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::invocation::Invocation;
 use crate::campaign::shrink::{Budget, shrink_script};
 use crate::campaign::{fingerprint, pool};
-use crate::generate::for_application;
+use crate::generate::{add_stress, for_application};
 use crate::host::{Options, Testbed};
 use crate::record::events::Detail;
 use crate::record::evidence::evidence;
@@ -26,6 +26,7 @@ pub(super) struct Runner {
     pub(super) clients: Vec<String>,
     /// Whether the members run a server program.
     pub(super) has_servers: bool,
+    pub(super) knobs: Vec<lessor::knobs::Knob>,
     /// The cluster's shape, without faults.
     pub(super) empty: Script,
     pub(super) invocation: Invocation,
@@ -106,7 +107,11 @@ impl Runner {
     }
 
     fn scenario(&self, seed: u64) -> Script {
-        for_application(&self.empty, seed, &self.clients, self.has_servers)
+        let mut scenario = for_application(&self.empty, seed, &self.clients, self.has_servers);
+        if !self.knobs.is_empty() {
+            add_stress(&mut scenario, &self.knobs);
+        }
+        scenario
     }
 
     fn load(&self, file: &Path) -> Result<Script, String> {

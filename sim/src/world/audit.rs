@@ -65,6 +65,7 @@ impl World {
         }
         self.note_audit(format!("begins at members {}", text::list(&members, "none")));
         self.run.begin_audit(self.recovery_bound());
+        self.audit_recipes();
         self.agenda.plan(self.now(), Due::Audit);
     }
 

@@ -81,6 +81,7 @@ impl World {
             Procedure::Compact {} => self.push_task(ClientTask::Compact),
             Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),
             Procedure::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
+            Procedure::Reopen {} => self.agenda.push_action(HostAction::Reopen),
             Procedure::Move {} => {
                 self.deployment.change_address(member);
                 self.add_step(step, Instruction::Fault(Fault::Kill { member }));

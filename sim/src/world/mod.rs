@@ -42,6 +42,7 @@ mod operations;
 mod parts;
 mod read_back;
 mod recorded;
+mod reopen;
 mod replication;
 mod report;
 mod requests;

@@ -34,6 +34,10 @@ impl World {
                 .at(call.member)
                 .about(call.request.lease())
         }));
+        pending.extend(self.deployment.oldest_call().map(|sent| {
+            let expected = format!("a response to the operator's call of {}", text::moment(sent));
+            Obligation::new(Property::L6, sent, expected)
+        }));
         pending.extend(self.run.audit().into_iter().flat_map(Audit::unfinished_probes));
         if shows_inside {
             pending.extend(members.iter().filter_map(|member| self.missing_entry(*member)));

@@ -1,5 +1,6 @@
 //! What operators do to a cluster: configuration, resource limits, membership changes and restores.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::backend::Stored;
@@ -39,6 +40,16 @@ impl World {
     pub(crate) fn lets_removed_member_linger(&self) -> bool {
         let is_unimpaired = self.health.last_sample().unimpaired_since.is_some();
         self.scenario.deployment.linger && is_unimpaired && self.allows_faults()
+    }
+
+    /// Returns the present time. The call is pending until that is dropped.
+    pub(crate) fn operator_calls(&mut self) -> Arc<Duration> {
+        self.deployment.begin_call(self.run.now())
+    }
+
+    pub(crate) fn is_unimpaired_since(&self, at: Duration) -> bool {
+        let since = self.health.last_sample().unimpaired_since;
+        !self.has_ended() && since.is_some_and(|since| since <= at)
     }
 
     pub(crate) fn address(&self, member: MemberId) -> String {
@@ -175,7 +186,7 @@ impl World {
 
     /// How a store differs from the log, unless it has the log's state at some index from `least` up to its own. The
     /// entries beyond that may be no-ops that were never committed.
-    fn difference_from_log(
+    pub(super) fn difference_from_log(
         &self,
         stored: &Stored,
         data: Option<&HostData>,

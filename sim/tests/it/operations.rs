@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor_sim::campaign::shrink::{Budget, shrink_by};
-use lessor_sim::host::Testbed;
+use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Scenario;
 
@@ -82,5 +82,30 @@ fn invalid_operations() {
             .unwrap_err()
             .to_string();
         assert!(error.starts_with("x.toml:7:") && error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn knob_changes_the_run() {
+    let grant = "[[step]]\nat = '5s'\ngrant = { lease = 7, ttl = '2s' }";
+    let journal_writes = |knobs: &str| {
+        let scenario = parse(&format!("{RAFT}deployment.knobs = {{ {knobs} }}\n{grant}"));
+        assert_eq!(parse(&scenario.to_toml()), scenario);
+        let mut options = Options::default();
+        options.focus.all = true;
+        let report = Testbed::new().replay_with(&scenario, &options);
+        let late = report.trace.lines().iter().filter(|line| line.at.as_secs() >= 5);
+        late.filter(|line| line.words.starts_with("journal: ")).count()
+    };
+    assert!(journal_writes("") > 0);
+    assert_eq!(journal_writes("MAX_RECORD_BYTES = 1"), 0);
+}
+
+#[test]
+fn invalid_knobs() {
+    for (knob, hint) in [("CALL_BATCH = 0", "use 1 to 256"), ("BATCH = 1", "CALL_BATCH, ")] {
+        let scenario = parse(&format!("{RAFT}deployment.knobs.{knob}"));
+        let error = Testbed::new().validate(&scenario).unwrap_err().to_string();
+        assert!(error.contains(hint), "{error}");
     }
 }

@@ -14,7 +14,7 @@ pub(super) enum FileId {
     Journal,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Content {
     /// What a process sees: the durable data with all unsynced operations applied.
     pub(super) cache: Vec<u8>,

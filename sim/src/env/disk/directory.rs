@@ -10,7 +10,7 @@ use crate::scenario::Unsynced;
 pub(super) const STORE: &str = "/leases.redb";
 
 /// Empty if the disk is used as raw storage.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Directory {
     pub(super) cached: BTreeSet<PathBuf>,
     durable: BTreeSet<PathBuf>,

@@ -27,7 +27,7 @@ pub(super) struct Media {
 }
 
 /// The pages of one file.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Pages {
     /// Which pages were ever written. The file is sparse, so a first write needs space.
     allocated: Vec<bool>,

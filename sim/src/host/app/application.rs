@@ -9,6 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use lessor::MemberId;
 use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::Handle;
+use lessor::knobs::Knob;
 
 use super::client::{Client, ClientError};
 use super::net::ClientNetwork;
@@ -25,7 +26,9 @@ pub(crate) struct Application<S> {
     pub(crate) is_exercised: Arc<AtomicBool>,
     pub(crate) store: Option<Store<S>>,
     /// Wraps a member's store once more, and returns the server program that reads it.
-    pub(crate) server: Option<Box<OpenServer>>,
+    pub(crate) server: Option<Box<OpenServer<S>>>,
+    /// Those of the host that the simulation tests. Empty if it tests only its clients.
+    pub(crate) knobs: Vec<Knob>,
 }
 
 /// The members' store, if the application has its own.
@@ -34,7 +37,8 @@ pub(crate) struct Store<S> {
     pub(crate) wrap: Box<Wrap<S>>,
 }
 
-type OpenServer = dyn Fn(Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync;
+type OpenServer<S> =
+    dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync;
 type Wrap<S> = dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
 /// [`Store::wrap`] with the state of a run.
 pub(crate) type WrapStore = dyn Fn(MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
@@ -51,6 +55,7 @@ impl<S: Debug + Send + 'static> Application<S> {
             is_exercised: Arc::default(),
             store: None,
             server: None,
+            knobs: Vec::new(),
         }
     }
 
@@ -71,6 +76,7 @@ impl<S: Debug + Send + 'static> Application<S> {
 /// An [`Application`] with any state.
 pub(crate) trait AnyApplication: Send + Sync {
     fn names(&self) -> Vec<String>;
+    fn knobs(&self) -> &[Knob];
     fn prepare_store(&self) -> Option<fn(RedbBackend) -> RedbBackend>;
     fn new_run(self: Arc<Self>) -> Run;
 }
@@ -94,6 +100,10 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
         self.store.as_ref().map(|store| store.prepare)
     }
 
+    fn knobs(&self) -> &[Knob] {
+        &self.knobs
+    }
+
     fn new_run(self: Arc<Self>) -> Run {
         let (value, conditions) = ((self.new_state)(), self.conditions.clone());
         let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
@@ -108,7 +118,7 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
                 None => inner,
             };
             let Some(open_server) = &application.server else { return store };
-            let (store, program) = open_server(store);
+            let (store, program) = open_server(&mut lock(&at_open.value), member, store);
             lock(&opened).insert(member, program);
             store
         };

@@ -18,6 +18,7 @@ use super::net::ClientNetwork;
 use super::process::Process;
 use super::server::MemberProcess;
 use crate::host::operator::GROUP;
+use crate::judge::ClusterEvent;
 use crate::scenario::client_fault::ClientWindow;
 
 /// A member's address is its ID.
@@ -90,7 +91,10 @@ impl Platform for ClientPlatform {
 
     fn observe_request(&self, request: &Request) -> Option<Callback> {
         let window = ClientWindow::of(request);
-        self.process.shared.update(|world| world.client_reaches(self.process.client, window));
+        self.process.shared.update(|world| {
+            world.observe_cluster(None, &ClusterEvent::Called(request));
+            world.client_reaches(self.process.client, window);
+        });
         None
     }
 

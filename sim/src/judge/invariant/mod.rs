@@ -96,6 +96,7 @@ pub(crate) fn registry() -> Registry {
         .with(cluster::status::TruthfulStatus::new)
         .with(cluster::administration::Administration::new)
         .with(client::denied_write::DeniedWrite::new)
+        .with(client::requested_write::RequestedWrite::new)
         .with(cluster::votes::Votes::new)
         .with(cluster::availability::Availability::new)
         .with(cluster::availability::Service::new)

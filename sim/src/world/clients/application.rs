@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lessor::concurrency::Error;
 use lessor::driver::proxy::REFUSED;
 use lessor::{MemberId, Request, RequestError, Response};
 
@@ -9,6 +10,7 @@ use super::Pending;
 use super::client::Process;
 use crate::generate::draw_recipes;
 use crate::judge::{ClusterEvent, RecipeEvent};
+use crate::model::recipe::Outcome;
 use crate::model::text;
 use crate::scenario::PartName;
 use crate::scenario::client_fault::ClientWindow;
@@ -227,6 +229,18 @@ impl World {
         true
     }
 
+    /// Each remote client takes a lock, over the connections that have lived through the faults.
+    pub(in crate::world) fn audit_recipes(&mut self) {
+        (0..self.clients.all.len()).for_each(|client| self.audit_client(client));
+    }
+
+    fn audit_client(&mut self, client: usize) {
+        if self.run.audit().is_some() && self.has_streams() && self.clients[client].is_up() {
+            let name = Some(CLIENTS[client].to_owned());
+            self.start_recipe(Recipe { client: name.clone(), name, ..Recipe::default() });
+        }
+    }
+
     pub(crate) fn take_recipe(&mut self, client: usize) -> Option<Recipe> {
         self.client_pause(client)?;
         self.clients.recipes.as_mut()?.take(client)
@@ -250,6 +264,15 @@ impl World {
         }
         let member = Some(self.clients[client].member());
         self.observe_cluster(member, &ClusterEvent::Recipe(CLIENTS[client], event));
+        // So that it stays pending until it is served.
+        if let RecipeEvent::Returned(
+            _,
+            Outcome::Failed(Error::Unavailable(_) | Error::SessionLost(_)),
+            _,
+        ) = event
+        {
+            self.audit_client(client);
+        }
     }
 }
 

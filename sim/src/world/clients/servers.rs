@@ -3,6 +3,7 @@
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::is_shown;
+use crate::judge::ClusterEvent;
 use crate::world::parts::calls::Caller;
 use crate::world::{ClientTask, World};
 
@@ -27,6 +28,9 @@ impl World {
         request: Request,
     ) -> u64 {
         let id = self.clients.next_request();
+        if client.is_some() {
+            self.observe_cluster(Some(member), &ClusterEvent::Relayed(&request));
+        }
         self.send_request(Caller::Server(client, id), Some(member), request, false);
         id
     }

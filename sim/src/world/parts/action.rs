@@ -48,6 +48,8 @@ pub(crate) enum HostAction {
         how: Rebuild,
     },
     SendOversized(MemberId),
+    /// Recovers from a copy of each disk.
+    Reopen,
     MakeMistakes(MemberId),
     /// Stop this member's driver, gracefully.
     Stop(MemberId),

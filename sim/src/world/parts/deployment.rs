@@ -1,6 +1,7 @@
 //! How the members are deployed: membership, addresses and resource limits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lessor::MemberId;
@@ -9,6 +10,8 @@ use crate::scenario::Script;
 use crate::scenario::operation::Disruption;
 
 pub(crate) struct Deployment {
+    /// When each of the operator's calls began; dead once it has ended.
+    calls: Vec<Weak<Duration>>,
     founders: Vec<MemberId>,
     /// Those known to vote: founders and added members whose removal was not requested.
     voters: BTreeSet<MemberId>,
@@ -29,6 +32,7 @@ pub(crate) struct Deployment {
 impl Deployment {
     pub(crate) fn new(scenario: &Script) -> Self {
         Self {
+            calls: Vec::new(),
             founders: scenario.founders().collect(),
             voters: scenario.founders().collect(),
             changing: Vec::new(),
@@ -139,6 +143,17 @@ impl Deployment {
         let active =
             self.conditions.iter().filter(move |(of, _, until)| *of == member && now < *until);
         active.map(|(_, condition, _)| condition)
+    }
+
+    pub(crate) fn begin_call(&mut self, now: Duration) -> Arc<Duration> {
+        let sent = Arc::new(now);
+        self.calls.retain(|call| call.strong_count() > 0);
+        self.calls.push(Arc::downgrade(&sent));
+        sent
+    }
+
+    pub(crate) fn oldest_call(&self) -> Option<Duration> {
+        self.calls.iter().find_map(|call| Some(*call.upgrade()?))
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct DeniedWrite {
 
 /// What a request has in common with its entry.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Write {
+pub(super) enum Write {
     /// Without an ID if the primary picks it.
     Grant(Option<LeaseId>),
     Revoke(LeaseId),
@@ -79,7 +79,7 @@ impl DeniedWrite {
 }
 
 impl Write {
-    fn of(request: &Request) -> Option<Self> {
+    pub(super) fn of(request: &Request) -> Option<Self> {
         Some(match request {
             Request::Grant { id, .. } => Self::Grant(*id),
             Request::GrantOnce { request, .. } => Self::Grant(Some(request.lease())),
