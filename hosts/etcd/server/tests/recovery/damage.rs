@@ -55,7 +55,9 @@ impl Damage {
 fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
     let (world, len) = (&machine.world, bytes.len());
     // Most of a store is zeros, and most of a journal unused.
-    let near = world.below((len >> world.below(4)).max(1));
+    let aims_at_records = path == JOURNAL && world.one_in(2);
+    let end = if aims_at_records { end_of_records(&bytes) } else { len >> world.below(4) };
+    let near = world.below(end.max(1));
     let offset = (near..len).find(|at| bytes[*at] != 0).unwrap_or(near);
     let (what, offset, content) = match world.below(6) {
         0 | 1 if len > 0 => {
@@ -78,14 +80,22 @@ fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
 /// between it and the records.
 fn first_record_at_risk(journal: &[u8], offset: usize) -> Option<usize> {
     let sectors = journal.as_chunks::<SECTOR>().0;
-    let field = |sector: &[u8], at: usize| {
-        u32::from_le_bytes(sector[at..at + 4].try_into().unwrap()) as usize
-    };
-    let (generation, first) = (8, 16);
-    // Of equal ones this is the last.
-    let newest = (0..sectors.len()).max_by_key(|at| field(&sectors[*at], generation))?;
-    let end = if field(&sectors[newest], generation) == 0 { 0 } else { (newest + 1) * SECTOR };
+    let end = end_of_records(journal);
     let damaged =
         sectors.get(offset / SECTOR).filter(|_| offset < end.next_multiple_of(PAGE) + PAGE)?;
-    Some(field(damaged, first) * SECTOR)
+    Some(field(damaged, FIRST_SECTOR) * SECTOR)
 }
+
+fn end_of_records(journal: &[u8]) -> usize {
+    let generations = journal.as_chunks::<SECTOR>().0.iter().map(|it| field(it, GENERATION));
+    let newest = generations.zip(1..).max().filter(|(generation, _)| *generation > 0);
+    newest.map_or(0, |(_, sectors)| sectors * SECTOR)
+}
+
+fn field(sector: &[u8], at: usize) -> usize {
+    u32::from_le_bytes(sector[at..at + 4].try_into().unwrap()) as usize
+}
+
+/// Offsets in a sector's header.
+const GENERATION: usize = 8;
+const FIRST_SECTOR: usize = 16;

@@ -29,6 +29,13 @@ pub(crate) async fn run(world: &Arc<World>) {
         if cluster.members.len() > 1 && world.one_in(8) {
             cluster.reuse_removed_store().await;
         }
+        let machine = world.pick(&cluster.members);
+        if cluster.members.len() > 1 && world.one_in(4) {
+            // Its ID then no longer follows from its name.
+            let id = id_of(&cluster.settle().await, &machine);
+            cluster.crash(&machine).await;
+            cluster.replace(&machine, id).await;
+        }
         let (roster, is_idle) = (cluster.settle().await, world.one_in(6));
         if is_idle {
             cluster.idle().await;
@@ -41,7 +48,6 @@ pub(crate) async fn run(world: &Arc<World>) {
         }
         lock(&world.network).isolated.clear();
         lock(&world.history).is_paused = false;
-        let machine = world.pick(&cluster.members);
         match world.below(8) {
             0 => cluster.back_up_during_restart(&machine).await,
             1..4 => cluster.restart_damaged(&roster).await,
@@ -192,7 +198,7 @@ impl Cluster {
         let keys = lock(&survivor.served).clone();
         self.give_up_all_but(keys);
         let damage =
-            if self.world.one_in(3) { Damage::inflict(survivor) } else { Damage::default() };
+            if self.world.one_in(2) { Damage::inflict(survivor) } else { Damage::default() };
         let has_left = damage.originals.is_empty()
             && self.world.one_in(4)
             && self.leave(survivor, false).is_ok();

@@ -8,6 +8,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use lessor::knobs;
 use tokio::runtime::{Builder, RngSeed, UnhandledPanic};
 
 use self::world::World;
@@ -51,6 +52,10 @@ fn run(seed: u64, has_logs: bool) -> String {
         .build()
         .unwrap();
     let world = runtime.block_on(async { World::new(seed) });
+    let all = [knobs::ALL, lessor_raft::knobs::ALL, lessor_etcd::knobs::ALL];
+    let lowered = knobs::draw(all.into_iter().flatten(), || world.random());
+    runtime.block_on(async { world.note(format_args!("knobs: {lowered:?}")) });
+    knobs::set(lowered);
     let logs = tracing_subscriber::fmt()
         .without_time()
         .with_ansi(false)

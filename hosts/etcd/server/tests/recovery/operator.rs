@@ -109,8 +109,8 @@ impl Cluster {
 
     pub(crate) async fn add_joiners(&self, founder: &Machine) {
         for machine in self.others(founder) {
-            if self.world.one_in(4) {
-                self.world.wait_up_to(500).await;
+            if self.world.one_in(2) {
+                self.world.wait_up_to(self.world.pick(&[500, 4_000])).await;
                 self.crash(&machine).await;
                 self.must_start(&machine, Start::Existing).await;
             }
