@@ -53,6 +53,20 @@ jobs:
           merge-multiple: true
       - run: cargo sim merge shard-*.json
 
+  server:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [0, 1, 2]
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: >-
+          first=${GITHUB_RUN_ID}${{ matrix.shard }}000;
+          LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd --test simulation server
+
   # Advisories appear without a commit.
   advisories:
     runs-on: ubuntu-latest
@@ -140,7 +154,7 @@ jobs:
       - run: cargo sim bugs --gate --no-tests
       - run: cargo sim bugs --gate --no-tests --log raft --folder hosts/raft/bugs --seeds 1000
       - run: hosts/etcd/bugs/run
-      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd --test simulation
+      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd --test simulation key_space
       - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-server --test recovery
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client

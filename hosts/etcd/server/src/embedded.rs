@@ -2,21 +2,24 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Parser as _;
 use futures_util::{Stream, StreamExt as _};
 use lessor::MemberId;
 use lessor::driver::Handle;
-use lessor_etcd::{Node, Replica};
+use lessor_etcd::{Node, Replica, Settings};
 use lessor_raft::Group;
 use lessor_raft::machine::BackupSource;
 use lessor_raft::simulation::Platform;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::compactor::Retention;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::flags::Args;
 use crate::lifecycle::{self, Running};
+pub use crate::rpc::json::load_schema;
 use crate::service::{FAREWELL, Service};
 use crate::{connection, monitor};
 
@@ -37,11 +40,34 @@ pub struct Member {
 /// Serves with the program's default flags until the member ends or `terminated` completes, and then stops as the program
 /// does.
 pub async fn serve(
-    Member { id, client_url, handle, group, replica }: Member,
+    member: Member,
     connections: impl Stream<Item: AsyncRead + AsyncWrite + Send + Unpin + 'static>,
     terminated: impl Future<Output = ()>,
 ) {
-    let config = Config::embedded(id, client_url);
+    serve_with(member, Options::default(), connections, terminated).await;
+}
+
+/// Where a server differs from that of [`serve`].
+#[derive(Default)]
+pub struct Options {
+    /// Its member is ignored.
+    pub node: Settings,
+    /// Enables the compactor.
+    pub retention: Option<Duration>,
+    /// Enables the JSON gateway, which needs a thread for a message over 32 KiB.
+    pub serves_json: bool,
+}
+
+/// As [`serve`], with options.
+pub async fn serve_with(
+    Member { id, client_url, handle, group, replica }: Member,
+    Options { mut node, retention, serves_json }: Options,
+    connections: impl Stream<Item: AsyncRead + AsyncWrite + Send + Unpin + 'static>,
+    terminated: impl Future<Output = ()>,
+) {
+    node.member = id;
+    let retention = retention.map(Retention::Time);
+    let config = Config { node, retention, serves_json, ..Config::embedded(id, client_url) };
     let Ok(status) = group.status().await else { return };
     let engine = Engine::new(handle, group, replica, &config);
     let service = Arc::new(Service::new(config, engine, status, None));

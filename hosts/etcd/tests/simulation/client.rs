@@ -10,7 +10,7 @@ use crate::property::Violation;
 use crate::{FAULTY, State, lock};
 
 pub(crate) struct Client {
-    process: lessor_sim::Client<State>,
+    pub(crate) process: lessor_sim::Client<State>,
     model: Arc<Mutex<Model>>,
     audit_at: lessor::Instant,
 }

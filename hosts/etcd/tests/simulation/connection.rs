@@ -1,4 +1,4 @@
-//! A node on one member's replica, whose calls can be delayed or cancelled at any await.
+//! A node on one member's replica, or a connection to its server, whose calls can be delayed or cancelled at any await.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -10,14 +10,16 @@ use lessor::{MemberId, Term};
 use lessor_etcd::{Error, Node, Settings};
 
 use crate::MEMBERS;
+use crate::api::Api;
 use crate::checkers::{self, Call};
 use crate::client::Client;
+use crate::front::Front;
 use crate::model::Permit;
 use crate::spec::SPARE_VISITS;
 
 pub(crate) struct Connection<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) node: Node,
+    pub(crate) api: Api,
     pub(crate) settings: Settings,
     /// Its index in the model.
     pub(crate) process: usize,
@@ -30,27 +32,46 @@ impl<'a> Connection<'a> {
     /// To any member, even one that is cut off or has stopped, and with any limits.
     pub(crate) async fn any(client: &'a Client) -> Self {
         let (settings, is_disturbed) = (draw_settings(client), client.one_in(2));
-        Self { is_disturbed, ..Self::open(client, settings).await }
+        let mut connection = Self { is_disturbed, ..Self::open(client, settings).await };
+        if let Api::Front(front) = &mut connection.api {
+            (front.requires_leader, front.has_deadlines) = (client.one_in(3), is_disturbed);
+        }
+        connection
     }
 
     pub(crate) async fn open(client: &'a Client, settings: Settings) -> Self {
         loop {
             client.pause(100).await;
-            if let Some((process, replica)) = client.model(|model| model.replica(settings.member)) {
+            if let Some(connection) = Box::pin(Self::try_open(client, settings.clone())).await {
                 tracing::info!("connects to member {}", settings.member);
-                let node = Node::new(client.handle().clone(), replica, settings.clone());
-                node.set_term(Term(checkers::TERM));
-                let revealed = Cell::new(0);
-                return Self { client, node, settings, process, revealed, is_disturbed: false };
+                return connection;
             }
         }
+    }
+
+    /// A server has settings of its own.
+    async fn try_open(client: &'a Client, mut settings: Settings) -> Option<Self> {
+        let member = settings.member;
+        let (process, replica) = client.model(|model| model.replica(member))?;
+        let api = if client.process.has_servers() {
+            settings = client.model(|model| model.process(process).server.clone())?;
+            let front = Front::connect(&client.process, member).await?;
+            client.model(|model| model.replica(member)).filter(|it| it.0 == process)?;
+            Api::Front(front)
+        } else {
+            let node = Node::new(client.handle().clone(), replica, settings.clone());
+            node.set_term(Term(checkers::TERM));
+            Api::Node(node)
+        };
+        Some(Self { client, api, settings, process, revealed: Cell::new(0), is_disturbed: false })
     }
 
     /// What is known at the start of a call.
     pub(crate) fn begin(&self) -> Call {
         let (process, settings) = (self.process, self.settings.clone());
         let (start, applied) = self.client.model(|it| (it.position(), it.applied(process)));
-        Call { start, process, applied, revealed: self.revealed.get(), settings }
+        let requires_leader = matches!(&self.api, Api::Front(front) if front.requires_leader);
+        Call { start, process, applied, revealed: self.revealed.get(), settings, requires_leader }
     }
 
     pub(crate) fn reveal(&self, revision: i64) {

@@ -1,8 +1,7 @@
 //! The whole API on a simulated Raft cluster. `LESSOR_SIM_SEEDS=5000` runs more seeds.
 //!
 //! The [`Model`] runs the [`spec`] on the members' transactions in log order, and the [`checkers`] compare every
-//! response with the states that it had during the call. Each client runs its own `Node` on one member's replica, so a
-//! client's pause stands for that of a server's task.
+//! response with the states that it had during the call.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,18 +13,21 @@ use lessor_etcd::with_tables;
 use lessor_sim::Simulation;
 
 use self::client::{Client, Profile};
-use self::clients::{auditor, locker, observer, watcher, writer};
+use self::clients::{auditor, locker, observer, renewer, watcher, writer};
 use self::model::Model;
 use self::property::Property;
 use self::store::ObservedStore;
 
+mod api;
 mod checkers;
 mod client;
 mod clients;
 mod connection;
+mod front;
 mod model;
 mod property;
 mod requests;
+mod server;
 mod spec;
 mod store;
 
@@ -34,14 +36,30 @@ const DURATION: Duration = Duration::from_secs(24);
 /// The simulator injects faults in the first two thirds of a run. The audit has the rest.
 const FAULTY: Duration = Duration::from_secs(DURATION.as_secs() * 2 / 3);
 
+/// Each client runs its own `Node` on one member's replica, so it can have any limits, and be paused or cancelled at any await.
 #[test]
 fn key_space_properties() {
-    let mut simulation = Simulation::new(State::default)
-        .store(with_tables, |state, member, inner| ObservedStore::new(inner, member, &state.model))
+    let open = |state: &mut State, member, inner| ObservedStore::new(inner, member, &state.model);
+    run(Simulation::new(State::default).store(with_tables, open));
+}
+
+/// Each member runs `lessor-server`, and clients call it over gRPC and JSON.
+#[test]
+fn server_properties() {
+    front::load_schemas();
+    run(Simulation::new(State::default)
+        .servers(with_tables, server::open)
+        .knobs(lessor_server::knobs::ALL));
+}
+
+fn run(simulation: Simulation<State>) {
+    let mut simulation = simulation
+        .knobs(lessor_etcd::knobs::ALL)
         .clients(["writer-1", "writer-2"], async |it| writer::run(&Client::new(it)).await)
         .clients(["watcher-1", "watcher-2"], async |it| watcher::run(&Client::new(it)).await)
         .clients(["locker-1", "locker-2"], async |it| locker::run(&Client::new(it)).await)
         .client("observer", async |it| observer::run(&Client::new(it)).await)
+        .client("renewer", async |it| renewer::run(&Client::new(it)).await)
         .client("auditor", async |it| auditor::run(&Client::new(it)).await);
     for property in Property::ALL {
         let holds = move |state: &State| {

@@ -6,7 +6,7 @@ use std::sync::Weak;
 use lessor::{Change, LogIndex, MemberId, Transaction, Write};
 use lessor_etcd::proto::store::Command;
 use lessor_etcd::proto::store::command::Kind;
-use lessor_etcd::{Error, Node, Replica};
+use lessor_etcd::{Error, Node, Replica, Settings};
 use prost::Message as _;
 
 use crate::property::Property::{Agreement, Refusal, Tenure};
@@ -38,6 +38,8 @@ pub(crate) struct Process {
     pub(crate) has_stopped: bool,
     /// Reads during its commits.
     pub(crate) probe: Weak<Node>,
+    /// Those of its server, once that runs.
+    pub(crate) server: Option<Settings>,
 }
 
 /// A write that a client has asked for.
@@ -104,7 +106,14 @@ impl Model {
 
     pub(crate) fn add_process(&mut self, member: MemberId, replica: Replica) -> usize {
         let probe = Weak::new();
-        self.processes.push(Process { member, replica, loaded: None, has_stopped: false, probe });
+        self.processes.push(Process {
+            member,
+            replica,
+            loaded: None,
+            has_stopped: false,
+            probe,
+            server: None,
+        });
         self.processes.len() - 1
     }
 
@@ -131,6 +140,10 @@ impl Model {
 
     pub(crate) fn note_stopped(&mut self, process: usize) {
         self.processes[process].has_stopped = true;
+    }
+
+    pub(crate) fn set_server(&mut self, process: usize, settings: Settings) {
+        self.processes[process].server = Some(settings);
     }
 
     pub(crate) fn set_probe(&mut self, process: usize, probe: Weak<Node>) {
@@ -203,11 +216,17 @@ impl Model {
             }
             Change::Write(Write::DeleteLease(id)) => state.revoke(id.get()),
             Change::Host(_, host) => {
-                let Command { kind, quota, .. } = Command::decode(&*host.payload).unwrap();
+                let Command { kind, quota, automatic } = Command::decode(&*host.payload).unwrap();
                 let (kind, next) = (kind.unwrap(), state.revision() + 1);
                 let (permit, _) = (Permit::of(&kind), state.execute(&kind, quota));
-                self.use_up(&permit)?;
+                if !automatic {
+                    self.use_up(&permit)?;
+                }
                 if !self.permits.contains_key(&permit) {
+                    // Nodes make transactions for locks, but no plain put.
+                    Refusal.require(!matches!(kind, Kind::Put(_)), || {
+                        format!("no client has sent {kind:?}")
+                    })?;
                     let deleted = state.deleted(next);
                     self.withdrawn.extend(deleted.map(|kv| (kv.key.clone(), kv.create_revision)));
                     self.check_tenure()?;

@@ -34,6 +34,11 @@ static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).expect("the build has checked it")
 });
 
+/// Loads the gateway's schema, which its first call would do otherwise.
+pub fn load_schema() {
+    LazyLock::force(&SCHEMA);
+}
+
 pub(super) async fn serve(
     service: Arc<Service>,
     budget: Arc<Budget>,

@@ -20,7 +20,7 @@ mod call;
 mod cluster;
 mod grpc;
 mod handler;
-mod json;
+pub(crate) mod json;
 mod maintenance;
 mod methods;
 mod statistics;

@@ -10,7 +10,8 @@ use crate::property::{Violation, violated};
 use crate::spec::{KeySpace, LEASE_BYTES};
 
 pub(crate) fn header(model: &Model, call: &Call, header: ResponseHeader) -> Result<(), Violation> {
-    let is_right = (header.member_id, header.raft_term) == (call.settings.member.0, TERM)
+    let is_right = header.member_id == call.settings.member.0
+        && (header.raft_term == TERM || model.process(call.process).server.is_some())
         && call.local_states(model).iter().any(|it| it.cluster_id == header.cluster_id);
     Membership.require(is_right, || format!("member {} sends {header:?}", call.settings.member))
 }

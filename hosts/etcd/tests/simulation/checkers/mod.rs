@@ -29,6 +29,8 @@ pub(crate) struct Call {
     /// The highest revision that the node had returned.
     pub(crate) revealed: i64,
     pub(crate) settings: Settings,
+    /// Whether it asked to fail at once without a leader.
+    pub(crate) requires_leader: bool,
 }
 
 impl Call {
@@ -44,7 +46,14 @@ impl Call {
 
     /// For the canaries.
     fn at(start: usize) -> Self {
-        Self { start, process: 0, applied: 0, revealed: 0, settings: Settings::default() }
+        Self {
+            start,
+            process: 0,
+            applied: 0,
+            revealed: 0,
+            settings: Settings::default(),
+            requires_leader: false,
+        }
     }
 }
 
@@ -61,7 +70,9 @@ pub(crate) fn availability(
     error: Error,
     waited: Duration,
 ) -> Result<(), Violation> {
-    let is_early = error == Error::NoLeader && waited < call.settings.limits.request_timeout;
+    let is_early = error == Error::NoLeader
+        && !call.requires_leader
+        && waited < call.settings.limits.request_timeout;
     let is_false = error == Error::Stopped && !model.process(call.process).has_stopped;
     Availability.require(!is_early && !is_false, || format!("{error:?} after {waited:?}"))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lessor_etcd::knobs::{ERASED_KEY_BYTES, ERASED_SPANS};
 use lessor_etcd::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
 
@@ -50,9 +51,11 @@ impl WatchChecker {
             let mut changes = model.latest().events(next).map(kv);
             let has_missed =
                 changes.any(|it| it.mod_revision < compacted && contains(key, range_end, &it.key));
+            // A member that has merged what it erased can no longer tell.
+            let is_coarse = [ERASED_SPANS, ERASED_KEY_BYTES].iter().any(|it| it.get() < it.default);
             let is_right = next < compacted
                 && compacted <= model.latest().compacted
-                && (has_missed || next < model.latest().compacted_on_request);
+                && (has_missed || is_coarse || next < model.latest().compacted_on_request);
             Resumable.require(is_right, || {
                 format!("a watch from {next} is cancelled by a compaction at {compacted}")
             })?;

@@ -4,9 +4,11 @@
 use std::cell::Cell;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
+use lessor_etcd::Node;
 use lessor_etcd::proto::etcdserverpb::{
     PutRequest, RangeRequest, WatchCreateRequest, WatchResponse,
 };
@@ -32,8 +34,9 @@ pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
 /// Gives a member a node with which to read during its commits. After a sync it needs no leader for that.
 async fn lend_probe(client: &Client) {
     let connection = Connection::open(client, default_settings(client.pick(&MEMBERS))).await;
-    if connection.node.sync().await.is_ok() {
-        let node = Arc::new(connection.node);
+    let Some(node) = connection.api.node() else { return std::future::pending().await };
+    if node.sync().await.is_ok() {
+        let node = Arc::new(node.clone());
         client.model(|model| model.set_probe(connection.process, Arc::downgrade(&node)));
         client.pause(3_000).await;
     }
@@ -107,7 +110,9 @@ async fn election(
     observer.next().await?;
     step("a cancelled waiter to leave the queue");
     poll_until(client, pin!(connection.lock(name, second)), is_queued).await?;
-    while connection.node.has_waiters() {
+    let deadline = client.executor().now().saturating_add(Duration::from_secs(1));
+    let is_leaving = || is_queued() && client.executor().now() < deadline;
+    while connection.api.node().map_or_else(is_leaving, Node::has_waiters) {
         client.pause(40).await;
     }
     // The key stays if the outcome of its write was unknown, and then the round is repeated.

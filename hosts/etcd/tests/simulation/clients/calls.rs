@@ -28,7 +28,7 @@ impl Connection<'_> {
         // Only in a transaction does a negative revision count as compacted.
         let same = RangeRequest { revision: request.revision.max(0), ..request.clone() };
         self.kv(Kind::Txn(Request::RequestRange(same).into()), async {
-            let mut response = self.node.range(request).await?;
+            let mut response = self.api.range(request).await?;
             Ok(only(split(&mut response.header), Response::ResponseRange(response)))
         })
         .await
@@ -36,7 +36,7 @@ impl Connection<'_> {
 
     pub(super) async fn put(&self, request: PutRequest) -> Option<()> {
         self.kv(Kind::Put(request.clone()), async {
-            let mut response = self.node.put(request).await?;
+            let mut response = self.api.put(request).await?;
             Ok(only(split(&mut response.header), Response::ResponsePut(response)))
         })
         .await
@@ -44,20 +44,20 @@ impl Connection<'_> {
 
     pub(super) async fn delete(&self, request: DeleteRangeRequest) -> Option<()> {
         self.kv(Kind::Txn(Request::RequestDeleteRange(request.clone()).into()), async {
-            let mut response = self.node.delete_range(request).await?;
+            let mut response = self.api.delete_range(request).await?;
             Ok(only(split(&mut response.header), Response::ResponseDeleteRange(response)))
         })
         .await
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Option<()> {
-        self.kv(Kind::Txn(request.clone()), self.node.txn(request)).await
+        self.kv(Kind::Txn(request.clone()), self.api.txn(request)).await
     }
 
     pub(super) async fn compact(&self, revision: i64) -> Option<()> {
         let request = CompactionRequest { revision, physical: self.client.one_in(2) };
         self.kv(Kind::Compact(request), async {
-            let header = self.node.compact(request).await?.header;
+            let header = self.api.compact(request).await?.header;
             Ok(TxnResponse { header, ..TxnResponse::default() })
         })
         .await
@@ -67,13 +67,13 @@ impl Connection<'_> {
         let request = LeaseGrantRequest { ttl, id };
         // Nodes grant the reserved lease themselves.
         let permit = (![0, spec::RESERVED_LEASE].contains(&id)).then_some(Permit::Grant(id));
-        let (call, result) = self.call(permit, self.node.grant(request)).await?;
+        let (call, result) = self.call(permit, self.api.grant(request)).await?;
         self.client.check(|model| lease::grant(model, &call, request, &result));
         Some(result.ok()?.id)
     }
 
     pub(super) async fn revoke(&self, id: i64) -> Option<()> {
-        let (call, result) = self.call(None, self.node.revoke(LeaseRevokeRequest { id })).await?;
+        let (call, result) = self.call(None, self.api.revoke(LeaseRevokeRequest { id })).await?;
         self.client.check(|model| lease::revoke(model, &call, id, &result));
         result.ok().map(drop)
     }
@@ -81,7 +81,7 @@ impl Connection<'_> {
     pub(super) async fn keep_alive(&self, id: i64) -> Option<()> {
         let began = self.client.executor().now();
         let (call, result) =
-            self.call(None, self.node.keep_alive(LeaseKeepAliveRequest { id })).await?;
+            self.call(None, self.api.keep_alive(LeaseKeepAliveRequest { id })).await?;
         let took = self.client.executor().now().saturating_since(began);
         self.client.check(|model| lease::keep_alive(model, &call, id, took, &result));
         result.ok().map(drop)
@@ -89,26 +89,26 @@ impl Connection<'_> {
 
     pub(super) async fn time_to_live(&self, id: i64, keys: bool) -> Option<()> {
         let request = LeaseTimeToLiveRequest { id, keys };
-        let (call, result) = self.call(None, self.node.time_to_live(request)).await?;
+        let (call, result) = self.call(None, self.api.time_to_live(request)).await?;
         self.client.check(|model| lease::time_to_live(model, &call, request, &result));
         result.ok().map(drop)
     }
 
     pub(super) async fn leases(&self) -> Option<()> {
-        let (call, result) = self.call(None, self.node.leases(LeaseLeasesRequest {})).await?;
+        let (call, result) = self.call(None, self.api.leases(LeaseLeasesRequest {})).await?;
         self.client.check(|model| lease::leases(model, &call, &result));
         result.ok().map(drop)
     }
 
     pub(super) async fn member_list(&self, linearizable: bool) -> Option<()> {
-        let list = self.node.member_list(MemberListRequest { linearizable });
+        let list = self.api.node()?.member_list(MemberListRequest { linearizable });
         let (call, result) = self.call(None, list).await?;
         self.client.check(|model| cluster::member_list(model, &call, linearizable, &result));
         result.ok().map(drop)
     }
 
     pub(super) async fn publish(&self, member: Member) -> Option<()> {
-        let (call, result) = self.call(None, self.node.publish(member.clone())).await?;
+        let (call, result) = self.call(None, self.api.node()?.publish(member.clone())).await?;
         let is_listed =
             |it: &&Member| Member { is_learner: it.is_learner, ..member.clone() } == **it;
         self.client
@@ -117,7 +117,8 @@ impl Connection<'_> {
     }
 
     pub(super) async fn set_membership(&self, mut members: Vec<Member>) -> Option<()> {
-        let (call, result) = self.call(None, self.node.set_membership(members.clone())).await?;
+        let (call, result) =
+            self.call(None, self.api.node()?.set_membership(members.clone())).await?;
         members.sort_by_key(|member| member.id);
         let role = |member: &Member| (member.id, member.is_learner);
         let is_set = |all: &[&Member]| all.iter().copied().map(role).eq(members.iter().map(role));
@@ -126,14 +127,14 @@ impl Connection<'_> {
     }
 
     pub(super) async fn usage(&self) -> Option<()> {
-        let (call, result) = self.call(None, self.node.usage()).await?;
+        let (call, result) = self.call(None, self.api.node()?.usage()).await?;
         self.client.check(|model| cluster::usage(model, &call, result));
         result.ok().map(drop)
     }
 
     pub(super) async fn lock(&self, name: &[u8], lease: i64) -> Option<Acquired> {
         self.acquire(CampaignRequest { name: name.into(), lease, value: Vec::new() }, async {
-            let response = self.node.lock(LockRequest { name: name.into(), lease }).await?;
+            let response = self.api.lock(LockRequest { name: name.into(), lease }).await?;
             Ok(Acquired { revision: revision(response.header), key: response.key, leader: None })
         })
         .await
@@ -143,7 +144,7 @@ impl Connection<'_> {
         let value = self.client.below(1_000).to_string().into();
         let request = CampaignRequest { name: name.into(), lease, value };
         self.acquire(request.clone(), async {
-            let response = self.node.campaign(request).await?;
+            let response = self.api.campaign(request).await?;
             let key = response.leader.as_ref().unwrap().key.clone();
             Ok(Acquired { revision: revision(response.header), key, leader: response.leader })
         })
@@ -152,7 +153,7 @@ impl Connection<'_> {
 
     pub(super) async fn unlock(&self, key: Vec<u8>) -> Option<()> {
         let txn = delete(&key).into();
-        let unlock = async { Ok(self.node.unlock(UnlockRequest { key }).await?.header) };
+        let unlock = async { Ok(self.api.unlock(UnlockRequest { key }).await?.header) };
         self.recipe(Some(txn), unlock, |_| Ok(())).await
     }
 
@@ -164,19 +165,19 @@ impl Connection<'_> {
             if_leads(leader, Request::RequestPut(put))
         });
         let proclaim =
-            async { Ok(self.node.proclaim(ProclaimRequest { leader, value }).await?.header) };
+            async { Ok(self.api.proclaim(ProclaimRequest { leader, value }).await?.header) };
         self.recipe(txn, proclaim, |leads| leads.then_some(()).ok_or(Error::NotElected)).await
     }
 
     pub(super) async fn resign(&self, leader: Option<LeaderKey>) -> Option<()> {
         let txn = leader.as_ref().map(|leader| if_leads(leader, delete(&leader.key)));
-        let resign = async { Ok(self.node.resign(ResignRequest { leader }).await?.header) };
+        let resign = async { Ok(self.api.resign(ResignRequest { leader }).await?.header) };
         self.recipe(txn, resign, |_| Ok(())).await
     }
 
     pub(super) async fn leader(&self, name: &[u8]) -> Option<()> {
         let (call, result) =
-            self.call(None, self.node.leader(LeaderRequest { name: name.into() })).await?;
+            self.call(None, self.api.leader(LeaderRequest { name: name.into() })).await?;
         self.client.check(|model| election::leader(model, &call, name, &result));
         result.ok().map(drop)
     }

@@ -4,5 +4,6 @@ pub(crate) mod auditor;
 mod calls;
 pub(crate) mod locker;
 pub(crate) mod observer;
+pub(crate) mod renewer;
 pub(crate) mod watcher;
 pub(crate) mod writer;

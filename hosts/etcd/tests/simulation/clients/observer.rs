@@ -52,7 +52,7 @@ pub(super) struct Observer<'a> {
 
 impl<'a> Observer<'a> {
     pub(super) fn new(connection: &'a Connection<'a>, name: &[u8]) -> Self {
-        let responses = connection.node.observe(&LeaderRequest { name: name.into() }).boxed();
+        let responses = connection.api.observe(LeaderRequest { name: name.into() });
         let checker = connection.client.model(|model| ObserverChecker::new(model, name));
         Self { connection, responses, checker }
     }

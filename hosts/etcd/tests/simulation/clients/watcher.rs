@@ -76,9 +76,9 @@ pub(super) struct WatchStream<'a> {
 impl<'a> WatchStream<'a> {
     pub(super) fn new(connection: &'a Connection<'a>) -> Self {
         let (requests, mut receiver) = mpsc::unbounded_channel();
-        let responses = connection.node.watch(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
+        let responses = connection.api.watch(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
         let checker = StreamChecker::new(connection.settings.clone());
-        Self { connection, requests: Some(requests), responses: responses.boxed(), checker }
+        Self { connection, requests: Some(requests), responses, checker }
     }
 
     pub(super) fn create(&mut self, watch: WatchChecker) {
@@ -107,7 +107,8 @@ impl<'a> WatchStream<'a> {
                 Err(error) => {
                     let describe =
                         || "etcd's Go client gives up a watch after `no leader`".to_owned();
-                    Availability.require(*error != Error::NoLeader, describe)?;
+                    Availability
+                        .require(*error != Error::NoLeader || call.requires_leader, describe)?;
                     checkers::end_of_stream(model, &call, *error)
                 }
             });
@@ -122,7 +123,8 @@ impl<'a> WatchStream<'a> {
 
     fn send_request(&self, request_union: Option<RequestUnion>) {
         if let Some(requests) = &self.requests {
-            requests.send(WatchRequest { request_union }).unwrap();
+            // The responses tell if the stream has failed.
+            let _ = requests.send(WatchRequest { request_union });
         }
     }
 }
