@@ -296,11 +296,31 @@ impl Cluster {
         } else if is_reached {
             self.must_be_fenced(&old).await;
         }
-        self.spawn_joiners(founder);
-        self.add_joiners(founder).await;
+        if self.world.one_in(3) {
+            self.must_serve(founder).await;
+            for machine in self.others(founder) {
+                self.join_through_crashes(&machine).await;
+            }
+        } else {
+            self.spawn_joiners(founder);
+            self.add_joiners(founder).await;
+        }
         if has_new_machines && is_reached {
             self.must_be_fenced(&old).await;
         }
+    }
+
+    /// With a founder's flags it learns from the cluster that it must join, and must still know once it has a store.
+    async fn join_through_crashes(&self, machine: &Arc<Machine>) {
+        machine.wipe();
+        while lock(&machine.disk).get(STORE).is_none() {
+            self.spawn(machine, Start::Usual);
+            machine.process().arm(60);
+            sleep(Duration::from_secs(4)).await;
+            machine.process().kill();
+        }
+        self.must_start(machine, Start::Usual).await;
+        self.add(machine).await;
     }
 
     async fn must_be_fenced(&self, old: &[Arc<Machine>]) {

@@ -104,13 +104,16 @@ impl Cluster {
         for machine in self.others(founder) {
             machine.wipe();
             self.spawn(&machine, Start::Existing);
+            if self.world.one_in(2) {
+                machine.process().arm(40);
+            }
         }
     }
 
     pub(crate) async fn add_joiners(&self, founder: &Machine) {
         for machine in self.others(founder) {
-            if self.world.one_in(2) {
-                self.world.wait_up_to(self.world.pick(&[500, 4_000])).await;
+            self.world.wait_up_to(self.world.pick(&[500, 4_000])).await;
+            if machine.process().disarm() || self.world.one_in(4) {
                 self.crash(&machine).await;
                 self.must_start(&machine, Start::Existing).await;
             }
