@@ -183,7 +183,7 @@ fn syntax_error_messages() {
         ),
         (
             error("colour = 1"),
-            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, store, host, config, log, disk, network, clocks, clock, member, ending, step, herd, expect",
+            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect",
         ),
         (error("members = 3"), "x.toml:4: this key or table is defined twice; keep one of them"),
         (
