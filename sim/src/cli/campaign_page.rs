@@ -108,7 +108,8 @@ fn growth(page: &mut String, tally: &Tally) {
         page,
         "<h2>Growth</h2>\n<p>{} of {marks} marks were reached; the last new one after {last} of {seeds} seeds.</p>\n\
          <svg viewBox=\"0 -4 600 108\" preserveAspectRatio=\"none\" role=\"img\" aria-label=\"marks reached, over seeds\">\
-         <polyline points=\"{points}\"/></svg>\n",
+         <polyline points=\"{points}\"/></svg>\n\
+         <p>Coverage marks reached (up, 0 to {marks}) by seeds run (right, 0 to {seeds}).</p>\n",
         first.len(),
     );
 }

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::socket::Socket;
 use super::{Shared, lock, spin};
 use crate::judge::Kind;
+use crate::scenario::operation::Disruption;
 use crate::world::Endpoint;
 
 pub(super) struct SimPlatform {
@@ -74,10 +75,8 @@ impl Platform for SimPlatform {
         lock(&self.shared.listeners).insert(address.to_owned(), (self.member, backlog));
         let (shared, member, open) = (self.shared.clone(), self.member, Arc::new(()));
         let accept = move |cx: &mut Context<'_>| {
-            let is_exhausted = |limit| Arc::strong_count(&open) > limit;
-            if !incoming.is_empty()
-                && shared.world().descriptor_limit(member).is_some_and(is_exhausted)
-            {
+            let is_exhausted = |it: &Disruption| matches!(it, Disruption::Descriptors { limit } if Arc::strong_count(&open) > *limit);
+            if !incoming.is_empty() && shared.world().conditions(member).any(is_exhausted) {
                 return Poll::Ready(Some(Err(io::Error::other("too many open files"))));
             }
             let accepted = |socket: Socket| Ok(Box::new(socket.counted_by(&open)) as Stream);

@@ -127,15 +127,16 @@ fn story_keeps_empty_lines() {
 
 #[test]
 fn syntax_error_messages() {
+    let operations = super::operation::Activity::NAMES.concat().join(", ");
+    let unknown_action = format!(
+        "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, {operations}, inject"
+    );
     let cases = [
         (
             of_step("grant = { lease = 7, ttll = \"10s\" }"),
             "x.toml:6: unknown field `ttll` in grant; allowed: lease, ttl, member, lessee, answer, patience, timeout",
         ),
-        (
-            of_step("explode = { member = 1 }"),
-            "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, recipe, recipes, await-leader, load, retry, oversized, compact, mistakes, move, rebuild, reopen, client, descriptors, edit-store, flap, full-spool, refuse, reset, throttle, throttle-disk, trigger, inject",
-        ),
+        (of_step("explode = { member = 1 }"), unknown_action.as_str()),
         (
             of_step("depose = { member = 1 }"),
             "x.toml:6: unknown field `member` in depose; it takes none: write depose = {}",

@@ -73,12 +73,6 @@ impl World {
         self.conditions(member).any(|it| matches!(it, Disruption::FullSpool {}))
     }
 
-    pub(crate) fn descriptor_limit(&self, member: MemberId) -> Option<usize> {
-        let limit =
-            |it: &_| if let &Disruption::Descriptors { limit } = it { Some(limit) } else { None };
-        self.conditions(member).filter_map(limit).min()
-    }
-
     /// In bytes per second and connection.
     pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
         let limit = |it: &Disruption| {

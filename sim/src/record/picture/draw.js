@@ -155,7 +155,7 @@ class View {
       const words = e.what === 'elected' ? `${e.m} elected, term ${e.term}` : e.k === 'effect' ? e.w ?? e.what : e.what;
       this.g.font = `10.5px ${FONT}`;
       const row = x > free[0] ? 0 : x > free[1] ? 1 : -1;
-      if (row >= 0) { this.text(words, x - 4, lane.y + 49 + row * 12, this.c.fg, `10.5px ${FONT}`); free[row] = x + this.g.measureText(words).width + 6; }
+      if (row >= 0) { this.text(words, x < GUTTER ? x : Math.max(x - 4, GUTTER + 2), lane.y + 49 + row * 12, this.c.fg, `10.5px ${FONT}`); free[row] = x + this.g.measureText(words).width + 6; }
     }
   }
 

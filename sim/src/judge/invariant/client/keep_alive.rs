@@ -328,7 +328,7 @@ impl GuardModel {
         {
             let late = clock.saturating_since(end);
             let what =
-                format!("expected lease {id}'s guard to time out {late:?} ago, but it did not");
+                format!("expected lease {id}'s guard to time out {late:.3?} ago, but it did not");
             return Err(Broken::new(Property::S18, what).about(id).of(self.of));
         }
         Ok(())

@@ -82,7 +82,7 @@ impl Invariant for RenewRace {
                     if let Some(arrived) = self.pending_since(scene, *id) {
                         let since = scene.latest.saturating_since(arrived);
                         let what = format!(
-                            "expected lease {id} to await a renew of {since:?} ago, but it \
+                            "expected lease {id} to await a renew of {since:.3?} ago, but it \
                              expired"
                         );
                         return Err(Broken::new(Property::S1d, what).about(*id));
