@@ -6,7 +6,7 @@ use lessor::MemberId;
 
 use crate::client::Keys;
 use crate::cluster::{Backup, Cluster, Start};
-use crate::damage::{Damage, JOURNAL, MEMBER_ID, STORE, TOKEN};
+use crate::damage::{Damage, FORCED, JOURNAL, MEMBER_ID, STORE, TOKEN};
 use crate::machine::Machine;
 use crate::world::{Rule, lock};
 
@@ -19,16 +19,18 @@ impl Cluster {
         mut damage: Damage,
     ) -> bool {
         for _ in 0..8 {
-            let files = || [STORE, JOURNAL].map(|path| lock(&machine.disk).get(path));
-            let [store, journal] = files();
+            let files = || [STORE, JOURNAL, FORCED].map(|path| lock(&machine.disk).get(path));
+            let [store, journal, forced] = files();
             // No program can tell this from a new machine.
             if store.is_none() && journal.is_none() {
                 return false;
             }
             let Err(error) = self.start(machine, start).await else { return true };
             // redb rewrites a store's header at each open. `undo` shows that its content has stayed.
-            let [store_after, journal_after] = files();
-            if (store_after.is_some(), journal_after) != (store.is_some(), journal) {
+            let [store_after, journal_after, forced_after] = files();
+            if (store_after.is_some(), journal_after) != (store.is_some(), journal)
+                || forced.is_none() && forced_after.is_some()
+            {
                 return self
                     .world
                     .fail(
