@@ -232,11 +232,16 @@ impl Plan<'_> {
         let span = Some(by);
         match self.draw.below(13) {
             12 => {
-                // What follows a failed fsync must not build on the writes that it has lost.
+                // No write that a failed fsync has lost may count for a quorum. The next checkpoint would hide it.
                 self.load(0);
-                self.fault(1_000, Fault::FailSync { member, count: 1, unsynced: Unsynced::Drop });
-                self.add(1_350, Activity::Admin(Procedure::Reopen {}).once());
-                self.fault(3_000, Fault::Restart { member });
+                for member in self.all() {
+                    let unsynced = Unsynced::Drop;
+                    self.fault(1_000, Fault::FailSync { member, count: 1, unsynced });
+                    self.fault(3_000, Fault::Restart { member });
+                }
+                for at_ms in [1_030, 1_070, 1_130] {
+                    self.add(at_ms, Activity::Admin(Procedure::Reopen {}).once());
+                }
             }
             10 => {
                 // Only the snapshot that a follower needs can show that the leader's disk hangs.
