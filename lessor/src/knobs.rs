@@ -86,6 +86,10 @@ define_knobs! {
     ROUNDS_TO_GATHER = 10, least 1;
     /// Batching ends once a commit has this many changes.
     ENOUGH_CHANGES = 100, least 1;
+    /// Unread expired batches per subscriber (etcd: the channel of `ExpiredLeasesC`).
+    EXPIRED_BATCHES = 16, least 1;
+    /// What redb may cache of a store. With less, it writes pages before their commit.
+    CACHE_BYTES = 1 << 30, least 16 << 10;
     /// Unread events per watch.
     WATCH_CAPACITY = 4_096, least 1;
     /// Deleter failures in one commit after which its other deletions are deferred.

@@ -17,8 +17,25 @@ lessor::define_knobs! {
     BACKUP_CHUNK_BYTES = 1 << 20, least 5_000;
     /// Beyond this, a frame's memory grows with what arrives, not with what is announced.
     MAX_PREALLOCATION = 512 << 10, least 1;
+    /// Proposals that a leader has not appended yet. It drops further ones.
+    MAX_WAITING_BYTES = 128 << 20, least 64 << 10;
+    /// Messages that wait for a peer's connection; further ones are dropped. Flow control bounds their bytes.
+    UNSENT_MESSAGES = 4_096, least 16;
+    /// Received messages that wait for the log.
+    UNREAD_MESSAGES = 4_096, least 1;
+    /// Calls or replies that wait for an RPC connection.
+    UNSENT_CALLS = 4_096, least 1;
+    /// A larger message takes the bulk connection, even through a wrapper that passes on only `send`.
+    MAX_CONTROL_BYTES = 2 << 20, least 512;
     /// Refused handshakes that are not logged again.
     REMEMBERED_REFUSALS = 16, least 1;
+    /// Clients in their handshake. Beyond this the oldest is closed, so that silent connections keep no client out.
+    CLIENT_HANDSHAKES = 128, least 2;
+    /// Frames that wait for a member's connection: more than the calls in flight, unless the member has stopped reading.
+    /// A client closes a connection that exceeds it.
+    UNSENT_FRAMES = 1 << 15, least 16;
+    /// Replies and changes of its connections that wait for a client.
+    UNREAD_REPLIES = 1_024, least 1;
     /// Replies that wait for a client's connection.
     QUEUED_REPLIES = 64, least 1;
     /// Events of a client's watch that wait for its connection.

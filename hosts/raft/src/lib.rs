@@ -77,7 +77,7 @@ pub use redb;
 #[doc(hidden)]
 pub mod simulation {
     pub use crate::codec::to_oldest_protocol;
-    pub use crate::peer::Stats;
+    pub use crate::peer::{SavedLog, Stats};
     pub use crate::recovery::detach;
     pub use crate::remote::client::start_client;
     pub use crate::startup::{Server, Startup};

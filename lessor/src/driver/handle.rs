@@ -321,7 +321,7 @@ impl Handle {
     ///
     /// If the engine has ended, and [`Error::EmptyItem`] at a remote client.
     pub async fn expired(&self) -> Result<Expired, CallError> {
-        let (sender, batches) = mpsc::channel(EXPIRED_BATCHES);
+        let (sender, batches) = mpsc::channel(crate::knobs::EXPIRED_BATCHES.get());
         let (reply, ready) = oneshot::channel();
         let subscriber = self.number();
         // Created first, so that cancelling this call also unsubscribes.
@@ -610,6 +610,3 @@ pub(super) fn handle(queue: usize, runtime: &Arc<impl Runtime>) -> (Handle, Driv
     let handle = Handle { calls: sender, engine: Arc::new(engine), forwarder: None };
     (handle, DriverSide { calls, permits, aborted, end })
 }
-
-/// A subscriber's buffer size, in batches (etcd: the channel of `ExpiredLeasesC`).
-const EXPIRED_BATCHES: usize = 16;

@@ -19,6 +19,8 @@ pub struct Stats {
     pub largest_message: u64,
     /// The number of voters in its configuration.
     pub voters: usize,
+    /// The snapshots that it is taking, sending or receiving.
+    pub snapshots: usize,
 }
 
 impl Peer {
@@ -32,6 +34,9 @@ impl Peer {
             unsaved_bytes: log.bytes_after(self.node.raft.raft_log.persisted),
             largest_message: self.largest_message,
             voters: log.voters.members.voters.len(),
+            snapshots: self.sender.pins().count()
+                + usize::from(self.sender.is_preparing())
+                + usize::from(!self.receiver.is_idle()),
         }
     }
 

@@ -13,10 +13,8 @@ use super::outbox::Outbox;
 use super::replication::Replication;
 use super::{Node, Tick};
 use crate::config::Limits;
+use crate::knobs;
 use crate::storage::cache::entry_bytes;
-
-/// Of proposals that are not appended yet.
-const MAX_WAITING_BYTES: u64 = 128 << 20;
 
 /// Lives while raft-rs leads one term.
 pub(super) struct Leader {
@@ -65,7 +63,8 @@ impl Leader {
         let bytes = entry_bytes(&entry);
         // A log may lose proposals. Callers that time out and retry would pile them up while no quorum can write.
         // Small ones, such as the revokes of expired leases, have a reserve.
-        if self.proposal_bytes < MAX_WAITING_BYTES - bytes.min(MAX_WAITING_BYTES / 8) {
+        let limit = knobs::MAX_WAITING_BYTES.get() as u64;
+        if self.proposal_bytes < limit - bytes.min(limit / 8) {
             self.proposal_bytes += bytes;
             self.proposals.push_back(entry);
         }

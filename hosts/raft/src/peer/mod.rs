@@ -20,6 +20,7 @@ use self::outbox::Outbox;
 pub(crate) use self::outbox::Output;
 use self::persistence::{Deferred, Persistence};
 use self::replication::{matched, visible_commit};
+pub use self::saved_log::SavedLog;
 use self::snapshot_receiver::SnapshotReceiver;
 use self::snapshot_sender::SnapshotSender;
 use crate::codec::{self, Chunk, Control, Envelope};
@@ -42,6 +43,7 @@ mod membership;
 mod outbox;
 mod persistence;
 mod replication;
+mod saved_log;
 mod snapshot_receiver;
 mod snapshot_sender;
 #[cfg(test)]

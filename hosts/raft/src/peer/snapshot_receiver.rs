@@ -53,6 +53,10 @@ impl SnapshotReceiver {
         Self { spools, state: State::Idle, transfer: 0 }
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
     /// Meanwhile the member must neither append nor campaign. It may vote, by the log that it has acknowledged.
     pub(super) fn is_installing(&self) -> bool {
         matches!(self.state, State::Installing { .. })

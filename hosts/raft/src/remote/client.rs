@@ -14,9 +14,9 @@ use tracing::{debug, info};
 use super::link::{Event, Link, Writer, cause};
 use super::protocol::{self, MAX_REQUEST_BYTES};
 use super::router::Router;
-use crate::Security;
 use crate::transport::handshake::Endpoint;
 use crate::transport::platform::{Platform, Task, TokioPlatform};
+use crate::{Security, knobs};
 
 /// The settings of a client; see [`connect_with`].
 #[derive(Clone, Debug)]
@@ -126,7 +126,8 @@ pub fn start_client(
     simulated: Option<Arc<dyn simulation::Platform>>,
 ) -> (Handle, oneshot::Receiver<Result<(), ConnectError>>) {
     let ClientConfig { addresses, group, security, request_timeout } = config;
-    let ((proxy, handle), (events, inbox)) = (Proxy::new(simulated), mpsc::channel(1_024));
+    let ((proxy, handle), (events, inbox)) =
+        (Proxy::new(simulated), mpsc::channel(knobs::UNREAD_REPLIES.get()));
     let (endpoint, hello) =
         (Endpoint { platform: platform.clone(), security }, protocol::hello(group.as_deref()));
     let link = |(position, address)| {
@@ -182,9 +183,14 @@ impl Client {
                     }
                     None => is_stopping = true,
                 },
-                () = due => self.router.handle_timeout(self.executor.now()),
+                () = due => {
+                    if let Some(probe) = self.router.handle_timeout(self.executor.now()) {
+                        self.platform.observe_request(&probe);
+                    }
+                }
             }
             self.flush();
+            self.platform.observe_pending(&|| self.router.pending());
         }
     }
 

@@ -9,14 +9,13 @@ use lessor::driver::{Rejection, RejectionKind};
 use tokio::sync::{mpsc, oneshot};
 
 use super::protocol::{self, MAX_HANDSHAKE_BYTES, Reply, View};
+use crate::knobs;
 use crate::transport::frame::Connection;
 use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
 use crate::transport::platform::timeout;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// More frames than the calls in flight can be, unless the member has stopped reading.
-const QUEUE: usize = 1 << 15;
 
 pub(super) enum Event {
     Connected(MemberId, View, Writer),
@@ -80,7 +79,7 @@ impl Link {
     async fn exchange(&self, connection: Connection, member: MemberId, view: View) -> io::Error {
         let Connection { mut reader, mut writer } = connection;
         let ((frames, mut queued), (_is_wanted, dropped)) =
-            (mpsc::channel(QUEUE), oneshot::channel());
+            (mpsc::channel(knobs::UNSENT_FRAMES.get()), oneshot::channel());
         self.report(Event::Connected(member, view, Writer { frames, _is_wanted })).await;
         let recv_loop = async {
             loop {

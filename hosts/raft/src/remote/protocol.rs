@@ -232,6 +232,10 @@ impl Load {
         true
     }
 
+    pub(super) fn calls(&self) -> usize {
+        self.renews + self.requests + self.watches
+    }
+
     pub(super) fn has_room(&self, cost: Cost) -> bool {
         match cost {
             Cost::Renew => self.renews < knobs::CLIENT_RENEWS.get(),

@@ -88,6 +88,13 @@ impl Router {
         self.calls.len() > self.watches
     }
 
+    /// The requests that it holds, and the room on links that no call uses.
+    pub(super) fn pending(&self) -> usize {
+        let taken: usize = self.links.values().map(|link| link.load.calls()).sum();
+        let sent = self.calls.values().filter(|pending| pending.sent.is_some()).count();
+        self.calls.len() - self.watches + taken.abs_diff(sent)
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.target.is_some()
     }
@@ -161,16 +168,16 @@ impl Router {
         }
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    /// Returns the request that it has made on its own, if any.
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> Option<Request> {
         while let Some((_, id)) = self.deadlines.pop_front_if(|(deadline, _)| *deadline <= now) {
             self.expire(now, id);
         }
         while let Some((_, id)) = self.retries.pop_front_if(|(due, _)| *due <= now) {
             self.enqueue(id);
         }
-        if self.resync.poll_timeout().is_some_and(|due| due <= now) {
-            self.check_resuming(now);
-        }
+        self.resync.poll_timeout().filter(|due| *due <= now)?;
+        self.check_resuming(now)
     }
 
     pub(super) fn poll_timeout(&mut self) -> Option<Instant> {
@@ -254,19 +261,20 @@ impl Router {
         })
     }
 
-    fn check_resuming(&mut self, now: Instant) {
+    fn check_resuming(&mut self, now: Instant) -> Option<Request> {
         let resuming = self.calls.values().filter(|pending| pending.caller.is_resuming());
         let wire_ids = Vec::from_iter(resuming.map(|pending| Some(pending.sent?.1)));
         // A probe that has failed makes room for the next.
         self.resynchronise();
         let probe = self.resync.handle_timeout(wire_ids.iter().flatten().copied().collect());
-        if let Some((request, responder)) = probe {
-            self.last_probe_id -= 1;
-            self.handle_call(now, ProxyCall::Request(self.last_probe_id, request, responder, None));
-        }
         if !wire_ids.is_empty() {
             self.resync.schedule(now);
         }
+        let (request, responder) = probe?;
+        self.last_probe_id -= 1;
+        let call = ProxyCall::Request(self.last_probe_id, request.clone(), responder, None);
+        self.handle_call(now, call);
+        Some(request)
     }
 
     /// Sends the watches again that a probe has found to be ahead of the log.

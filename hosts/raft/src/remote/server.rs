@@ -16,10 +16,8 @@ use super::protocol::{self, MAX_HANDSHAKE_BYTES, View};
 use crate::transport::frame::Connection;
 use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
 use crate::transport::platform::{Platform, Stream, Task, timeout};
-use crate::{Group, Security, Status, lock};
+use crate::{Group, Security, Status, knobs, lock};
 
-/// Beyond this the oldest is closed, so that silent connections keep no client out.
-const MAX_HANDSHAKES: usize = 128;
 /// A new term under the same leader is no change of the role.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -88,7 +86,7 @@ impl ClientServer {
         let mut handshakes = lock(&self.handshakes);
         handshakes.retain(|task| !task.is_finished());
         handshakes.push_front(handshake);
-        handshakes.truncate(MAX_HANDSHAKES);
+        handshakes.truncate(knobs::CLIENT_HANDSHAKES.get());
     }
 
     /// Passes a change of the leader on to the clients.

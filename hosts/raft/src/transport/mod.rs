@@ -21,9 +21,6 @@ mod tests;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 
-/// How many messages or calls wait in one queue. Their bytes are bounded by the sender's flow control.
-const QUEUE: usize = 4_096;
-
 /// Carries messages between the members of a group. It may lose, repeat and reorder them.
 ///
 /// Only [`send`](Self::send) and [`recv`](Self::recv) are required. No method may block.

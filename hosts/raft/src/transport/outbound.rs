@@ -10,10 +10,10 @@ use lessor::MemberId;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use super::QUEUE;
 use super::dialer::Dialer;
 use super::frame::{Connection, FrameReader};
 use super::platform::Task;
+use crate::knobs;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// A keepalive is overdue by half of its interval.
@@ -46,7 +46,7 @@ impl AsRef<[u8]> for Queued {
 
 impl Lane {
     pub(super) fn open(dialer: &Arc<Dialer>, to: MemberId, name: &'static str) -> Self {
-        let (queue, queued) = mpsc::channel(QUEUE);
+        let (queue, queued) = mpsc::channel(knobs::UNSENT_MESSAGES.get());
         let health = Arc::<Health>::default();
         let run = run_outbound(dialer.clone(), to, name, queued, health.clone());
         Self {

@@ -62,6 +62,9 @@ pub trait Platform: Debug + Send + Sync {
     fn observe_request(&self, _request: &Request) -> Option<Callback> {
         None
     }
+
+    /// Notes how many calls a client holds. An idle one has none.
+    fn observe_pending(&self, _count: &dyn Fn() -> usize) {}
 }
 
 /// A function to call once.

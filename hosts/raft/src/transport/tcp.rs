@@ -10,6 +10,7 @@ use lessor::MemberId;
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use super::Transport;
 use super::acceptor::{Acceptor, Inbound};
 use super::dialer::{Dialer, Source};
 use super::handshake::{Endpoint, Hello, Security};
@@ -18,12 +19,10 @@ use super::platform::{Task, TokioPlatform};
 use super::port::PortGuard;
 use super::rpc::forward::Route;
 use super::rpc::server::Service;
-use super::{QUEUE, Transport};
+use crate::knobs;
 
 /// Handshakes cannot make a member dial more peers than this.
 const MAX_PEERS: usize = 64;
-/// A wrapper that passes on only `send` still gets its large messages out of the way of heartbeats.
-const MAX_CONTROL_BYTES: usize = 2 << 20;
 
 /// The [`Transport`] over TCP, with or without TLS.
 pub struct Tcp {
@@ -74,7 +73,8 @@ impl Tcp {
     ) -> io::Result<Self> {
         let (listener, port) = PortGuard::wrap(endpoint.platform.listen(listen).await?);
         let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
-        let ((sender, inbox), service) = (mpsc::channel(QUEUE), Arc::new(OnceLock::new()));
+        let ((sender, inbox), service) =
+            (mpsc::channel(knobs::UNREAD_MESSAGES.get()), Arc::new(OnceLock::new()));
         let acceptor = Arc::new(Acceptor {
             endpoint,
             own,
@@ -120,7 +120,7 @@ impl Tcp {
 
 impl Transport for Tcp {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
-        if message.len() > MAX_CONTROL_BYTES {
+        if message.len() > knobs::MAX_CONTROL_BYTES.get() {
             self.send_bulk(to, message);
         } else if let Some(lanes) = self.peers.get(&to) {
             lanes.control.send(message);

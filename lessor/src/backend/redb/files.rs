@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use redb::StorageBackend;
 
+use crate::knobs::CACHE_BYTES;
+
 /// A file system for [`RedbBackend::open_in`](super::RedbBackend::open_in).
 ///
 /// [`RedbBackend::open`](super::RedbBackend::open) uses the real one. A simulated one can suspend
@@ -45,7 +47,7 @@ pub trait Files {
 
     /// How many bytes of an open file redb may cache. The default is 1 GiB.
     fn cache_bytes(&self) -> usize {
-        DEFAULT_CACHE_BYTES
+        CACHE_BYTES.get()
     }
 }
 
@@ -65,8 +67,6 @@ impl fmt::Debug for OpenFile {
         self.content.fmt(f)
     }
 }
-
-pub(super) const DEFAULT_CACHE_BYTES: usize = 1 << 30;
 
 pub(super) fn temporary_path(path: &Path, end: &str) -> PathBuf {
     let mut name = OsString::from(path.file_name().unwrap_or_default());

@@ -9,7 +9,8 @@ use std::task::{Context, Poll, Waker};
 
 use redb::backends::FileBackend;
 
-use super::files::{DEFAULT_CACHE_BYTES, Files, OpenFile, temporary_path};
+use super::files::{Files, OpenFile, temporary_path};
+use crate::knobs::CACHE_BYTES;
 
 /// The real file system. Its calls block, so its futures are always ready.
 pub(super) struct System {
@@ -22,7 +23,7 @@ type Link = fn(&Path, &Path) -> io::Result<()>;
 
 impl System {
     pub(super) fn new() -> Self {
-        Self { link: |from, to| fs::hard_link(from, to), cache_bytes: DEFAULT_CACHE_BYTES }
+        Self { link: |from, to| fs::hard_link(from, to), cache_bytes: CACHE_BYTES.get() }
     }
 
     pub(super) fn with_cache(self, cache_bytes: usize) -> Self {

@@ -8,10 +8,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Reply};
-use crate::transport::QUEUE;
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, Task};
-use crate::{Refusal, lock};
+use crate::{Refusal, knobs, lock};
 
 /// Dropping it closes the connection, and fails the calls in flight.
 pub(crate) struct Client {
@@ -38,7 +37,7 @@ impl Client {
         platform: &dyn Platform,
         connect: impl Future<Output = io::Result<Connection>> + Send + 'static,
     ) -> Self {
-        let (queue, mut queued) = mpsc::channel(QUEUE);
+        let (queue, mut queued) = mpsc::channel(knobs::UNSENT_CALLS.get());
         let connect_error = Arc::new(OnceLock::new());
         let failure = connect_error.clone();
         let task = Task::spawn(platform, async move {

@@ -18,7 +18,6 @@ use crate::codec::Checksummed;
 use crate::knobs;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
-use crate::transport::QUEUE;
 use crate::transport::admission::Slot;
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, run_blocking};
@@ -39,7 +38,7 @@ pub(in crate::transport) async fn serve(
     service: &OnceLock<Service>,
     slot: &Slot,
 ) {
-    let (replies, mut queued) = mpsc::channel(QUEUE);
+    let (replies, mut queued) = mpsc::channel(knobs::UNSENT_CALLS.get());
     let backup = &OnceCell::new();
     let mut calls = pin!(stream::unfold(reader, |mut reader| async move {
         Some((Call::decode(&reader.next().await.ok()?)?, reader))
