@@ -80,6 +80,23 @@ pub(crate) fn within<T>(limit: Duration, work: impl FnOnce(Arc<AtomicBool>) -> T
     })
 }
 
+/// The CPU time of the child processes that have ended; `None` without `/proc`.
+#[cfg(not(lessor_sim_no_cli))]
+pub(crate) fn cpu_of_children() -> Option<Duration> {
+    cpu_at(&fields(&fs::read_to_string("/proc/self/stat").ok()?)?, 13)
+}
+
+/// See `proc_pid_stat(5)`. The first is the state.
+fn fields(stat: &str) -> Option<Vec<&str>> {
+    Some(stat.rsplit_once(')')?.1.split_whitespace().collect())
+}
+
+/// The sum of a user time and the system time after it, which are in hundredths of a second.
+fn cpu_at(fields: &[&str], user: usize) -> Option<Duration> {
+    let ticks = |field: usize| fields.get(field)?.parse::<u64>().ok();
+    Some(Duration::from_millis(10 * (ticks(user)? + ticks(user + 1)?)))
+}
+
 const LAP: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,12 +112,9 @@ impl Usage {
         Self::parse(&fs::read_to_string(directory.join("stat")).ok()?)
     }
 
-    /// See `proc_pid_stat(5)`. Times are in hundredths of a second.
     fn parse(stat: &str) -> Option<Self> {
-        let fields = Vec::from_iter(stat.rsplit_once(')')?.1.split_whitespace());
-        let ticks = |field: usize| fields.get(field)?.parse::<u64>().ok();
-        let cpu = Duration::from_millis(10 * (ticks(11)? + ticks(12)?));
-        Some(Self { is_busy: matches!(fields[0], "R" | "D"), cpu })
+        let fields = fields(stat)?;
+        Some(Self { cpu: cpu_at(&fields, 11)?, is_busy: matches!(fields[0], "R" | "D") })
     }
 }
 

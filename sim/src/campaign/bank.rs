@@ -35,7 +35,8 @@ pub struct Head {
     pub origin: String,
     /// The properties that it violates.
     pub breaks: Vec<String>,
-    /// The functions and structures that it changes.
+    /// The functions and structures that it changes. If there are none, its position is not verified.
+    #[serde(default)]
     pub sites: Vec<String>,
 }
 
@@ -55,6 +56,15 @@ impl Bug {
     ///
     /// A message if the file is unreadable or invalid.
     pub fn load(path: &Path) -> Result<Self, String> {
+        let bug = Self::read(path)?;
+        match bug.head.breaks.iter().find(|id| judge::registry().title_of(id).is_none()) {
+            Some(id) => Err(format!("the head is wrong: no property is named {id}")),
+            None => Ok(bug),
+        }
+    }
+
+    /// Reads a bug that may break the properties of any simulation.
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text =
             std::fs::read_to_string(path).map_err(|error| format!("cannot read it: {error}"))?;
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
@@ -63,9 +73,6 @@ impl Bug {
             .ok_or("there is no `diff --git` after the head; make the patch with git diff")?;
         let head: Head =
             toml::from_str(head).map_err(|error| format!("the head is wrong: {error}"))?;
-        if let Some(id) = head.breaks.iter().find(|id| judge::registry().title_of(id).is_none()) {
-            return Err(format!("the head is wrong: no property is named {id}"));
-        }
         let hunks = hunks(diff);
         if hunks.is_empty() {
             return Err("the patch changes nothing".to_owned());
@@ -79,13 +86,20 @@ impl Bug {
     ///
     /// A message that names the invalid file and the problem.
     pub fn load_all(directory: &Path) -> Result<Vec<Self>, String> {
+        Self::load_all_with(directory, Self::load)
+    }
+
+    pub(crate) fn load_all_with(
+        directory: &Path,
+        load: fn(&Path) -> Result<Self, String>,
+    ) -> Result<Vec<Self>, String> {
         let entries =
             directory.read_dir().map_err(|error| format!("{}: {error}", directory.display()))?;
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         paths.retain(|path| path.extension().is_some_and(|ending| ending == "patch"));
         paths.sort();
         let load =
-            |path: &PathBuf| Self::load(path).map_err(|what| format!("{}: {what}", path.display()));
+            |path: &PathBuf| load(path).map_err(|what| format!("{}: {what}", path.display()));
         paths.iter().map(load).collect()
     }
 
@@ -105,7 +119,7 @@ impl Bug {
     ///
     /// A message that names the misplaced hunk.
     pub fn has_landed(&self, directory: &Path) -> Result<(), String> {
-        for hunk in &self.hunks {
+        for hunk in self.hunks.iter().filter(|_| !self.head.sites.is_empty()) {
             let file = hunk.file.display();
             let text = std::fs::read_to_string(directory.join(&hunk.file));
             let text = text.map_err(|error| format!("{file}: cannot read it: {error}"))?;

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::bank::Head;
+use crate::generate::draw::Draw;
 
 /// A mutant, as `cargo mutants --list --json --diff` describes it.
 #[derive(Deserialize)]
@@ -24,16 +25,30 @@ struct Function {
 ///
 /// A message if the list is invalid.
 pub fn patches(list: &str, most: usize) -> Result<Vec<(String, String)>, String> {
-    let mutants: Vec<Mutant> = serde_json::from_str(list)
-        .map_err(|error| format!("cannot read the list of cargo mutants: {error}"))?;
+    let mutants = parse(list)?;
     let every = mutants.len().div_ceil(most.max(1)).max(1);
     // Start in the middle of each stride, so that samples of different sizes differ.
     let drawn = mutants.iter().enumerate().skip(every / 2).step_by(every);
-    drawn.map(|(number, mutant)| mutant.patch(number)).collect()
+    drawn.map(|(number, mutant)| mutant.patch(number, true)).collect()
+}
+
+/// Like [`patches`], but draws them at random, and numbers them in that order.
+pub(crate) fn sample(list: &str, most: usize, seed: u64) -> Result<Vec<(String, String)>, String> {
+    let (mut mutants, mut draw) = (parse(list)?, Draw::stream(seed, "mutants"));
+    let next = |number| {
+        let left = u32::try_from(mutants.len()).ok().filter(|left| *left > 0)?;
+        Some(mutants.swap_remove(draw.below(left) as usize).patch(number, false))
+    };
+    (0..most).map_while(next).collect()
+}
+
+fn parse(list: &str) -> Result<Vec<Mutant>, String> {
+    serde_json::from_str(list)
+        .map_err(|error| format!("cannot read the list of cargo mutants: {error}"))
 }
 
 impl Mutant {
-    fn patch(&self, number: usize) -> Result<(String, String), String> {
+    fn patch(&self, number: usize, names_site: bool) -> Result<(String, String), String> {
         let Self { file, function, diff } = self;
         let function = function.as_ref().map_or("", |function| &function.function_name);
         let site = function.rsplit("::").next().unwrap_or_default().to_owned();
@@ -43,7 +58,12 @@ impl Mutant {
         let what = diff.lines().find_map(|line| line.strip_prefix("+++ ")).unwrap_or(function);
         let name = format!("{number:04}-{site}.patch");
         let (title, origin) = (what.to_owned(), "cargo-mutants".to_owned());
-        let head = Head { title, origin, breaks: Vec::new(), sites: vec![site] };
+        let head = Head {
+            title,
+            origin,
+            breaks: Vec::new(),
+            sites: Vec::from_iter(names_site.then_some(site)),
+        };
         let head = toml::to_string(&head).map_err(|error| error.to_string())?;
         let diff = format!("diff --git a/{file} b/{file}\n--- a/{file}\n+++ b/{file}\n{hunks}");
         Ok((name, format!("{head}\n{diff}")))
@@ -77,6 +97,19 @@ mod tests {
         };
         assert_eq!(landed("fn keep() {\n    ()\n}\n"), Ok(()));
         assert!(landed("fn keep() {\n    remember();\n}\n").is_err());
+    }
+
+    #[test]
+    fn sample_follows_its_seed() {
+        let of = |file| MUTANT.replace("b.rs", &format!("{file}.rs"));
+        let list = format!("[{}]", Vec::from_iter((0..20).map(of)).join(","));
+        let files = |most, seed| {
+            let diffs = sample(&list, most, seed).unwrap().into_iter().map(|(_, patch)| patch);
+            Vec::from_iter(diffs)
+        };
+        assert_eq!(files(5, 1), files(9, 1)[..5]);
+        assert_ne!(files(5, 1), files(5, 2));
+        assert_eq!(std::collections::BTreeSet::from_iter(files(30, 1)).len(), 20);
     }
 
     #[test]

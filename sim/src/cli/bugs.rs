@@ -22,6 +22,8 @@ mod bank;
 mod measure;
 mod program;
 mod schemata;
+mod search;
+mod simulation;
 mod workspace;
 
 /// Measures the known bugs, and returns the exit code.
@@ -60,14 +62,19 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     };
     print_error(&format!("injecting {}", count(bank.bugs.len(), "bug", "bugs")));
     let mut stale = false;
+    let is_selected = |number: &usize| bank.bugs.contains(&bank.all[*number]);
     let mut reject = |number: usize, what: &str| {
-        print_error(&format!("{}: {what}", bank.bugs[number].path.display()));
-        stale = true;
+        if is_selected(&number) {
+            print_error(&format!("{}: {what}", bank.all[number].path.display()));
+            // A sample has spares.
+            stale |= args.sample.is_none();
+        }
     };
     let (mut schemata, mut combined, mut separate) = (Schemata::default(), Vec::new(), Vec::new());
-    for (number, bug) in bank.bugs.iter().enumerate() {
+    for (number, bug) in bank.all.iter().enumerate() {
         match bank.workspace.inject(bug) {
             Ok(edits) if schemata.add(number, &edits) => combined.push(number),
+            Ok(_) if args.sample.is_some() => reject(number, "needs a build of its own"),
             Ok(_) => separate.push(number),
             Err(what) => reject(number, &what),
         }
@@ -80,7 +87,7 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     }
     let mut runner = Runner::new(&bank.workspace, args, tool.testbed.arguments());
     let has_control = args.names.is_empty() || args.gate || args.bless;
-    while (has_control || !combined.is_empty())
+    while (has_control || combined.iter().any(is_selected))
         && let Err(what) = bank.workspace.inject_all(&schemata).and_then(|()| runner.build())
     {
         if combined.is_empty() {
@@ -109,19 +116,15 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
         }
     }
     let mut measured = BTreeMap::new();
-    for &number in combined.iter().chain(&separate) {
-        let bug = &bank.bugs[number];
+    let wanted = args.mutants.unwrap_or(usize::MAX).min(bank.bugs.len());
+    for number in combined.iter().chain(&separate).copied().filter(is_selected).take(wanted) {
+        let bug = &bank.all[number];
         let before = baseline.as_ref().and_then(|baseline| baseline.bugs.get(&bug.name));
         let injected =
             if separate.contains(&number) { bank.workspace.inject(bug).map(drop) } else { Ok(()) };
         match injected.and_then(|()| runner.measure(number, bug, before)) {
             Ok(figures) => {
-                print_error(&format!(
-                    "{}/{} {}: {figures}",
-                    measured.len() + 1,
-                    bank.bugs.len(),
-                    bug.name
-                ));
+                print_error(&format!("{}/{wanted} {}: {figures}", measured.len() + 1, bug.name));
                 measured.insert(bug.name.clone(), figures);
             }
             Err(what) => reject(number, &what),
@@ -144,7 +147,9 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
     let document = json!({ "schema": 1, "exit_code": code, "bugs": measured });
     let code = target.write_json(code, &document);
     if prints {
-        print(&table(&bank.bugs, &measured));
+        let mut shown = bank.bugs.clone();
+        shown.retain(|bug| args.sample.is_none() || measured.contains_key(&bug.name));
+        print(&table(&shown, &measured));
     }
     code
 }

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::num::NonZeroU16;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::model::shell::{quote, quote_path};
 
@@ -14,6 +15,7 @@ pub(super) struct Invocation {
     pub(super) files: Vec<PathBuf>,
     pub(super) seeds: Range<u64>,
     pub(super) threads: Option<u16>,
+    pub(super) shrink_time: Duration,
     pub(super) regressions: PathBuf,
     pub(super) timelines: PathBuf,
     /// libtest names a test's thread after it.
@@ -49,6 +51,12 @@ impl Invocation {
         if threads == Some(0) {
             return Err("a simulation has 0 threads; use at least 1".to_owned());
         }
+        let shrink_time = Duration::from_secs(match env::var(SHRINK) {
+            Ok(text) => text
+                .parse()
+                .map_err(|_| format!("{SHRINK} is {text:?}; use a number of seconds"))?,
+            Err(_) => 30,
+        });
         let files = match env::var_os(REPLAY) {
             Some(file) => {
                 seeds = 0..0;
@@ -67,7 +75,7 @@ impl Invocation {
         let profile = program.parent().filter(|deps| deps.ends_with("deps")).and_then(Path::parent);
         let timelines =
             profile.map_or_else(env::temp_dir, Path::to_owned).join("sim-timelines").join(name);
-        Ok(Self { files, seeds, threads, regressions, timelines, test, package_root })
+        Ok(Self { files, seeds, threads, shrink_time, regressions, timelines, test, package_root })
     }
 
     pub(super) fn replay_command(&self, file: &Path) -> String {
@@ -93,4 +101,5 @@ fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 const SEEDS: &str = "LESSOR_SIM_SEEDS";
 const THREADS: &str = "LESSOR_SIM_THREADS";
+const SHRINK: &str = "LESSOR_SIM_SHRINK";
 const REPLAY: &str = "LESSOR_SIM_REPLAY";

@@ -66,6 +66,7 @@ impl Runner {
             }
         }
         if let Some(report) = self.search()? {
+            println!("seed {}: {}", report.seed, report.findings().next().unwrap_or_default());
             let (scenario, is_minimal) = self.shrink(&report);
             let Some(shrunk) = self.replay(&scenario, true)? else {
                 return Err(Failure::nondeterministic(
@@ -181,7 +182,7 @@ impl Runner {
                 && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
                 && !cancelled.load(Ordering::Relaxed)
         };
-        let shrunk = stopwatch::within(SHRINK_TIME, |interrupted| {
+        let shrunk = stopwatch::within(self.invocation.shrink_time, |interrupted| {
             let budget = Budget { time: Duration::MAX, jobs: self.invocation.threads, interrupted };
             shrink_script(&original, &budget, &fails, &|_| {})
         });
@@ -241,4 +242,3 @@ fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
 const VERIFIED: u64 = 16;
 /// Faults that wait for a window depend little on the seed, so a candidate gets few others.
 const OTHER_SEEDS: u64 = 2;
-const SHRINK_TIME: Duration = Duration::from_secs(30);

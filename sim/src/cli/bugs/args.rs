@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::input::{shard, time};
+use super::simulation::Simulation;
+use crate::cli::input::{seed, shard, time};
 
 #[derive(Args)]
 pub(crate) struct BugsArgs {
@@ -15,6 +16,15 @@ pub(crate) struct BugsArgs {
     /// How many seeds each campaign replays
     #[arg(long, value_name = "N", default_value = "2000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seeds: u64,
+    /// The first seed of each campaign
+    #[arg(long, value_name = "SEED", default_value = "0", value_parser = seed)]
+    pub(super) start: u64,
+    /// Starts no new seed once a bug has taken this CPU time, such as 60s
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(super) time: Option<Duration>,
+    /// Which simulations run, separated by commas. They take turns, and the first gets four times the CPU time of another
+    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "campaign")]
+    pub(super) simulation: Vec<Simulation>,
     /// Ends a campaign once N seeds have failed, and runs tests only for bugs that it misses
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) hits: Option<u64>,
@@ -28,9 +38,12 @@ pub(crate) struct BugsArgs {
     /// parent directory]
     #[arg(long, value_name = "DIR")]
     pub(super) folder: Option<PathBuf>,
-    /// Injects up to N of cargo-mutants' mutants of lessor instead of the known bugs
+    /// Injects up to N of cargo-mutants' mutants of the crates that those simulations run, instead of the known bugs
     #[arg(long, value_name = "N", conflicts_with_all = ["names", "folder", "list", "check", "gate", "bless"])]
     pub(super) mutants: Option<usize>,
+    /// Draws those at random from this seed, until N of them build, instead of evenly
+    #[arg(long, value_name = "SEED", requires = "mutants", value_parser = seed)]
+    pub(super) sample: Option<u64>,
     /// Injects only every N-th of them, from the I-th on, for I from 1 to N
     #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = shard)]
     pub(super) shard: (u64, u64),
@@ -65,6 +78,8 @@ Examples:
   cargo sim bugs --check                               does each patch still apply?
   cargo sim bugs --gate --no-tests                     do campaigns still find the same bugs?
   cargo sim bugs --mutants 40 --seeds 300 --no-tests   what does a campaign alone find, of 40 mutants?
+  cargo sim bugs --folder hosts/etcd/bugs --simulation server --hits 1
+                                                       the etcd host's bugs, under the server's model
   cargo sim bugs --shard 1/4                           a quarter of the bugs
   cargo sim bugs --folder my/bugs --package my-sim     the bugs of your own simulator
 

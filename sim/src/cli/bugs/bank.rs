@@ -1,10 +1,11 @@
 //! The selected bugs and their baseline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::args::BugsArgs;
+use super::simulation::Simulation;
 use super::workspace::Workspace;
 use crate::campaign::bank::{Baseline, Bug, Figures};
 use crate::campaign::mutants;
@@ -15,6 +16,9 @@ pub(super) const BASELINE: &str = "baseline.json";
 
 /// The bugs, and the workspace copy to inject them into.
 pub(super) struct Bank {
+    /// All of the directory. They are built together, so that another selection needs no new build.
+    pub(super) all: Vec<Bug>,
+    /// The selected ones.
     pub(super) bugs: Vec<Bug>,
     pub(super) workspace: Workspace,
     /// The directory of the patches.
@@ -38,9 +42,11 @@ impl Bank {
         let mut patches = workspace.join(args.folder.as_deref().unwrap_or(Path::new(BUGS)));
         if let Some(most) = args.mutants {
             patches = workspace.join(MUTANTS);
-            write_mutants(workspace, &patches, most).map_err(|what| (what, BAD_INPUT))?;
+            write_mutants(workspace, &patches, most, args).map_err(|what| (what, BAD_INPUT))?;
         }
-        let mut bugs = Bug::load_all(&patches).map_err(|what| (what, BAD_INPUT))?;
+        let load = if args.simulation == [Simulation::Campaign] { Bug::load } else { Bug::read };
+        let all = Bug::load_all_with(&patches, load).map_err(|what| (what, BAD_INPUT))?;
+        let mut bugs = all.clone();
         if let Some(name) = names.iter().find(|name| !bugs.iter().any(|bug| is_named(bug, name))) {
             let directory = args.folder.as_deref().unwrap_or(Path::new(BUGS)).display();
             return Err((format!("no bug in {directory} matches {name}"), NOTHING_RAN));
@@ -52,7 +58,7 @@ impl Bank {
         // A separate directory, so that `just check` does not block a measurement.
         let directory = if args.check { "target/sim/bugs-check" } else { "target/sim/bugs" };
         let workspace = Workspace::open(workspace, workspace.join(directory));
-        Ok(Self { bugs, patches, workspace: workspace.map_err(|what| (what, BAD_INPUT))? })
+        Ok(Self { all, bugs, patches, workspace: workspace.map_err(|what| (what, BAD_INPUT))? })
     }
 
     pub(super) fn baseline(&self) -> Result<Baseline, String> {
@@ -72,18 +78,21 @@ impl Bank {
     }
 }
 
-/// Writes the patches of up to `most` mutants of `lessor` and `lessor-raft`.
-fn write_mutants(workspace: &Path, directory: &Path, most: usize) -> Result<(), String> {
+/// Writes the patches of up to `most` mutants, and for a random sample enough to replace those that do not build.
+fn write_mutants(
+    workspace: &Path,
+    directory: &Path,
+    most: usize,
+    args: &BugsArgs,
+) -> Result<(), String> {
     let mut list = Command::new("cargo");
-    list.args(["mutants", "--list", "--json", "--diff", "--no-config", "--package", "lessor"]);
-    list.args(["--package", "lessor-raft"]);
-    // Formatting is not part of the contract.
-    list.args([
-        "--exclude-re",
-        "impl fmt::(Debug|Display) for",
-        "--exclude",
-        "lessor/src/testing/**",
-    ]);
+    list.args(["mutants", "--list", "--json", "--diff", "--no-config"]);
+    for package in BTreeSet::from_iter(args.simulation.iter().flat_map(|it| it.packages())) {
+        list.args(["--package", package]);
+    }
+    for files in UNSIMULATED {
+        list.args(["--exclude", files]);
+    }
     let listed = list.current_dir(workspace).output().map_err(|error| format!("cargo: {error}"))?;
     if !listed.status.success() {
         return Err(format!(
@@ -91,7 +100,11 @@ fn write_mutants(workspace: &Path, directory: &Path, most: usize) -> Result<(), 
             String::from_utf8_lossy(&listed.stderr).trim()
         ));
     }
-    let patches = mutants::patches(&String::from_utf8_lossy(&listed.stdout), most)?;
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let patches = match args.sample {
+        Some(seed) => mutants::sample(&listed, most.saturating_mul(2), seed)?,
+        None => mutants::patches(&listed, most)?,
+    };
     let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
     if directory.exists() {
         std::fs::remove_dir_all(directory).map_err(failed)?;
@@ -112,3 +125,11 @@ fn is_named(bug: &Bug, name: &str) -> bool {
 
 /// The directory for the mutants' patches.
 const MUTANTS: &str = "target/sim/mutants";
+
+/// The files of flags, TLS and real I/O, which no simulation runs.
+const UNSIMULATED: [&str; 4] = [
+    "lessor/src/{entropy,backend/redb/system,driver/open,driver/pinned,driver/suspend}.rs",
+    "hosts/raft/src/{remote/listener,storage/files,transport/pem,transport/platform,transport/port,transport/tls}.rs",
+    "hosts/etcd/server/src/{certificate,config,lifecycle,listener,logging,main,peer_access,program,tls,tls_reload}.rs",
+    "hosts/etcd/server/src/flags/**",
+];

@@ -8,11 +8,10 @@ use std::time::Duration;
 use super::args::{BugsArgs, OURS};
 use super::program::{LogFile, within};
 use super::schemata::SWITCH;
+use super::search::{Found, Programs, Search};
+use super::simulation::Simulation;
 use super::workspace::Workspace;
 use crate::campaign::bank::{Bug, Figures};
-use crate::campaign::seeds::{Outcome, Tally};
-use crate::cli::fuzz::HANGS_AT;
-use crate::record::report::Verdict;
 use crate::scenario::Script;
 
 /// Runs what the workspace copy holds.
@@ -32,31 +31,49 @@ impl<'a> Runner<'a> {
         Self { workspace, args, log, without: BTreeMap::new(), switch: None }
     }
 
-    /// Builds the simulator.
-    pub(super) fn build(&self) -> Result<PathBuf, String> {
-        let build = [
-            "build",
-            "--release",
-            "--config",
-            "profile.release.debug=false",
-            "--package",
-            &self.args.package,
-        ];
-        let programs = <[_; 1]>::try_from(self.workspace.build(&build)?);
-        let [program] = programs.map_err(|_| "the package must have exactly one executable")?;
-        Ok(program)
+    /// Builds the programs of all simulations.
+    pub(super) fn build(&self) -> Result<Programs, String> {
+        let mut build = vec!["build", "--release", "--config", "profile.release.debug=false"];
+        let has_tests = self.args.simulation.iter().any(|it| it.test().is_some());
+        for simulation in &self.args.simulation {
+            match simulation.test() {
+                Some(test) => build.extend(["--package", test.package, "--test", test.target]),
+                None => build.extend(["--package", &self.args.package]),
+            }
+        }
+        if has_tests && self.args.simulation.contains(&Simulation::Campaign) {
+            build.extend(["--bin", &self.args.package]);
+        }
+        let built = self.workspace.build(&build)?;
+        let program = |simulation: &Simulation| {
+            let name =
+                simulation.test().map_or(self.args.package.clone(), |it| format!("{}-", it.target));
+            let is_named = |path: &&PathBuf| {
+                !has_tests
+                    || path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&name))
+            };
+            match built.iter().filter(is_named).collect::<Vec<_>>()[..] {
+                [program] => Ok((*simulation, program.clone())),
+                _ => Err("the package must have exactly one executable".to_owned()),
+            }
+        };
+        self.args.simulation.iter().map(program).collect()
     }
 
-    /// Runs a campaign, and the tests that `bugs` may need, with no bug active.
+    /// Runs the simulations, and the tests that `bugs` may need, with no bug active.
     pub(super) fn control(&mut self, bugs: &[Bug]) -> Result<Figures, String> {
         let kept = self.results("control")?;
-        let (mut figures, _) = self.campaign(&self.build()?, &kept, None)?;
-        let tally = read_tally(&kept.join(CAMPAIGN))?;
-        self.without = tally.seeds.into_iter().map(|one| (one.seed, one.hash)).collect();
+        let Found { mut figures, hashes, .. } =
+            self.search(&kept, None).run(&self.build()?, None)?;
+        self.without = hashes;
         if self.runs_tests(&figures) {
             figures.tests = Some(self.test(&kept, bugs)?);
         }
         Ok(figures)
+    }
+
+    fn search<'b>(&'b self, kept: &'b Path, bug: Option<&'b Bug>) -> Search<'b> {
+        Search { runner: self, args: self.args, log: self.log, without: &self.without, kept, bug }
     }
 
     /// Runs a campaign, the shrinker and the tests. The campaign ends early once it matches `before`.
@@ -67,13 +84,15 @@ impl<'a> Runner<'a> {
         before: Option<&Figures>,
     ) -> Result<Figures, String> {
         self.switch = Some(number);
-        let (kept, program, budget) = (self.results(&bug.name)?, self.build()?, self.args.shrink);
-        let (mut figures, shortest) = self.campaign(&program, &kept, before)?;
+        let (kept, programs, budget) = (self.results(&bug.name)?, self.build()?, self.args.shrink);
+        let Found { mut figures, shortest, .. } =
+            self.search(&kept, Some(bug)).run(&programs, before)?;
         let commonest = figures.by.iter().max_by_key(|(_, hits)| **hits);
         let seed = commonest.and_then(|(fingerprint, _)| shortest.get(fingerprint));
-        if let Some(seed) = seed.filter(|_| !budget.is_zero()) {
+        let campaign = programs.iter().find(|(it, _)| *it == Simulation::Campaign);
+        if let Some((seed, (_, program))) = seed.zip(campaign).filter(|_| !budget.is_zero()) {
             let (file, time) = (kept.join("shrunk.toml"), format!("{}s", budget.as_secs_f64()));
-            let mut shrink = self.command(&program);
+            let mut shrink = self.command(program);
             shrink
                 .args(["shrink", &seed.to_string(), "--time", &time, "-o"])
                 .arg(&file)
@@ -90,7 +109,9 @@ impl<'a> Runner<'a> {
 
     fn runs_tests(&self, campaign: &Figures) -> bool {
         let is_settled = self.args.hits.is_some() && campaign.hits > 0;
-        !self.args.no_tests && self.args.package == OURS && !is_settled
+        let is_of_engine =
+            self.args.package == OURS && self.args.simulation == [Simulation::Campaign];
+        !self.args.no_tests && is_of_engine && !is_settled
     }
 
     /// An empty directory for the results of one run.
@@ -102,78 +123,11 @@ impl<'a> Runner<'a> {
         Ok(kept)
     }
 
-    fn command(&self, program: &Path) -> Command {
+    pub(super) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.env(SWITCH, self.switch.map(|bug| bug.to_string()).unwrap_or_default());
         command.current_dir(&self.workspace.tree);
         command
-    }
-
-    /// Returns the figures, and a failing seed for each fingerprint.
-    fn campaign(
-        &self,
-        program: &Path,
-        kept: &Path,
-        before: Option<&Figures>,
-    ) -> Result<(Figures, BTreeMap<String, u64>), String> {
-        let (mut figures, mut shortest) = (Figures::default(), BTreeMap::new());
-        let (mut unjudged, mut core_us) = (0, 0);
-        let (seeds, hits) = (self.args.seeds, self.args.hits.filter(|_| self.switch.is_some()));
-        let is_enough = |figures: &Figures| {
-            hits.is_some_and(|hits| figures.hits >= hits)
-                || before.is_some_and(|before| figures.is_enough_after(before))
-        };
-        while figures.seeds < seeds && !is_enough(&figures) {
-            let left = seeds - figures.seeds;
-            let batch = (figures.seeds / 2).clamp(16, 96);
-            let part = if before.is_some() || hits.is_some() { left.min(batch) } else { left };
-            let json = kept.join(CAMPAIGN);
-            let mut fuzz = self.command(program);
-            fuzz.args(["fuzz", "--keep-going", "--start", &figures.seeds.to_string()]);
-            fuzz.args(self.log).args(["--seeds", &part.to_string(), "--json"]).arg(&json);
-            let log = LogFile(kept.join("campaign.txt"));
-            if within(fuzz, CAMPAIGN_TIMEOUT, &log)?.is_none() {
-                let limit = CAMPAIGN_TIMEOUT.as_secs();
-                return Err(format!("the campaign did not end within {limit} s"));
-            }
-            // A campaign that hangs leaves no results.
-            if LogFile(log.errors())
-                .read()
-                .is_ok_and(|text| text.contains(&format!(": {HANGS_AT} ")))
-            {
-                figures.seeds += part;
-                figures.hits += 1;
-                *figures.by.entry("hang".to_owned()).or_default() += 1;
-                break;
-            }
-            let tally = read_tally(&json)?;
-            figures.seeds += tally.seeds.len() as u64;
-            if tally.seeds.len() as u64 != part {
-                return Err(format!("the campaign stopped early, after {} seeds", figures.seeds));
-            }
-            core_us += tally.seeds.iter().map(|one| one.wall_us).sum::<u64>();
-            let differs = |one: &&Outcome| {
-                one.fingerprint.is_empty()
-                    && self.without.get(&one.seed).is_some_and(|hash| *hash != one.hash)
-            };
-            unjudged += tally.seeds.iter().filter(differs).count() as u64;
-            for (fingerprint, outcomes) in tally.failures() {
-                let of_testbed =
-                    |one: &&&Outcome| Verdict::of_word(&one.verdict) == Some(Verdict::Testbed);
-                if let Some(outcome) = outcomes.iter().find(of_testbed) {
-                    return Err(format!(
-                        "the testbed itself fails: {}",
-                        outcome.findings.join("; ")
-                    ));
-                }
-                figures.hits += outcomes.len() as u64;
-                *figures.by.entry(fingerprint.to_owned()).or_default() += outcomes.len() as u64;
-                shortest.entry(fingerprint.to_owned()).or_insert(outcomes[0].seed);
-            }
-        }
-        figures.unjudged = (!self.without.is_empty()).then_some(unjudged);
-        figures.core_ms = Some(core_us / 1_000);
-        Ok((figures, shortest))
     }
 
     /// Counts the failing tests of the patched package by kind; `hang` is a test binary that timed out. If all `bugs`
@@ -228,12 +182,6 @@ impl<'a> Runner<'a> {
     }
 }
 
-fn read_tally(path: &Path) -> Result<Tally, String> {
-    let text = std::fs::read(path)
-        .map_err(|error| format!("cannot read the campaign's result: {error}"))?;
-    serde_json::from_slice(&text).map_err(|error| error.to_string())
-}
-
 /// The layer that a test of `lessor` belongs to.
 fn kind_of(test: &str) -> &'static str {
     let module = test.split("::").next().unwrap_or_default();
@@ -243,9 +191,6 @@ fn kind_of(test: &str) -> &'static str {
         _ => "unit",
     }
 }
-
-const CAMPAIGN: &str = "campaign.json";
-const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 

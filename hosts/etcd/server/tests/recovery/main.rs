@@ -1,4 +1,4 @@
-//! The procedures of docs/RECOVERY.md, on simulated machines. `LESSOR_SIM_SEEDS=1000` runs more seeds, and
+//! The procedures of docs/RECOVERY.md, on simulated machines. `LESSOR_SIM_SEEDS=100..1000` runs other seeds, and
 //! `LESSOR_SIM_SEED=7` prints the story of one, with the members' logs.
 //!
 //! Members run the program's own start from its flags, and the tools their own code; only disks, connections and clocks
@@ -27,10 +27,9 @@ mod world;
 #[test]
 fn recovery_rules() {
     if let Some(seed) = variable("LESSOR_SIM_SEED") {
-        return println!("{}", run(seed, true));
+        return println!("{}", run(number(&seed), true));
     }
-    let first = variable("LESSOR_SIM_FIRST_SEED").unwrap_or(0);
-    for seed in first..first + variable("LESSOR_SIM_SEEDS").unwrap_or(40) {
+    for seed in seeds() {
         run(seed, false);
     }
 }
@@ -79,8 +78,18 @@ fn run(seed: u64, has_logs: bool) -> String {
     );
 }
 
+/// A count or a range, as for a `Simulation`.
+fn seeds() -> std::ops::Range<u64> {
+    let text = variable("LESSOR_SIM_SEEDS").unwrap_or_else(|| "40".to_owned());
+    let (start, end) = text.split_once("..").unwrap_or(("0", &text));
+    number(start)..number(end)
+}
+
+fn number(text: &str) -> u64 {
+    text.parse().unwrap_or_else(|_| panic!("{text:?} is no seed; use a number"))
+}
+
 #[expect(clippy::disallowed_methods, reason = "selects the seeds")]
-fn variable(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}; set it to a number")))
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
 }

@@ -1,0 +1,214 @@
+//! Runs seeds against one injected bug, until enough have failed or the budget is spent.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use super::args::BugsArgs;
+use super::measure::Runner;
+use super::program::{LogFile, within};
+use super::simulation::{Simulation, Test, failing_seed};
+use crate::campaign::bank::{Bug, Figures};
+use crate::campaign::seeds::{Outcome, Tally};
+use crate::cli::fuzz::HANGS_AT;
+use crate::record::report::Verdict;
+use crate::stopwatch::cpu_of_children;
+
+/// The executable of each simulation, in the order of `--simulation`.
+pub(super) type Programs = Vec<(Simulation, PathBuf)>;
+
+pub(super) struct Search<'a> {
+    pub(super) runner: &'a Runner<'a>,
+    pub(super) args: &'a BugsArgs,
+    /// The `--log` arguments.
+    pub(super) log: &'a [String],
+    /// The trace hash of each seed in the control run.
+    pub(super) without: &'a BTreeMap<u64, String>,
+    /// The directory for its output.
+    pub(super) kept: &'a Path,
+    /// `None` in the control run.
+    pub(super) bug: Option<&'a Bug>,
+}
+
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) figures: Figures,
+    /// A failing seed of the campaign for each fingerprint.
+    pub(super) shortest: BTreeMap<String, u64>,
+    /// The trace hash of each seed of the campaign.
+    pub(super) hashes: BTreeMap<u64, String>,
+    /// A program has hung or crashed, and further seeds would do the same.
+    is_over: bool,
+}
+
+/// What one simulation has used.
+#[derive(Clone, Copy, Default)]
+struct Spent {
+    seeds: u64,
+    cpu: Duration,
+}
+
+impl Search<'_> {
+    /// It ends early once it matches `before`.
+    pub(super) fn run(
+        &self,
+        programs: &Programs,
+        before: Option<&Figures>,
+    ) -> Result<Found, String> {
+        let reaches =
+            |(it, _): &&(Simulation, PathBuf)| self.bug.is_none_or(|bug| it.can_reach(bug));
+        let programs = Vec::from_iter(programs.iter().filter(reaches));
+        let (mut found, mut spent) = (Found::default(), vec![Spent::default(); programs.len()]);
+        let hits = self.args.hits.filter(|_| self.bug.is_some());
+        while !found.is_over
+            && hits.is_none_or(|hits| found.figures.hits < hits)
+            && before.is_none_or(|before| !found.figures.is_enough_after(before))
+            && let Some((turn, count)) = self.next_batch(&spent, hits.is_some() || before.is_some())
+        {
+            let (simulation, program) = programs[turn];
+            let first = self.args.start.saturating_add(spent[turn].seeds);
+            let (seeds, began, cpu) =
+                (first..first.saturating_add(count), Instant::now(), cpu_of_children());
+            let test = simulation.test();
+            let done = match &test {
+                None => self.fuzz(program, seeds, &mut found)?,
+                Some(test) => self.run_test(program, test, seeds, &mut found)?,
+            };
+            let cpu = cpu_of_children().zip(cpu).map_or(began.elapsed(), |(now, then)| now - then);
+            if test.is_some() {
+                *found.figures.core_ms.get_or_insert(0) +=
+                    u64::try_from(cpu.as_millis()).unwrap_or(0);
+            }
+            found.figures.seeds += done;
+            spent[turn] = Spent { seeds: spent[turn].seeds + done, cpu: spent[turn].cpu + cpu };
+        }
+        Ok(found)
+    }
+
+    /// Which simulation runs next, and for how many seeds.
+    fn next_batch(&self, spent: &[Spent], may_end_early: bool) -> Option<(usize, u64)> {
+        let time = self.args.time.unwrap_or(Duration::MAX);
+        let left = time.checked_sub(spent.iter().map(|it| it.cpu).sum())?;
+        let unfinished = spent.iter().enumerate().filter(|(_, it)| it.seeds < self.args.seeds);
+        let (turn, Spent { seeds, cpu }) =
+            unfinished.min_by_key(|(turn, it)| if *turn == 0 { it.cpu / 4 } else { it.cpu })?;
+        let mut count = self.args.seeds - seeds;
+        if may_end_early || self.args.time.is_some() {
+            let affordable = left.as_millis() * u128::from(*seeds) / cpu.as_millis().max(1);
+            let most =
+                if *seeds == 0 { u64::MAX } else { affordable.try_into().unwrap_or(u64::MAX) };
+            count = count.min((seeds / 2).clamp(4, 96)).min(most);
+        }
+        (count > 0).then_some((turn, count))
+    }
+
+    /// Returns how many seeds it has run.
+    fn fuzz(&self, program: &Path, seeds: Range<u64>, found: &mut Found) -> Result<u64, String> {
+        let (json, count) = (self.kept.join("campaign.json"), seeds.end - seeds.start);
+        let _ = std::fs::remove_file(&json);
+        let mut fuzz = self.runner.command(program);
+        fuzz.args(["fuzz", "--keep-going", "--start", &seeds.start.to_string()]);
+        fuzz.args(self.log).args(["--seeds", &count.to_string(), "--json"]).arg(&json);
+        let log = LogFile(self.kept.join("campaign.txt"));
+        let ended = within(fuzz, CAMPAIGN_TIMEOUT, &log)?;
+        let code = ended.ok_or_else(|| {
+            format!("the campaign did not end within {} s", CAMPAIGN_TIMEOUT.as_secs())
+        })?;
+        // Neither leaves results.
+        if LogFile(log.errors()).read().is_ok_and(|text| text.contains(&format!(": {HANGS_AT} "))) {
+            return Ok(found.end_with("hang", count));
+        } else if code < 0 || code == PANICKED {
+            return Ok(found.end_with("crash", count));
+        }
+        let text = std::fs::read(json)
+            .map_err(|error| format!("cannot read the campaign's result: {error}"))?;
+        let tally: Tally = serde_json::from_slice(&text).map_err(|error| error.to_string())?;
+        if tally.seeds.len() as u64 != count {
+            return Err(format!("the campaign stopped early, after {} seeds", tally.seeds.len()));
+        }
+        self.add_tally(&tally, found).map(|()| count)
+    }
+
+    fn add_tally(&self, tally: &Tally, found: &mut Found) -> Result<(), String> {
+        let core_us: u64 = tally.seeds.iter().map(|one| one.wall_us).sum();
+        *found.figures.core_ms.get_or_insert(0) += core_us / 1_000;
+        if !self.without.is_empty() {
+            let differs = |one: &&Outcome| {
+                one.fingerprint.is_empty()
+                    && self.without.get(&one.seed).is_some_and(|hash| *hash != one.hash)
+            };
+            *found.figures.unjudged.get_or_insert(0) +=
+                tally.seeds.iter().filter(differs).count() as u64;
+        }
+        for (fingerprint, outcomes) in tally.failures() {
+            let of_testbed =
+                |one: &&&Outcome| Verdict::of_word(&one.verdict) == Some(Verdict::Testbed);
+            // A mutant may break what the simulator itself relies on.
+            if let Some(outcome) =
+                outcomes.iter().find(of_testbed).filter(|_| self.args.mutants.is_none())
+            {
+                return Err(format!("the testbed itself fails: {}", outcome.findings.join("; ")));
+            }
+            found.add_hits(fingerprint, outcomes.len() as u64);
+            found.shortest.entry(fingerprint.to_owned()).or_insert(outcomes[0].seed);
+        }
+        found.hashes.extend(tally.seeds.iter().map(|one| (one.seed, one.hash.clone())));
+        Ok(())
+    }
+
+    /// Returns how many seeds it has run: a test ends at the first that fails.
+    fn run_test(
+        &self,
+        program: &Path,
+        test: &Test,
+        seeds: Range<u64>,
+        found: &mut Found,
+    ) -> Result<u64, String> {
+        // Where it saves a failure, which the next batch must not replay.
+        let package = tempfile::tempdir_in(self.kept)
+            .map_err(|error| format!("{}: {error}", self.kept.display()))?;
+        let mut command = self.runner.command(program);
+        command.args(["--exact", test.function]).env("CARGO_MANIFEST_DIR", package.path());
+        command.env("LESSOR_SIM_SEEDS", format!("{}..{}", seeds.start, seeds.end));
+        command.env("LESSOR_SIM_THREADS", "1").env("LESSOR_SIM_SHRINK", "0");
+        let (log, count) =
+            (LogFile(self.kept.join(format!("{}.txt", test.target))), seeds.end - seeds.start);
+        let timeout = SEED_TIMEOUT * u32::try_from(count).unwrap_or(u32::MAX) + HANG_TIMEOUT;
+        let ended = within(command, timeout, &log)?;
+        let output = log.read()?;
+        Ok(match (ended, failing_seed(&output).filter(|(seed, _)| seeds.contains(seed))) {
+            (Some(0), _) if output.contains(" 1 passed") => count,
+            (Some(0), _) => return Err(format!("the test {} has not run", test.function)),
+            (Some(_), Some((seed, what))) => {
+                let breaks = self.bug.iter().flat_map(|bug| &bug.head.breaks);
+                let named = breaks.map(String::as_str).find(|property| what.contains(property));
+                found.add_hits(named.unwrap_or(test.target), 1);
+                seed - seeds.start + 1
+            }
+            (Some(_), None) => found.end_with("crash", count),
+            (None, _) => found.end_with("hang", count),
+        })
+    }
+}
+
+impl Found {
+    fn add_hits(&mut self, by: &str, hits: u64) {
+        self.figures.hits += hits;
+        *self.figures.by.entry(by.to_owned()).or_default() += hits;
+    }
+
+    /// Returns `seeds`.
+    fn end_with(&mut self, by: &str, seeds: u64) -> u64 {
+        self.add_hits(by, 1);
+        self.is_over = true;
+        seeds
+    }
+}
+
+/// The exit code of a Rust program whose main thread panics.
+const PANICKED: i32 = 101;
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// A test hangs if it takes this much longer than `SEED_TIMEOUT` for each seed.
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+const SEED_TIMEOUT: Duration = Duration::from_secs(3);
