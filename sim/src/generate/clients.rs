@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::draw::Draw;
-use super::operations::is_as_deployed;
+use super::operations::has_remote_clients;
 use super::{recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::operation::{Activity, Disruption};
+use crate::scenario::recipe::CLIENTS;
 use crate::scenario::{Ending, PartName, Script, ScriptStep, Span};
 
 /// Gives some generated scenarios the built-in clients, which need the product's handle.
@@ -15,7 +16,7 @@ pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
     if let Some(Ending { at, .. }) = scenario.ending
         && scenario.host == PartName::DRIVER
         && at <= Duration::from_secs(30)
-        && draw.chance(if is_as_deployed(scenario) { 90 } else { 10 })
+        && (has_remote_clients(scenario) || draw.chance(6))
     {
         let recipes = recipe_steps(scenario, Duration::ZERO);
         scenario.steps.extend(client_faults(draw, clients, at));
@@ -25,6 +26,35 @@ pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
         scenario.steps.extend(recipes);
         scenario.steps.sort_by_key(|step| step.at);
     }
+}
+
+/// Gives a scenario the built-in clients, and many faults of one kind.
+pub(super) fn add_focused_recipes(draw: &mut Draw, scenario: &mut Script) {
+    use ClientAction::{CutOff, Delay, Disconnect, HalfOpen, Pause, Quota, Stall};
+    use ClientWindow::{Await, Request};
+    let recipes = recipe_steps(scenario, Duration::ZERO);
+    // The action, its window with the most to skip, how many there are, and their shortest and longest time.
+    let (action, on, count, (shortest, longest)) = draw.weighted(&[
+        // A request that outlasts its timeout is sent again, and its first copy still arrives.
+        (3, (Delay, Some((Request, 4)), 4, (2_500, 3_500))),
+        (2, (Delay, Some((Request, 6)), 16, (20, 500))),
+        (2, (Stall, Some((Await, 60)), 16, (20, 500))),
+        (3, (Quota, Some((Request, 3)), 24, (20, 80))),
+        (3, (Disconnect, None, 10, (20, 500))),
+        (1, (HalfOpen, None, 3, (20, 500))),
+        (1, (CutOff, None, 4, (100, 3_000))),
+        (1, (Pause, Some((Await, 60)), 4, (100, 4_000))),
+    ]);
+    for _ in 0..count {
+        let client = on.is_none().then(|| draw.pick(&CLIENTS).to_owned());
+        let fault = ClientFault {
+            on: on.map(|(window, _)| window),
+            skip: on.map(|(_, most)| draw.below(most)),
+            ..ClientFault::new(action, Span(draw.span_ms(shortest, longest)), client)
+        };
+        scenario.steps.push(client_step(draw.pick(&recipes).at, &fault));
+    }
+    scenario.steps.extend(recipes);
 }
 
 pub(super) fn client_faults(

@@ -21,7 +21,9 @@ use crate::scenario::{
 mod application;
 mod clients;
 pub(crate) mod draw;
+mod episodes;
 mod faults;
+mod focus;
 mod interrupted_writes;
 mod operations;
 mod recipes;
@@ -35,8 +37,9 @@ mod workload;
 
 pub(crate) use self::application::for_application;
 pub(crate) use self::clients::add_recipes;
+pub(crate) use self::focus::focused;
 pub(crate) use self::interrupted_writes::add_interrupted_writes;
-pub(crate) use self::operations::{is_raft_seed, on_raft};
+pub(crate) use self::operations::{maybe_on_raft, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::staged::{add_staged, place};
 pub(crate) use self::stress::add_stress;
@@ -86,9 +89,34 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
     // The audit follows at once in most seeds. A few idle first, so that slow timers fire and a log can re-elect.
     let (shortest, longest) = sizes.weighted(&[(90, (1, 1)), (7, (5, 15)), (3, (45, 70))]);
     let rest = sizes.span(shortest, longest);
+    let mut scenario = draw_settings(seed, members, fault_phase, rest);
+    scenario.herds = workload::herds(&mut stream("herds"), fault_phase);
+    if is_dense {
+        shrink_herds(&mut scenario);
+    }
+    extremes(&mut stream("extremes"), &mut scenario.config.all);
+    let mut keys = stream("keys");
+    if scenario.store == PartName::REDB && keys.chance(40) {
+        scenario.store = PartName::REDB_KEYS;
+        faults::refuse_deletions(&mut keys, fault_phase, &mut scenario);
+    }
+    add_requests(&mut scenario, fault_phase);
+    add_faults(&mut scenario, fault_phase, !standalone && !is_dense);
+    vary_requests(&mut scenario, fault_phase, is_dense);
+    if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
+        faults::keep_only_owners(&mut scenario);
+    }
+    fit_store(&mut scenario);
+    fit_duration(&mut scenario);
+    scenario
+}
+
+/// A cluster without clients or faults.
+fn draw_settings(seed: u64, members: u8, fault_phase: Duration, rest: Duration) -> Script {
+    let stream = |name| Draw::stream(seed, name);
     let ending = ending(&mut stream("ending"), members, fault_phase);
     let upkeep = upkeep(&mut stream("upkeep"));
-    let mut scenario = Script {
+    Script {
         name: format!("seed-{seed}"),
         story: format!(
             "Drawn from seed {seed}. Faults strike until {} s, then {} heal.",
@@ -122,27 +150,9 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
         clocks: clocks(&mut stream("clocks"), members),
         ending: Some(ending),
         steps: Vec::new(),
-        herds: workload::herds(&mut stream("herds"), fault_phase),
+        herds: Vec::new(),
         expects: Vec::new(),
-    };
-    if is_dense {
-        shrink_herds(&mut scenario);
     }
-    extremes(&mut stream("extremes"), &mut scenario.config.all);
-    let mut keys = stream("keys");
-    if scenario.store == PartName::REDB && keys.chance(40) {
-        scenario.store = PartName::REDB_KEYS;
-        faults::refuse_deletions(&mut keys, fault_phase, &mut scenario);
-    }
-    add_requests(&mut scenario, fault_phase);
-    add_faults(&mut scenario, fault_phase, !standalone && !is_dense);
-    vary_requests(&mut scenario, fault_phase, is_dense);
-    if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
-        faults::keep_only_owners(&mut scenario);
-    }
-    fit_store(&mut scenario);
-    fit_duration(&mut scenario);
-    scenario
 }
 
 fn shrink_herds(scenario: &mut Script) {

@@ -8,7 +8,9 @@ use lessor::knobs::{self, Knob};
 use super::draw::Draw;
 use super::step;
 use crate::scenario::operation::{Activity, Procedure};
-use crate::scenario::{Crash, CrashWhen, Ending, Fault, Instruction, Need, Script, Unsynced};
+use crate::scenario::{
+    Crash, CrashWhen, Ending, Fault, Instruction, Need, Script, ScriptStep, Unsynced,
+};
 
 pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     let draw = &mut Draw::stream(scenario.seed, "stress");
@@ -16,7 +18,9 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     if draw.chance(70) {
         let of_raft = lessor_raft::knobs::ALL.iter().filter(|_| is_raft);
         let all = knobs::ALL.iter().chain(of_raft).chain(host_knobs);
-        scenario.deployment.knobs = knobs::draw(all, || draw.bits());
+        for (name, value) in knobs::draw(all, || draw.bits()) {
+            scenario.deployment.knobs.entry(name).or_insert(value);
+        }
     }
     if is_raft && draw.chance(40) {
         scenario.deployment.keep = draw.pick(&[1, 1, 2, 4]);
@@ -24,9 +28,10 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     let Some(Ending { at: until, .. }) = scenario.ending else { return };
     let reopen = Activity::Admin(Procedure::Reopen {});
     if scenario.offers(reopen.needs()) {
-        let moments = (0..draw.below(5)).map(|_| draw.moment(until));
+        let moments = (0..draw.below(3)).map(|_| draw.moment(until));
         scenario.steps.extend(moments.map(|at| step(at, reopen.clone().once())));
     }
+    reopen_at_fsyncs(draw, scenario, until);
     if !scenario.is_calm() && draw.chance(15) {
         // The ending restarts them.
         let at = until.saturating_sub(Duration::from_millis(1));
@@ -37,4 +42,28 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
         }
     }
     scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// A member's first fsyncs are those of its creation or recovery, so many begin at a start.
+fn reopen_at_fsyncs(draw: &mut Draw, scenario: &mut Script, until: Duration) {
+    let reopen = |count| Activity::Admin(Procedure::ReopenAtFsyncs { count });
+    if !scenario.offers(reopen(0).needs()) {
+        return;
+    }
+    let restart = |step: &ScriptStep| match step.action {
+        Instruction::Fault(Fault::Restart { member }) => Some((step.at, member)),
+        Instruction::Fault(_)
+        | Instruction::Request { .. }
+        | Instruction::Operation(_)
+        | Instruction::Inject(_) => None,
+    };
+    let mut starts = Vec::from_iter(scenario.steps.iter().filter_map(restart).take(3));
+    let member = draw.member(scenario.members);
+    starts.extend(draw.chance(15).then_some((Duration::ZERO, member)));
+    starts.push((draw.moment(until), member));
+    for (at, member) in starts {
+        if at < until && draw.chance(60) {
+            scenario.steps.push(step(at, reopen(draw.pick(&[3, 6])).at(member, None)));
+        }
+    }
 }

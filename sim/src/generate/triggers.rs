@@ -26,7 +26,7 @@ pub(crate) fn add_triggers(scenario: &mut Script) {
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
     let limits = Limits { members: scenario.members, until, operations };
     // A cluster must be left alone for a while to owe availability.
-    let none = if scenario.log_name == PartName::RAFT { 8 } else { 1 };
+    let none = if scenario.log_name == PartName::RAFT { 20 } else { 1 };
     let count = draw.weighted(&[(none, 0), (3, 3), (5, 8)]);
     // Some seeds hold one activity open again and again, so that all others meet it.
     let focus = draw.chance(25).then(|| window(draw, &scenario.log_name));
@@ -47,6 +47,38 @@ pub(crate) fn add_triggers(scenario: &mut Script) {
         scenario.steps.extend(torn_commits(draw, &limits));
     }
     scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// A trigger that meets this window again and again, with these requests and at most one of these faults.
+pub(super) fn repeated(
+    draw: &mut Draw,
+    on: Window,
+    requests: &[Related],
+    faults: &[FaultKind],
+    limits: &Limits,
+) -> Instruction {
+    let mut spec = trigger(draw, on, limits);
+    spec.requests = (0..=draw.below(2)).map(|_| draw.pick(requests)).collect();
+    let kind = draw.chance(50).then(|| draw.pick(faults));
+    spec.faults = Vec::from_iter(kind.and_then(|kind| fault_of(kind, draw, limits)));
+    spec.restart_after = kind.map(|_| Span(draw.span_ms(50, 500)));
+    spec.hold = draw.chance(40).then(|| Span(draw.span_ms(20, 600)));
+    spec.times = Some(2 + draw.below(8));
+    arm(MemberId(1), spec)
+}
+
+/// A trigger that makes the modelled log deliver a follower's next entries as a snapshot, a few times.
+pub(super) fn snapshots(draw: &mut Draw, limits: &Limits) -> Instruction {
+    let spec = TriggerSpec {
+        role: Some(RoleFilter::Follower),
+        snapshot: true,
+        hold: Some(Span(draw.span_ms(20, 600))),
+        times: Some(2 + draw.below(4)),
+        requests: Vec::new(),
+        faults: Vec::new(),
+        ..trigger(draw, Window::Commit, limits)
+    };
+    arm(MemberId(1), spec)
 }
 
 /// A trigger that hits a member in this window of a Raft cluster with a fault.
@@ -173,6 +205,10 @@ fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
     } else {
         draw.pick(FaultKind::VARIANTS)
     };
+    fault_of(kind, draw, limits)
+}
+
+fn fault_of(kind: FaultKind, draw: &mut Draw, limits: &Limits) -> Option<Fault> {
     if limits.members == 1 && kind.is_link_fault() || kind == FaultKind::CreateAtOnce {
         return None;
     }

@@ -220,7 +220,8 @@ impl Cluster {
                 let (operator, turn) = (self.operator(), self.operator.clone());
                 madsim::task::spawn(async move {
                     operator.shared.time.sleep(after).await;
-                    let _one_by_one = turn.lock().await;
+                    // The removal of a member that has lost its log cannot wait, since it may block the others.
+                    let _one_by_one = if after.is_zero() { Some(turn.lock().await) } else { None };
                     operator.change_group(member, joins).await;
                 });
             }
@@ -237,6 +238,7 @@ impl Cluster {
                 }));
             }
             HostAction::Reopen => super::reopen::all(&self.shared),
+            HostAction::ReopenImages(member) => super::reopen::images(&self.shared, member),
             HostAction::SendOversized(member) => {
                 let operator = self.operator();
                 madsim::task::spawn(async move { operator.send_oversized(member).await });

@@ -38,7 +38,7 @@ impl Operator {
     /// Requests the roster of whichever member listens at the address of `at`.
     async fn report_roster(&self, at: MemberId) {
         let (sent, admin) = (self.shared.now(), self.admin_of(at, GROUP, MemberId(0)));
-        let Some(Ok(roster)) = self.within_timeout(admin.roster()).await else { return };
+        let Some(Ok(roster)) = self.unless_impaired(admin.roster()).await else { return };
         self.shared.update(|world| {
             let addresses = Vec::from_iter(world.members().map(|it| (it, world.address(it))));
             let (roster, addresses) = (&roster, &*addresses);
@@ -48,7 +48,7 @@ impl Operator {
 
     async fn report(&self, call: AdminCall, at: MemberId) {
         let sent = self.shared.now();
-        let result = self.within_timeout(self.call(call, at)).await.unwrap_or(Err(None));
+        let result = self.unless_impaired(self.call(call, at)).await.unwrap_or(Err(None));
         let returned = ClusterEvent::AdminReturned { call, at, sent, result };
         self.shared.update(|world| world.observe_cluster(Some(at), &returned));
     }

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use lessor::backend::{Backend, RedbBackend};
 use lessor::{LeaseId, LogIndex, MemberId, Request};
 use lessor_raft::simulation::{detach, strip_log};
 use lessor_raft::{Admin, AdminError, GroupError, Security};
 
 use super::platform::SimPlatform;
 use super::seat::{Service, Services};
-use super::{HostError, Shared, data, lock};
+use super::{HostError, Shared, lock, reopen};
 use crate::env::disk::FaultyDisk;
 use crate::judge::{Broken, Property};
-use crate::model::HostData;
 use crate::scenario::operation::Rebuild;
 use crate::world::Restored;
 
@@ -36,7 +34,7 @@ impl Operator {
         while !self.shared.world().has_ended() {
             let members = self.shared.world().members();
             for at in members {
-                let change = self.within_timeout(self.try_change(at, member, joins)).await;
+                let change = self.unless_impaired(self.try_change(at, member, joins)).await;
                 if let Some(Change::Done { was_listed }) = change {
                     if !joins && was_listed && self.shared.world().lets_removed_member_linger() {
                         self.verify_removal(at, member).await;
@@ -82,17 +80,14 @@ impl Operator {
         let (disk, persisted) =
             (FaultyDisk::new(), self.shared.world().persisted(member, from_backup));
         let copy = if from_backup {
-            self.within_timeout(self.admin(member).download()).await.and_then(Result::ok)
+            self.unless_impaired(self.admin(member).download()).await.and_then(Result::ok)
         } else {
             Some(self.shared.world().disk(member).copy()).filter(|_| persisted > LogIndex(0))
         };
         let Some(copy) = copy else { return };
         let has_commands = self.shared.world().scenario().has_host_commands();
         let min_index = self.shared.world().unused_index();
-        let open = || {
-            let store = RedbBackend::with_storage(disk.mount());
-            store.map(|store| if has_commands { data::in_store(store) } else { store })
-        };
+        let open = || reopen::open(&disk, has_commands);
         let detach_with = |journal: &[u8], min_index| -> Result<_, HostError> {
             disk.put_back_journal(journal);
             detach(open()?, &disk.mount_journal(0), min_index)
@@ -127,9 +122,7 @@ impl Operator {
         let restore = || -> Result<_, HostError> {
             let backup_index = if from_backup { Some(strip_log(open()?)?) } else { None };
             detach_with(&journal, if from_backup { min_index } else { LogIndex(0) })?;
-            let mut store = open()?;
-            let (stored, data) = (store.load()?, HostData::decode(&store.host_state()?));
-            drop(store);
+            let (stored, data) = reopen::load(&mut open()?)?;
             Ok(Restored { file: disk.copy(), stored, data, backup_index, persisted })
         };
         let restored = restore().map_err(|error| error.to_string());
@@ -155,7 +148,7 @@ impl Operator {
         let (id, items) = (LeaseId::new(1).expect("it is not 0"), vec![vec![b'x'; 8 << 20].into()]);
         let request = Request::Attach { id, items };
         if let Some(service) = self.service(member) {
-            self.within_timeout(service.request(request.clone())).await;
+            self.unless_impaired(service.request(request.clone())).await;
             // S25 reports a member that has no limit.
             if let Service::Handle(handle) = service
                 && let Err(error) = handle.check_size(&request)
@@ -180,8 +173,8 @@ impl Operator {
             .with_platform(SimPlatform::of_operator(&self.shared, at))
     }
 
-    /// Gives up only on a call that a fault may have hit. The audit waits for any other.
-    pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    /// Times out only on a call that a fault may have hit. The audit waits for any other.
+    pub(super) async fn unless_impaired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (sent, mut work) = (self.shared.world().operator_calls(), std::pin::pin!(work));
         loop {
             tokio::select! {

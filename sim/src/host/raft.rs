@@ -8,6 +8,7 @@ use lessor::backend::RedbBackend;
 use lessor::driver::{Forward, Handle};
 use lessor_raft::simulation::{Server, Spools, Startup, to_oldest_protocol};
 use lessor_raft::{Config, Group, OpenError, RaftError, RaftLog, Remedy, Transport};
+use tokio::sync::Semaphore;
 
 use super::log::{AnyLog, LogSeat, Network};
 use super::platform::SimPlatform;
@@ -22,6 +23,8 @@ pub(super) struct RaftProcess {
     server: Option<Server>,
     pub(super) forwarder: Option<Arc<dyn Forward>>,
     pub(super) group: Option<Group>,
+    /// One permit for each connection of a remote client.
+    pub(super) connections: Option<Arc<Semaphore>>,
 }
 
 /// Opens a member's log as `lessor_raft::open` does, or as a host with its own transport does.
@@ -64,11 +67,14 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
             log.with_max_log_bytes(tuning.max_log_bytes).with_request_timeout(request_timeout);
         (log.group(), Box::new(log))
     };
-    process.group = Some(group.clone());
+    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    (process.group, process.connections) = (Some(group.clone()), Some(connections.clone()));
     lock(&shared.raft).insert(member, process);
     madsim::task::spawn(async move {
         while let Ok((stats, status)) = group.inspect().await {
             let sample = ClusterEvent::Sample { member, stats, status: &status };
+            let open = MAX_CONNECTIONS - connections.available_permits();
+            shared.world().sample_levels(member, stats.snapshots, open);
             shared.update(|world| world.observe_cluster(Some(member), &sample));
             shared.time.sleep(SAMPLE_INTERVAL).await;
         }
@@ -120,4 +126,5 @@ impl Transport for Network {
     }
 }
 
+const MAX_CONNECTIONS: usize = 512;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

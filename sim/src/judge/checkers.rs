@@ -8,7 +8,7 @@ use strum::EnumCount as _;
 use super::fact::FactKind;
 use super::history::{Call, History};
 use super::invariant::SPURIOUS_EXIT;
-use super::obligation::{EVENTUAL_EXPIRY, WAKE_UP};
+use super::obligation::{EVENTUAL_EXPIRY, IDLE_RESOURCES, WAKE_UP};
 use super::{
     Checker, ClusterEvent, Event, Fact, Finding, Invariant, Judgements, PropertyDef, Scene,
     invariant,
@@ -70,7 +70,7 @@ impl Registry {
     pub(crate) fn properties(&self) -> impl Iterator<Item = PropertyDef> {
         let released = super::Property::ALL.into_iter().map(PropertyDef::from);
         let registered = self.checkers.iter().map(|(property, _)| *property);
-        let without_checker = [WAKE_UP, EVENTUAL_EXPIRY, SPURIOUS_EXIT];
+        let without_checker = [WAKE_UP, EVENTUAL_EXPIRY, IDLE_RESOURCES, SPURIOUS_EXIT];
         released.chain(without_checker).chain(compat::RETIRED_DEFINITIONS).chain(registered)
     }
 

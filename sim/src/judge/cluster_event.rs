@@ -70,7 +70,7 @@ pub enum ClusterEvent<'a> {
         /// How it differs from the log; `None` if it matches at some index from `persisted` on.
         difference: Option<&'a str>,
     },
-    /// A caller has given a request to its remote client.
+    /// A caller has given a request to its remote client, or that client makes one on its own.
     Called(&'a Request),
     /// A member has received a request from a remote client, and is about to send it to its engine.
     Relayed(&'a Request),

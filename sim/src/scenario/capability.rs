@@ -15,6 +15,9 @@ pub(crate) enum Need {
     /// Messages that can be lost or duplicated.
     Datagrams,
     LogInStore,
+    BuiltInHost,
+    /// A built-in redb store.
+    Redb,
     /// A log that survives the loss of the store's disk.
     LogDisk,
     /// A host that deletes keys of its own through a range deleter.
@@ -45,6 +48,8 @@ impl Script {
             }
             Need::Datagrams => !self.offers(&[Need::Streams]),
             Need::LogInStore => self.log_is_in_store(),
+            Need::BuiltInHost => self.host == PartName::DRIVER,
+            Need::Redb => [PartName::REDB, PartName::REDB_KEYS].contains(&self.store),
             Need::LogDisk => !self.log_name.is_beside_the_leases(),
             Need::HostKeys => self.store == PartName::REDB_KEYS,
             Need::HostData => self.store == PartName::REDB_KEYS || self.has_host_commands(),

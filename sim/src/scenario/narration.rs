@@ -96,6 +96,11 @@ fn admin(procedure: &Procedure) -> String {
         Procedure::Compact {} => "compacts the history".into(),
         Procedure::Mistakes {} => "makes calls that must change nothing".into(),
         Procedure::Reopen {} => "opens copies of all disks, as a power cut would leave them".into(),
+        Procedure::ReopenAtFsyncs { count } => {
+            format!(
+                "opens copies of its disk, as power cuts at the next {count} fsyncs would leave it"
+            )
+        }
         Procedure::Move {} => "moves it to a new address".into(),
         Procedure::Rebuild(Rebuild { from_backup, dry_run, .. }) => {
             let verb = if *dry_run { "rehearses a rebuild" } else { "rebuilds the cluster" };

@@ -53,6 +53,7 @@ pub(crate) enum Procedure {
     Move {},
     Rebuild(Rebuild),
     Reopen {},
+    ReopenAtFsyncs { count: u8 },
 }
 
 /// The faults for which the released [`Fault`](super::Fault) has no variant.
@@ -192,6 +193,9 @@ impl Activity {
     pub(crate) fn needs(&self) -> &'static [Need] {
         match self {
             Self::Fault(fault) => DisruptionKind::from(fault).needs(),
+            Self::Admin(Procedure::ReopenAtFsyncs { .. }) => {
+                &[Need::BuiltInHost, Need::Redb, Need::Replication]
+            }
             Self::Admin(Procedure::Compact {}) => &[],
             Self::Admin(Procedure::Reopen {}) => &[Need::LogInStore, Need::HostCommands],
             Self::Client(Workload::Oversized {}) | Self::Admin(_) => &[Need::Streams],

@@ -16,7 +16,9 @@ use super::parts::calls::Caller;
 use super::parts::observers::Unseen;
 use super::{HostAction, World};
 use crate::judge::bound::{Backlog, Promise};
-use crate::judge::obligation::{EVENTUAL_EXPIRY, Healthy, MEMBERSHIP_PROGRESS, WAKE_UP};
+use crate::judge::obligation::{
+    EVENTUAL_EXPIRY, Healthy, IDLE_RESOURCES, MEMBERSHIP_PROGRESS, WAKE_UP,
+};
 use crate::judge::{Property, PropertyDef};
 use crate::model::text;
 use crate::scenario::PartName;
@@ -56,7 +58,8 @@ impl World {
         let members = self.audited_members();
         let absent = self.members().filter(|member| !self.is_in_core_and_intact(*member));
         let voters = members.iter().filter(|member| self.deployment.voters().contains(member));
-        if voters.count() <= absent.count() {
+        // Only faults excuse: the cluster must refuse a removal that would cost it its majority.
+        if voters.count() + self.deployment.leaving_after_loss() <= absent.count() {
             return self.end_unchecked("no majority is left");
         }
         let timeout = members.iter().map(|member| self.config(*member).request_timeout).min();
@@ -186,7 +189,7 @@ impl World {
     fn end_checked(&mut self) {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
         let (scenario, shows_inside) = (&self.scenario, self.shows_state());
-        let checked: [(PropertyDef, bool); 10] = [
+        let checked: [(PropertyDef, bool); 11] = [
             (L1.into(), shows_inside),
             (L3.into(), shows_inside),
             (L6.into(), true),
@@ -195,6 +198,7 @@ impl World {
             (L11.into(), scenario.store == PartName::REDB_KEYS),
             (L12.into(), self.run.audit().is_some()),
             (EVENTUAL_EXPIRY, self.run.audit().is_some()),
+            (IDLE_RESOURCES, scenario.host == PartName::DRIVER),
             (WAKE_UP, scenario.has_recipes()),
             (MEMBERSHIP_PROGRESS, self.health.was_reconfigured()),
         ];

@@ -82,6 +82,9 @@ impl World {
             Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),
             Procedure::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
             Procedure::Reopen {} => self.agenda.push_action(HostAction::Reopen),
+            Procedure::ReopenAtFsyncs { count } => {
+                self.disk(member).image_fsyncs(count, self.machines.draw_for_disk());
+            }
             Procedure::Move {} => {
                 self.deployment.change_address(member);
                 self.add_step(step, Instruction::Fault(Fault::Kill { member }));

@@ -4,12 +4,14 @@ use lessor::driver::Missed;
 use lessor::{ExpiredBatch, Instant, Member, MemberId, MemberInput, Output, Request};
 
 use super::World;
+use super::parts::levels::Resource;
 use super::parts::observers::Unseen;
 use super::parts::process::ProcessState;
 use crate::judge::{Broken, Kind, Property};
-use crate::model::Metrics;
+use crate::model::{Metric, Metrics};
 use crate::record::report::Panic;
 use crate::scenario::FaultKind;
+use crate::scenario::PartName;
 
 impl World {
     /// Whether the oracle knows the members' leases and deadlines, for which it needs the tap and the log.
@@ -56,6 +58,16 @@ impl World {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().idle(self.run.now(), member, clock);
             self.check_metrics(member, shown, false);
+            if let Some(shown) = shown.filter(|_| self.scenario.host == PartName::DRIVER) {
+                #[expect(
+                    clippy::cast_possible_truncation,
+                    clippy::cast_sign_loss,
+                    reason = "a count"
+                )]
+                let held = shown[Metric::Pending] as usize;
+                let unused = held.saturating_sub(self.observers.oracle().unanswered(member));
+                self.set_member_level(member, Resource::QueuePlaces, unused);
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use self::parts::deployment::Deployment;
 use self::parts::faults::Faults;
 use self::parts::health::HealthMonitor;
 use self::parts::herds::Herds;
+use self::parts::levels::Levels;
 use self::parts::log::Log;
 use self::parts::machines::Machines;
 use self::parts::network::Network;
@@ -34,6 +35,7 @@ mod expect;
 mod health;
 mod inject;
 mod injectors;
+mod levels;
 mod lifecycle;
 mod member;
 mod messages;
@@ -57,6 +59,7 @@ pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Written};
 pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
+pub(crate) use self::reopen::Recovered;
 #[cfg(not(lessor_sim_no_cli))]
 pub(crate) use self::report::REQUIREMENTS;
 
@@ -78,6 +81,7 @@ pub(crate) struct World {
     calls: Calls,
 
     health: HealthMonitor,
+    levels: Levels,
     observers: Observers,
 }
 
@@ -97,6 +101,7 @@ impl World {
             clients: Clients::default(),
             calls: Calls::default(),
             health: HealthMonitor::new(scenario),
+            levels: Levels::default(),
             observers: Observers::new(scenario),
         };
         for line in scenario.summary() {

@@ -45,6 +45,7 @@ impl World {
         }
         pending.extend(members.iter().filter_map(|member| self.undeleted_keys(*member)));
         pending.extend(primary.and_then(|primary| self.unfinished_recipe(primary)));
+        pending.extend(self.busy_resources(members));
         pending
     }
 

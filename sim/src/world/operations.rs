@@ -107,6 +107,13 @@ impl World {
             self.restart(member);
             (after, words) = (UNTIL_REPLACED, "has lost its disk; its removal is requested");
         }
+        let has_lost_log = |member| self.machines.storage(member).has_lost_log();
+        if self.deployment.voters().contains(&member)
+            && !has_lost_log(member)
+            && self.members().any(has_lost_log)
+        {
+            self.deployment.count_leaving_after_loss();
+        }
         self.change_group(fault, member, false, after, words)
     }
 

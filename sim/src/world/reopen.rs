@@ -1,62 +1,142 @@
-//! Checks what a power cut of the whole cluster would leave: each store opens at a state of the log, and a majority has
-//! every committed entry.
+//! Checks what a power cut would leave: each store opens at a state of the log, each Raft log agrees with it, and no
+//! member that lacks a committed entry could be elected.
+
+use std::collections::BTreeMap;
+use std::error::Error;
 
 use lessor::backend::Stored;
-use lessor::{LogIndex, MemberId};
+use lessor::{Entry, MemberId};
+use lessor_raft::simulation::SavedLog;
 
 use super::World;
 use crate::env::disk::FaultyDisk;
 use crate::judge::{Broken, Property};
 use crate::model::{HostData, text};
 
-/// A store as it is, and with the rest of its log applied.
-type Recovered = Result<[(Stored, Option<HostData>); 2], String>;
+/// What a crash image holds.
+pub(crate) struct Recovered {
+    pub(crate) stored: Stored,
+    pub(crate) data: Option<HostData>,
+    pub(crate) log: Option<SavedLog>,
+    /// The store after it has left its group, if that was tried.
+    pub(crate) detached: Option<(Stored, Option<HostData>)>,
+}
+
+type Recovery = Result<Recovered, Box<dyn Error + Send + Sync>>;
 
 impl World {
-    pub(crate) fn check_crash_images(&mut self, recover: impl Fn(&FaultyDisk) -> Recovered) {
-        if let Err(broken) = self.verify_crash_images(recover) {
+    /// Checks images of all disks, taken now.
+    pub(crate) fn check_crash_images(&mut self, recover: impl Fn(&FaultyDisk) -> Recovery) {
+        if let Err(broken) = self.verify_cluster(recover) {
             self.report_violation(broken);
         }
     }
 
-    fn verify_crash_images(
+    /// Checks the images that were taken at a member's fsyncs.
+    pub(crate) fn check_fsync_images(
         &mut self,
-        recover: impl Fn(&FaultyDisk) -> Recovered,
-    ) -> Result<(), Broken> {
-        let committed = self.observers.oracle().last_committed();
-        let (mut holders, mut ends) = (0, Vec::new());
+        member: MemberId,
+        recover: impl Fn(&FaultyDisk) -> Recovery,
+    ) {
+        let images = self.disk(member).take_images();
+        let verify = |image| self.verify_image(member, recover(image)).map(drop);
+        if self.owes_recovery(member)
+            && let Err(broken) = images.iter().try_for_each(verify)
+        {
+            self.report_violation(broken);
+        }
+    }
+
+    fn owes_recovery(&self, member: MemberId) -> bool {
+        let storage = self.machines.storage(member);
+        !storage.has_lost_log() && !storage.is_corrupt() && !self.deployment.is_restoring()
+    }
+
+    fn verify_cluster(&mut self, recover: impl Fn(&FaultyDisk) -> Recovery) -> Result<(), Broken> {
+        let mut logs = BTreeMap::new();
         for member in self.members() {
             let image = self.disk(member).crash_image(self.machines.draw_for_disk());
-            let Some(image) = image.filter(|_| !self.machines.storage(member).has_lost_log())
-            else {
-                continue;
-            };
-            let [(stored, data), (end, end_data)] = recover(&image)
-                .map_err(|error| broken(Property::S4b, member, "would not recover", &error))?;
-            if let Some(what) = self.difference_from_log(&stored, data.as_ref(), stored.applied) {
-                return Err(broken(Property::S4, member, "would differ from the log", &what));
+            if let Some(image) = image.filter(|_| self.owes_recovery(member))
+                && let Some(log) = self.verify_image(member, recover(&image))?
+            {
+                logs.insert(member, log);
             }
-            // A longer log ends with entries that the model does not know.
-            let is_equal =
-                || self.difference_from_log(&end, end_data.as_ref(), committed).is_none();
-            holders +=
-                usize::from(end.applied > committed || end.applied == committed && is_equal());
-            ends.push(format!("member {member} at {}", end.applied));
         }
-        // Entry 1 is on no disk, and an earlier configuration has other majorities.
-        let is_owed = committed > LogIndex(1) && !self.health.was_reconfigured();
-        if is_owed && 2 * holders <= self.deployment.voters().len() {
-            let ends = text::list(&ends, "none");
-            let what = format!(
-                "after a power cut no majority would have the committed entries up to {committed}; the logs would end: {ends}"
-            );
-            return Err(Broken::new(Property::S4a, what));
+        logs.iter().try_for_each(|(member, log)| self.verify_candidate(*member, log, &logs))
+    }
+
+    fn verify_image(&self, member: MemberId, image: Recovery) -> Result<Option<SavedLog>, Broken> {
+        let Recovered { stored, data, log, detached } = image.map_err(|error| {
+            broken(Property::S4b, member, format!("would not recover: {error}"))
+        })?;
+        let differs =
+            |what| broken(Property::S4, member, format!("would differ from the log: {what}"));
+        let (oracle, applied) = (self.observers.oracle(), stored.applied);
+        if applied > oracle.last_committed() {
+            return Err(differs(format!("it has applied entry {applied}, which is not committed")));
         }
-        Ok(())
+        if let Some(what) = self.difference_from_log(&stored, data.as_ref(), applied) {
+            return Err(differs(what));
+        }
+        let Some(log) = log else { return Ok(None) };
+        let is_wrong = |saved: &&Entry| {
+            let agreed = oracle.entry(saved.index).filter(|agreed| agreed != saved);
+            agreed.is_some_and(|agreed| saved.index <= log.committed || saved.term == agreed.term)
+        };
+        if let Some(entry) = log.entries.iter().find(is_wrong) {
+            return Err(differs(format!("its entry {} is not the committed one", entry.index)));
+        }
+        if let Some((end, data)) = detached {
+            // The model does not know the entries beyond the committed ones.
+            let is_committed = oracle.entry(end.applied).is_some_and(|it| it.term == log.last.0);
+            let difference = if end.applied == log.last.1 {
+                self.difference_from_log(&end, data.as_ref(), end.applied).filter(|_| is_committed)
+            } else {
+                Some(format!("it ends at {} instead of {}", end.applied, log.last.1))
+            };
+            if let Some(what) = difference {
+                let what = format!("would not leave its group with its whole log: {what}");
+                return Err(broken(Property::S4a, member, what));
+            }
+        }
+        Ok(Some(log))
+    }
+
+    /// A member has the last committed entry and the true voters, or else no majority would vote for it.
+    fn verify_candidate(
+        &self,
+        member: MemberId,
+        log: &SavedLog,
+        all: &BTreeMap<MemberId, SavedLog>,
+    ) -> Result<(), Broken> {
+        let oracle = self.observers.oracle();
+        let committed = oracle.last_committed();
+        if log.base >= committed || log.entries.iter().any(|it| Some(it) == oracle.entry(committed))
+        {
+            let voters = log.voters_at(committed);
+            if !self.deployment.changing().is_empty() || voters == *self.deployment.voters() {
+                return Ok(());
+            }
+            let [found, expected] = [&voters, self.deployment.voters()]
+                .map(|it| text::list(&Vec::from_iter(it), "none").to_string());
+            let what = format!("would have the voters {found} instead of {expected}");
+            return Err(broken(Property::S4, member, what));
+        }
+        let voters = log.voters_at(log.committed);
+        let grants = |voter: &&MemberId| all.get(voter).is_some_and(|its| its.last <= log.last);
+        let votes = Vec::from_iter(voters.iter().filter(grants));
+        if !voters.contains(&member) || 2 * votes.len() <= voters.len() {
+            return Ok(());
+        }
+        let (end, votes) = (log.last.1, text::list(&votes, "none"));
+        let what = format!(
+            "would end at {end} and lack the committed entry {committed}, yet members {votes} could elect it"
+        );
+        Err(broken(Property::S4a, member, what))
     }
 }
 
-fn broken(property: Property, member: MemberId, outcome: &str, detail: &str) -> Broken {
-    let what = format!("after a power cut the store of member {member} {outcome}: {detail}");
+fn broken(property: Property, member: MemberId, what: impl std::fmt::Display) -> Broken {
+    let what = format!("after a power cut the store of member {member} {what}");
     Broken { member: Some(member), ..Broken::new(property, what) }
 }

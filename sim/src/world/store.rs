@@ -5,9 +5,9 @@ use std::time::Duration;
 use lessor::backend::Stored;
 use lessor::{LeaseId, MemberId, StateAt};
 
-use super::World;
 use super::parts::observers::Unseen;
 use super::parts::storage::Medium;
+use super::{HostAction, World};
 use crate::env::disk::{Counters, FaultyDisk};
 use crate::judge::health::Part;
 use crate::judge::{Broken, Exchange, Kind, Property};
@@ -162,6 +162,9 @@ impl World {
         } else if !begins {
             let is_inherited = process != self.process_number(member);
             self.machines.storage_mut(member).end_work(is_inherited);
+            if self.disk(member).has_images() {
+                self.agenda.push_action(HostAction::ReopenImages(member));
+            }
         }
     }
 

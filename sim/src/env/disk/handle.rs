@@ -193,23 +193,10 @@ impl FaultyDisk {
         if state.directory.is_creating() { Vec::new() } else { state.store.cache.clone() }
     }
 
-    /// Another disk, with what a power cut could leave of this one. `None` if that is no store.
-    pub(crate) fn crash_image(&self, seed: u64) -> Option<Self> {
-        let image = Self::new();
-        {
-            let (from, to) = (self.state(), &mut *image.state());
-            (to.store, to.journal) = (from.store.clone(), from.journal.clone());
-            to.directory = from.directory.clone();
-        }
-        image.cut_power(Unsynced::Tear, seed);
-        image.power_on();
-        let is_creating = image.state().directory.is_creating();
-        (!is_creating && !image.state().store.cache.is_empty()).then_some(image)
-    }
-
     /// Restores a [backup](Self::copy). The disk must not be mounted.
     pub fn put_back(&self, copy: &[u8]) {
         let mut state = self.state();
+        state.drop_images();
         state.store = Content::of(copy);
         state.directory =
             if copy.is_empty() { Directory::default() } else { Directory::with_store() };

@@ -8,6 +8,7 @@ mod content;
 mod directory;
 mod event;
 mod handle;
+mod image;
 mod media;
 mod mount;
 mod operation;

@@ -5,6 +5,7 @@ use std::io;
 use super::content::{Content, FileId};
 use super::directory::Directory;
 use super::event::{Noted, OnPlatter};
+use super::image::Images;
 use super::media::Media;
 use super::operation::{Fate, Operation, sample_fates};
 use super::power::{Fuse, FuseAt, PowerCut};
@@ -49,6 +50,7 @@ pub(super) struct DiskState {
     pub(super) last_cut: Option<PowerCut>,
     pub(super) media: Media,
     pub(super) directory: Directory,
+    pub(super) images: Images,
     #[cfg(test)]
     pub(super) ignores_fsync: bool,
 }
@@ -102,6 +104,7 @@ impl DiskState {
     }
 
     pub(super) fn fsync(&mut self, file: FileId) -> io::Result<()> {
+        self.image_before_fsync();
         let count = self.file(file).unsynced.len();
         let blown = self.tick_fuse(true);
         if blown.is_none()
@@ -196,6 +199,7 @@ impl DiskState {
     }
 
     pub(super) fn erase(&mut self) {
+        self.drop_images();
         (self.store, self.journal, self.directory) = Default::default();
     }
 

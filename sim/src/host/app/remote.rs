@@ -12,7 +12,7 @@ use lessor::{MemberId, Request, RequestError};
 use lessor_raft::serving::{ClientServer, Engine, Outcome};
 use lessor_raft::simulation::{Callback, Listener, Platform, Stream, start_client};
 use lessor_raft::{ClientConfig, Security};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::net::ClientNetwork;
 use super::process::Process;
@@ -31,7 +31,7 @@ pub(super) fn connect(process: &Process, network: Arc<ClientNetwork>) -> Handle 
 }
 
 pub(super) fn serve(process: MemberProcess, network: &ClientNetwork) {
-    let (connections, platform) = (Arc::new(Semaphore::new(512)), process.platform.clone());
+    let (connections, platform) = (process.connections.clone(), process.platform.clone());
     let server =
         ClientServer::new(process.member, GROUP, Security::None, connections, platform.clone());
     let (following, group) = (server.clone(), process.group.clone());
@@ -96,6 +96,10 @@ impl Platform for ClientPlatform {
             world.client_reaches(self.process.client, window);
         });
         None
+    }
+
+    fn observe_pending(&self, count: &dyn Fn() -> usize) {
+        self.process.shared.world().client_holds(self.process.client, count());
     }
 
     fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Listener>> {

@@ -14,7 +14,7 @@ use lessor_raft::Group;
 use lessor_raft::simulation::Platform as _;
 use madsim::runtime::NodeHandle;
 use tokio::io::DuplexStream;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::net::ClientNetwork;
 use super::supervisor::Responders;
@@ -114,6 +114,8 @@ pub(super) struct MemberProcess {
     pub(super) number: u64,
     pub(super) engine: WeakHandle,
     pub(super) group: Group,
+    /// One permit for each connection of a remote client.
+    pub(super) connections: Arc<Semaphore>,
     pub(super) platform: Arc<SimPlatform>,
     runtime: SimRuntime,
     responders: Responders,
@@ -131,10 +133,20 @@ impl MemberProcess {
     ) -> Option<Self> {
         let Service::Handle(handle) = lock(services).get(&member).cloned()? else { return None };
         let group = lock(&shared.raft).get(&member)?.group.clone()?;
+        let connections = lock(&shared.raft).get(&member)?.connections.clone()?;
         let platform = SimPlatform::of_process(shared, member, node.clone(), number);
         let (engine, runtime) = (handle.downgrade(), SimRuntime { shared: shared.clone(), member });
         let is_running = shared.world().is_running(member, number);
-        is_running.then_some(Self { member, number, engine, group, platform, runtime, responders })
+        is_running.then_some(Self {
+            member,
+            number,
+            engine,
+            group,
+            connections,
+            platform,
+            runtime,
+            responders,
+        })
     }
 
     pub(super) fn refuses(&self, client: usize, request: &Request) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use lessor::{Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
+use lessor::{Entry, Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
 
 use super::Oracle;
 use crate::judge::{Judgements, Property, Violation};
@@ -76,6 +76,11 @@ impl Oracle {
             state.apply(entry);
         }
         state
+    }
+
+    /// The committed entry at an index.
+    pub(crate) fn entry(&self, index: LogIndex) -> Option<&Entry> {
+        super::entry_at(&self.log, index)
     }
 
     /// The index of the last committed entry.

@@ -64,6 +64,11 @@ impl Clients {
         self.names = names;
     }
 
+    /// How many are up.
+    pub(crate) fn running(&self) -> usize {
+        self.all.iter().filter(|client| client.is_up()).count()
+    }
+
     pub(crate) fn name(&self, client: usize) -> &str {
         &self.names[client]
     }

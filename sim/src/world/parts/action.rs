@@ -50,6 +50,8 @@ pub(crate) enum HostAction {
     SendOversized(MemberId),
     /// Recovers from a copy of each disk.
     Reopen,
+    /// Recovers from the copies that were taken at a member's fsyncs.
+    ReopenImages(MemberId),
     MakeMistakes(MemberId),
     /// Stop this member's driver, gracefully.
     Stop(MemberId),

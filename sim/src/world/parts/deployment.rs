@@ -19,6 +19,8 @@ pub(crate) struct Deployment {
     changing: Vec<MemberId>,
     /// Those whose removal was requested.
     leaving: BTreeSet<MemberId>,
+    /// How many of them were intact voters, while another member had lost its log.
+    leaving_after_loss: usize,
     /// Each with its end.
     conditions: Vec<(MemberId, Disruption, Duration)>,
     /// How often each member's address has changed.
@@ -37,6 +39,7 @@ impl Deployment {
             voters: scenario.founders().collect(),
             changing: Vec::new(),
             leaving: BTreeSet::new(),
+            leaving_after_loss: 0,
             conditions: Vec::new(),
             moves: BTreeMap::new(),
             has_new_address: true,
@@ -58,6 +61,14 @@ impl Deployment {
 
     pub(crate) fn is_leaving(&self, member: MemberId) -> bool {
         self.leaving.contains(&member)
+    }
+
+    pub(crate) fn leaving_after_loss(&self) -> usize {
+        self.leaving_after_loss
+    }
+
+    pub(crate) fn count_leaving_after_loss(&mut self) {
+        self.leaving_after_loss += 1;
     }
 
     pub(crate) fn begin_change(&mut self, member: MemberId, joins: bool) {

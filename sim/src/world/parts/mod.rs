@@ -8,6 +8,7 @@ pub(super) mod deployment;
 pub(super) mod faults;
 pub(super) mod health;
 pub(super) mod herds;
+pub(super) mod levels;
 pub(super) mod log;
 pub(super) mod machines;
 pub(super) mod network;

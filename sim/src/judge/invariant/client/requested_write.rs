@@ -36,9 +36,7 @@ impl Checker for RequestedWrite {
         let (ClusterEvent::Called(request) | ClusterEvent::Relayed(request)) = event else {
             return Check::skip();
         };
-        // A client grants an empty lease on its own to find the end of the log.
-        let write = Write::of(request).filter(|write| *write != Write::Grant(None));
-        let Some(write) = write else { return Check::skip() };
+        let Some(write) = Write::of(request) else { return Check::skip() };
         let count = self.in_flight.entry(write).or_default();
         match (event, *count) {
             (ClusterEvent::Called(_), _) => *count += 1,

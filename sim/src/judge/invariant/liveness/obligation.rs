@@ -11,6 +11,7 @@
 //! - L11, deletion retry: a host has keys of ended leases.
 //! - L19, wake-up: a client waits for a lock, or has left an item in a queue.
 //! - L23, eventual expiry: clients can still read a lease that none of them renews.
+//! - L24, idle resources: a member or a client has not released what it needs only while it is busy.
 
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ use crate::scenario::Need;
 pub(crate) const WAKE_UP: PropertyDef =
     PropertyDef::liveness("L19", "wake-up").needing(&[Need::Recipes, Need::ManySeeds]);
 pub(crate) const EVENTUAL_EXPIRY: PropertyDef = PropertyDef::liveness("L23", "eventual expiry");
+pub(crate) const IDLE_RESOURCES: PropertyDef =
+    PropertyDef::liveness("L24", "idle resources").needing(&[Need::BuiltInHost]);
 pub(crate) const MEMBERSHIP_PROGRESS: PropertyDef =
     PropertyDef::liveness("L21", "membership progress").rare();
 
@@ -118,8 +121,12 @@ mod tests {
     fn canary_overdue_obligation() {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
         let released = [L1, L3, L6, L7, L10, L11, L12].map(PropertyDef::from);
-        for property in released.into_iter().chain([WAKE_UP, MEMBERSHIP_PROGRESS, EVENTUAL_EXPIRY])
-        {
+        for property in released.into_iter().chain([
+            WAKE_UP,
+            MEMBERSHIP_PROGRESS,
+            EVENTUAL_EXPIRY,
+            IDLE_RESOURCES,
+        ]) {
             // A fault postpones the first; the second arose later.
             for (since, due) in [(2, 40), (25, 55)] {
                 let pending = [Obligation::new(property, secs(since), "it".to_owned())];
