@@ -11,7 +11,7 @@ use super::operations::rate;
 use super::step;
 use crate::scenario::client_fault::{ClientAction, ClientFault};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
-use crate::scenario::{Fault, FaultKind, Instruction, ScriptStep, Span};
+use crate::scenario::{Fault, FaultKind, Instruction, Script, ScriptStep, Span};
 
 pub(super) fn add_server_faults(
     draw: &mut Draw,
@@ -36,6 +36,29 @@ pub(super) fn add_server_faults(
         let (fault, span) = draw.pick(&[(Disruption::Reset {}, None), (throttle, Some(span))]);
         steps.push(step(draw.moment(limits.until), Activity::Fault(fault).at(member, span)));
     }
+}
+
+/// An operator adds a member, removes one, or replaces one by another.
+pub(crate) fn add_member_changes(scenario: &mut Script) {
+    let draw = &mut Draw::stream(scenario.seed, "application/members");
+    let Some(until) = scenario.ending.as_ref().map(|ending| ending.at) else { return };
+    let (joins, leaves) = draw.weighted(&[
+        (14, (false, false)),
+        (3, (true, false)),
+        (1, (false, true)),
+        (2, (true, true)),
+    ]);
+    if leaves && scenario.members > 1 {
+        let member = draw.member(scenario.members);
+        let leave = Fault::Leave { member, loses_disk: false, gets_copy: false };
+        scenario.steps.push(step(draw.moment(until), Instruction::Fault(leave)));
+    }
+    if joins {
+        scenario.members += 1;
+        let member = MemberId(scenario.members.into());
+        scenario.steps.push(step(draw.moment(until), Instruction::Fault(Fault::Join { member })));
+    }
+    scenario.steps.sort_by_key(|step| step.at);
 }
 
 /// It includes the leader, and so a failover.

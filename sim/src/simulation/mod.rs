@@ -13,7 +13,7 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::runner::Runner;
 use crate::host::Testbed;
-use crate::host::app::server::Program;
+use crate::host::app::server::{MachineProgram, Program};
 use crate::host::app::{
     AnyApplication, Application, Client, ClientError, Condition, RunStatus, Store, When,
 };
@@ -119,7 +119,20 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     pub fn servers(
         self,
         prepare: fn(RedbBackend) -> RedbBackend,
-        open: impl Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, Program)
+        open: impl Fn(Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync + 'static,
+    ) -> Self {
+        self.servers_with_state(prepare, move |_, _, store| {
+            let (store, program) = open(store);
+            (store, Box::new(|seat, _| program(seat)))
+        })
+    }
+
+    /// As [`servers`](Self::servers), for programs that use the state of the run and their machine. Not a stable API.
+    #[doc(hidden)]
+    pub fn servers_with_state(
+        self,
+        prepare: fn(RedbBackend) -> RedbBackend,
+        open: impl Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, MachineProgram)
         + Send
         + Sync
         + 'static,
@@ -130,6 +143,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Tests the members too: seeds lower these knobs and the built-in ones, keep short logs, and restart all members.
+    /// With servers they also add and remove members. Not a stable API.
     #[doc(hidden)]
     pub fn knobs(mut self, knobs: &[lessor::knobs::Knob]) -> Self {
         self.application.knobs.extend(knobs);

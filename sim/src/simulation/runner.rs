@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::invocation::Invocation;
 use crate::campaign::shrink::{Budget, shrink_script};
 use crate::campaign::{fingerprint, pool};
-use crate::generate::{add_stress, for_application};
+use crate::generate::{add_member_changes, add_stress, for_application};
 use crate::host::{Options, Testbed};
 use crate::record::events::Detail;
 use crate::record::evidence::evidence;
@@ -109,6 +109,9 @@ impl Runner {
     fn scenario(&self, seed: u64) -> Script {
         let mut scenario = for_application(&self.empty, seed, &self.clients, self.has_servers);
         if !self.knobs.is_empty() {
+            if self.has_servers {
+                add_member_changes(&mut scenario);
+            }
             add_stress(&mut scenario, &self.knobs);
         }
         scenario
@@ -165,7 +168,7 @@ impl Runner {
         Ok(fails.then_some(report))
     }
 
-    /// Shrinks only the faults. The cluster stays as the test defines it, and so does the calm end, without which a
+    /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the calm end, without which a
     /// `finally` condition would fail even after the fix. Also returns whether it finished in time.
     fn shrink(&self, report: &Report) -> (Script, bool) {
         let (original, goal) = (self.scenario(report.seed), fingerprint(report));
@@ -173,8 +176,10 @@ impl Runner {
             .then(|| report.failed_at() + self.empty.duration / 6);
         let fails = |candidate: &Script, cancelled: &Arc<AtomicBool>| {
             let options = Options { give_up: Some(cancelled.clone()), until, ..Options::default() };
-            Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() }
-                == original
+            let mut rest =
+                Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() };
+            rest.deployment.knobs.clone_from(&original.deployment.knobs);
+            rest == original
                 && start(candidate) == start(&original)
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
                 && self.testbed.validate_script(candidate).is_ok()

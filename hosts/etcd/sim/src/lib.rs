@@ -34,7 +34,7 @@ compile_error!(
 pub fn simulation<S: Debug + Send + 'static>(
     new_state: impl Fn() -> S + Send + Sync + 'static,
 ) -> Simulation<S> {
-    Simulation::new(new_state).servers(with_tables, |_, _, store| open(store))
+    Simulation::new(new_state).servers(with_tables, open)
 }
 
 fn open(store: Box<dyn Backend>) -> (Box<dyn Backend>, Program) {

@@ -14,7 +14,7 @@ use lessor::knobs::Knob;
 use super::client::{Client, ClientError};
 use super::net::ClientNetwork;
 use super::process::Process;
-use super::server::Program;
+use super::server::MachineProgram;
 use super::state::{Condition, RunState};
 use crate::host::{Shared, lock};
 
@@ -38,7 +38,7 @@ pub(crate) struct Store<S> {
 }
 
 type OpenServer<S> =
-    dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync;
+    dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, MachineProgram) + Send + Sync;
 type Wrap<S> = dyn Fn(&mut S, MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
 /// [`Store::wrap`] with the state of a run.
 pub(crate) type WrapStore = dyn Fn(MemberId, Box<dyn Backend>) -> Box<dyn Backend> + Send + Sync;
@@ -86,7 +86,7 @@ pub(crate) struct Run {
     pub(super) start: Arc<dyn Fn(Process, Handle) -> Running + Send + Sync>,
     pub(super) network: Arc<ClientNetwork>,
     /// For the members that have just opened their store, if they run server programs.
-    pub(super) programs: Option<Arc<Mutex<BTreeMap<MemberId, Program>>>>,
+    pub(super) programs: Option<Arc<Mutex<BTreeMap<MemberId, MachineProgram>>>>,
     pub(super) finish: Box<dyn Fn(&Shared)>,
     pub(in crate::host) wrap_store: Arc<WrapStore>,
 }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Wake};
 
 use futures_core::Stream;
 use lessor::MemberId;
+use lessor_raft::simulation::ByteStream;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use tokio::io::DuplexStream;
@@ -139,7 +140,11 @@ impl ClientNetwork {
     }
 
     /// Relays a socket for a task of tokio. That must not own one, because tokio drops its tasks in no fixed order.
-    pub(super) fn adapt(&self, shared: &Shared, mut socket: Socket) -> DuplexStream {
+    pub(super) fn adapt(
+        &self,
+        shared: &Shared,
+        mut socket: impl ByteStream + 'static,
+    ) -> DuplexStream {
         let (stream, mut relay) = tokio::io::duplex(BUFFER_BYTES);
         self.spawn(shared.clone().with_teardowns(async move {
             // An error drops both, which tells their other ends.

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder};
 use lessor::driver::simulation::{Platform, Task};
 use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
@@ -27,6 +28,9 @@ use crate::scenario::client_fault::ClientWindow;
 /// One life of a member's server. It runs on a tokio runtime that pauses and ends with the member.
 pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;
 
+/// A [`Program`] that also uses its machine.
+pub type MachineProgram = Box<dyn FnOnce(ServerSeat, Machine) -> BoxFuture<'static, ()> + Send>;
+
 /// What a server program gets.
 pub struct ServerSeat {
     /// Its member.
@@ -41,6 +45,37 @@ pub struct ServerSeat {
     pub stop: Arc<Notify>,
     /// Notified at the step `compact`.
     pub compact: Arc<Notify>,
+}
+
+/// The machine of a server program.
+#[derive(Clone)]
+pub struct Machine {
+    process: MemberProcess,
+    network: Arc<ClientNetwork>,
+}
+
+impl Machine {
+    /// The clock, tasks and random numbers of the member's process, for further handles.
+    #[must_use]
+    pub fn executor(&self) -> Arc<dyn Platform> {
+        Arc::new(self.process.clone())
+    }
+
+    /// The addresses of the peer ports that the member is configured with.
+    #[must_use]
+    pub fn peers(&self) -> Vec<(MemberId, String)> {
+        self.process.runtime.shared.world().configured_members(self.process.member)
+    }
+
+    /// Connects to a peer port.
+    ///
+    /// # Errors
+    ///
+    /// If no member listens there.
+    pub async fn connect(&self, address: &str) -> io::Result<DuplexStream> {
+        let socket = self.process.platform.connect(address).await?;
+        Ok(self.network.adapt(&self.process.runtime.shared, socket))
+    }
 }
 
 /// A step of a client that only its server's protocol can tell.
@@ -60,6 +95,22 @@ impl<S: Debug + Send + 'static> Client<S> {
     #[must_use]
     pub fn members(&self) -> Vec<MemberId> {
         self.process.shared.world().servers()
+    }
+
+    /// The members that the operator has not removed, and is not removing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn remaining_members(&self) -> Vec<MemberId> {
+        self.process.shared.world().remaining_servers()
+    }
+
+    /// Opens a copy of a member's store, as a power cut would leave it. `None` if it has none yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reopen_store(&self, member: MemberId) -> Option<Result<RedbBackend, BackendError>> {
+        let seed = self.process.random();
+        let image = self.process.shared.world().disk(member).crash_image(seed)?;
+        Some(RedbBackend::with_storage(image.mount()).map(RedbBackend::synced_by_host))
     }
 
     #[doc(hidden)]
@@ -150,7 +201,7 @@ impl MemberProcess {
         lock(&self.responders).extend(id.map(|id| (id, responder)));
     }
 
-    pub(super) fn start(self, program: Program, network: &Arc<ClientNetwork>) -> Control {
+    pub(super) fn start(self, program: MachineProgram, network: &Arc<ClientNetwork>) -> Control {
         let (backlog, accepted) = mpsc::unbounded_channel();
         let (shared, relays) = (self.runtime.shared.clone(), network.clone());
         let accept = move |_, socket| drop(backlog.send(relays.adapt(&shared, socket)));
@@ -162,7 +213,8 @@ impl MemberProcess {
         let (member, group, listener) = (self.member, self.group.clone(), Listener(accepted));
         let seat = ServerSeat { member, handle, group, listener, stop, compact };
         self.spawn(Box::pin(self.clone().relay(proxy)));
-        self.spawn(Box::pin(on_tokio(self.runtime.clone(), program(seat))));
+        let machine = Machine { process: self.clone(), network: network.clone() };
+        self.spawn(Box::pin(on_tokio(self.runtime.clone(), program(seat, machine))));
         control
     }
 

@@ -19,6 +19,10 @@ impl World {
         self.machines.ids().collect()
     }
 
+    pub(crate) fn remaining_servers(&self) -> Vec<MemberId> {
+        self.members().filter(|member| !self.deployment.is_leaving(*member)).collect()
+    }
+
     /// A server calls its member. That goes through the world, so that the checkers see it. Returns the number under
     /// which the response comes.
     pub(crate) fn server_sends(
