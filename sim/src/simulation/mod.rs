@@ -47,6 +47,7 @@ pub struct Simulation<S> {
     members: u8,
     config: Config,
     duration: Duration,
+    overtime: Duration,
     seeds: Range<u64>,
     threads: Option<u16>,
     regressions: Option<PathBuf>,
@@ -60,6 +61,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             members: 3,
             config: Config::default(),
             duration: Duration::from_secs(60),
+            overtime: Duration::ZERO,
             seeds: 0..100,
             threads: None,
             regressions: None,
@@ -80,6 +82,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// lasts up to a third. So use at least six times your longest TTL.
     pub fn duration(self, duration: Duration) -> Self {
         Self { duration, ..self }
+    }
+
+    /// Lengthens the calm end of each run, for a test that ends its runs itself. Not a stable API.
+    #[doc(hidden)]
+    pub fn overtime(self, overtime: Duration) -> Self {
+        Self { overtime, ..self }
     }
 
     /// The default is `0..100`. The environment variable `LESSOR_SIM_SEEDS` overrides it.
@@ -260,6 +268,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             clients,
             has_servers,
             empty,
+            overtime: self.overtime,
             invocation,
             is_exercised,
             situations,

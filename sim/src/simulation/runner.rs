@@ -29,6 +29,8 @@ pub(super) struct Runner {
     pub(super) knobs: Vec<lessor::knobs::Knob>,
     /// The cluster's shape, without faults.
     pub(super) empty: Script,
+    /// Added to its duration once the faults are drawn.
+    pub(super) overtime: Duration,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
@@ -114,6 +116,7 @@ impl Runner {
             }
             add_stress(&mut scenario, &self.knobs);
         }
+        scenario.duration += self.overtime;
         scenario
     }
 

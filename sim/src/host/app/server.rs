@@ -24,6 +24,7 @@ use crate::host::platform::SimPlatform;
 use crate::host::seat::{Service, Services};
 use crate::host::{Shared, SimRuntime, lock};
 use crate::scenario::client_fault::ClientWindow;
+use crate::world::World;
 
 /// One life of a member's server. It runs on a tokio runtime that pauses and ends with the member.
 pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;
@@ -102,6 +103,12 @@ impl<S: Debug + Send + 'static> Client<S> {
     #[must_use]
     pub fn remaining_members(&self) -> Vec<MemberId> {
         self.process.shared.world().remaining_servers()
+    }
+
+    /// Ends the run as if its time were up, because nothing is left to check.
+    #[doc(hidden)]
+    pub fn finish_run(&self) {
+        self.process.shared.update(World::finish_early);
     }
 
     /// Opens a copy of a member's store, as a power cut would leave it. `None` if it has none yet.

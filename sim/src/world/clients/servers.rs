@@ -1,5 +1,7 @@
 //! The servers through which remote clients reach a member of `lessor-raft`.
 
+use std::time::Duration;
+
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::is_shown;
@@ -21,6 +23,12 @@ impl World {
 
     pub(crate) fn remaining_servers(&self) -> Vec<MemberId> {
         self.members().filter(|member| !self.deployment.is_leaving(*member)).collect()
+    }
+
+    /// Checks the application's final conditions now, and then ends the run.
+    pub(crate) fn finish_early(&mut self) {
+        self.scenario.duration = self.scenario.duration.min(self.now() + Duration::from_millis(2));
+        self.push_task(ClientTask::Finish);
     }
 
     /// A server calls its member. That goes through the world, so that the checkers see it. Returns the number under
