@@ -3,7 +3,8 @@
 use lessor::RequestError;
 use lessor::driver::CallError;
 
-use crate::limits::{MAX_DEPTH, MAX_NESTED_OPERATIONS, MAX_READ_BYTES, MAX_WRITE_BYTES};
+use crate::knobs::refusing::{READ_BYTES, TXN_DEPTH, WRITE_BYTES};
+use crate::limits::MAX_NESTED_OPERATIONS;
 use crate::proto::store::reply::Refusal;
 
 /// Why a request failed. Only after [`Timeout`](Self::Timeout) and [`Stopped`](Self::Stopped) may a write have been
@@ -23,7 +24,8 @@ pub enum Error {
     #[error("etcdserver: too many operations in txn request")]
     TooManyOperations,
     #[error(
-        "etcdserver: txn request has over {MAX_DEPTH} levels or {MAX_NESTED_OPERATIONS} operations in all; split it"
+        "etcdserver: txn request has over {} levels or {MAX_NESTED_OPERATIONS} operations in all; split it",
+        TXN_DEPTH.default
     )]
     TooComplex,
     #[error("etcdserver: duplicate key given in txn request")]
@@ -40,8 +42,8 @@ pub enum Error {
     NoSpace,
     #[error(
         "etcdserver: request reads over {} MiB ({} MiB if it writes), or visits too many keys; set a limit or split it",
-        MAX_READ_BYTES >> 20,
-        MAX_WRITE_BYTES >> 20
+        READ_BYTES.default >> 20,
+        WRITE_BYTES.default >> 20
     )]
     TooExpensive,
     #[error("etcdserver: too many requests")]

@@ -43,6 +43,6 @@ mod watches;
 
 pub use self::error::Error;
 #[doc(hidden)]
-pub use self::limits::{NodeLimits, StoreLimits};
+pub use self::limits::NodeLimits;
 pub use self::node::{Node, Settings, Usage};
 pub use self::store::{KeyStore, Replica, with_tables};

@@ -59,6 +59,12 @@ impl Subscriptions {
         Subscriber { subscriptions: self.clone(), id, notify }
     }
 
+    /// Subscribers, or the ranges that are indexed if those are more.
+    pub(crate) fn len(&self) -> usize {
+        let index = self.lock();
+        index.mailboxes.len().max(index.ranges.len())
+    }
+
     /// Takes all changes up to `revision`, in order. It must come before readers can see that revision.
     pub(crate) fn handle_changes(&self, revision: i64, changes: &[(i64, Key)]) {
         let index = &mut *self.lock();

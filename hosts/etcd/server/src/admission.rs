@@ -7,13 +7,8 @@ use tonic::Status;
 
 use crate::budget::Budget;
 use crate::class::{CLASSES, Class};
+use crate::knobs::{MAX_ADMIN_CALLS, MAX_CALLS, MAX_RECEIVED_BYTES};
 use crate::status::{refuse, status};
-
-/// In each class of short calls. One connection can take half of them, and half of the bytes.
-const MAX_CALLS: usize = 8_192;
-/// Of request bodies, in each class.
-const MAX_BYTES: usize = 256 << 20;
-const MAX_ADMIN_CALLS: usize = 64;
 
 pub(crate) struct Admission {
     pools: [Arc<Pool>; CLASSES],
@@ -38,8 +33,9 @@ pub(crate) struct Permit {
 impl Admission {
     pub(crate) fn new(max_streams: usize) -> Self {
         let pool = |max_calls| Arc::new(Pool { max_calls, calls: 0.into(), bytes: 0.into() });
+        let (short, admin) = (MAX_CALLS.get(), MAX_ADMIN_CALLS.get());
         Self {
-            pools: [MAX_CALLS, MAX_CALLS, max_streams, max_streams, MAX_ADMIN_CALLS].map(pool),
+            pools: [short, short, max_streams, max_streams, admin].map(pool),
             unsent_bytes: Arc::default(),
         }
     }
@@ -66,6 +62,19 @@ impl Admission {
     pub(crate) fn calls(&self, class: Class) -> usize {
         self.pools[class as usize].calls.load(Ordering::Relaxed)
     }
+
+    /// How much of each limit is in use.
+    pub(crate) fn load(&self) -> [(&'static str, usize); 4] {
+        let sum = |of: fn(&Pool) -> &AtomicUsize| {
+            self.pools.iter().map(|pool| of(pool).load(Ordering::Relaxed)).sum()
+        };
+        [
+            ("connections", Arc::strong_count(&self.unsent_bytes) - 1),
+            ("calls", sum(|pool| &pool.calls)),
+            ("received bytes", sum(|pool| &pool.bytes)),
+            ("unsent bytes", self.unsent_bytes.load(Ordering::Relaxed)),
+        ]
+    }
 }
 
 impl Permit {
@@ -74,7 +83,8 @@ impl Permit {
         let add = |sum: &AtomicUsize| sum.fetch_add(bytes, Ordering::Relaxed) + bytes;
         add(&self.bytes);
         let (all, own) = (add(&self.pool.bytes), add(&self.budget.received[self.class as usize]));
-        if all <= MAX_BYTES && own <= MAX_BYTES / 2 { Ok(()) } else { Err(too_many_requests()) }
+        let limit = MAX_RECEIVED_BYTES.get();
+        if all <= limit && own <= limit / 2 { Ok(()) } else { Err(too_many_requests()) }
     }
 }
 
@@ -100,7 +110,8 @@ mod tests {
         let admission = Admission::new(1);
         let budget = admission.connection();
         let admit = |class| admission.admit(class, &budget);
-        let mut permits = Vec::from_iter((0..MAX_CALLS).map(|_| admit(Class::Request).unwrap()));
+        let mut permits =
+            Vec::from_iter((0..MAX_CALLS.get()).map(|_| admit(Class::Request).unwrap()));
         assert!(admit(Class::Request).is_err() && admit(Class::Release).is_ok());
         permits.pop();
         assert!(admit(Class::Request).is_ok());
@@ -114,11 +125,11 @@ mod tests {
             let permit = admission.admit(class, budget)?;
             permit.charge(bytes).map(|()| permit)
         };
-        let held = charge(Class::Request, &first, MAX_BYTES / 2).unwrap();
+        let held = charge(Class::Request, &first, MAX_RECEIVED_BYTES.get() / 2).unwrap();
         assert!(
             charge(Class::Request, &first, 1).is_err() && charge(Class::Release, &first, 1).is_ok()
         );
-        let _other = charge(Class::Request, &second, MAX_BYTES / 2).unwrap();
+        let _other = charge(Class::Request, &second, MAX_RECEIVED_BYTES.get() / 2).unwrap();
         assert!(charge(Class::Request, &third, 1).is_err());
         drop(held);
         assert!(charge(Class::Request, &third, 1).is_ok());

@@ -13,15 +13,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::class::CLASSES;
-use crate::knobs;
+use crate::knobs::{self, MAX_TOTAL_UNSENT_BYTES, MAX_UNSENT_BYTES};
 use crate::status::refuse;
-
-const MAX_UNSENT_BYTES: usize = 128 << 20;
-/// Beyond this much in all connections, only those that have no backlog get large responses.
-const MAX_TOTAL_BYTES: usize = 512 << 20;
-pub(crate) const LARGE_BYTES: usize = 64 << 10;
-/// A connection that has no room for so long, and takes less than one large response, is closed.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Budget {
     /// The bytes of its requests in flight, by class.
@@ -50,8 +43,9 @@ impl Budget {
 
     pub(crate) fn has_room(&self) -> bool {
         let unsent = self.unsent.load(Ordering::Relaxed);
-        unsent < LARGE_BYTES
-            || unsent < MAX_UNSENT_BYTES && self.total.load(Ordering::Relaxed) < MAX_TOTAL_BYTES
+        unsent < large_bytes()
+            || unsent < MAX_UNSENT_BYTES.get()
+                && self.total.load(Ordering::Relaxed) < MAX_TOTAL_UNSENT_BYTES.get()
     }
 
     /// Only for a call that has changed nothing yet.
@@ -81,13 +75,21 @@ impl Budget {
     pub(crate) async fn stalled(&self) -> usize {
         loop {
             let (had_room, before) = (self.has_room(), self.written.load(Ordering::Relaxed));
-            tokio::time::sleep(STALL_TIMEOUT).await;
+            tokio::time::sleep(stall_timeout()).await;
             let written = self.written.load(Ordering::Relaxed).wrapping_sub(before);
-            if !had_room && !self.has_room() && written < LARGE_BYTES {
+            if !had_room && !self.has_room() && written < large_bytes() {
                 return self.unsent.load(Ordering::Relaxed);
             }
         }
     }
+}
+
+pub(crate) fn large_bytes() -> usize {
+    knobs::LARGE_BYTES.get().min(MAX_UNSENT_BYTES.get()).min(MAX_TOTAL_UNSENT_BYTES.get())
+}
+
+fn stall_timeout() -> Duration {
+    Duration::from_millis(knobs::STALL_MILLIS.get() as u64)
 }
 
 impl Drop for Charge {
@@ -152,9 +154,9 @@ mod tests {
     fn unread_responses_cost_only_connections_with_a_backlog() {
         let total = Arc::<AtomicUsize>::default();
         let [stalled, busy, idle] = [(); 3].map(|()| Arc::new(Budget::new(total.clone())));
-        let _charges = (stalled.charge(MAX_UNSENT_BYTES), busy.charge(LARGE_BYTES));
+        let _charges = (stalled.charge(MAX_UNSENT_BYTES.get()), busy.charge(large_bytes()));
         assert!(!stalled.has_room() && busy.has_room());
-        let more = stalled.charge(MAX_TOTAL_BYTES);
+        let more = stalled.charge(MAX_TOTAL_UNSENT_BYTES.get());
         assert!(!busy.has_room() && idle.has_room());
         drop(more);
         assert!(busy.has_room());
@@ -163,13 +165,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_is_not_stalled() {
         let budget = Arc::new(Budget::new(Arc::default()));
-        let mut unsent = Unsent(vec![0; 9 * LARGE_BYTES].into(), budget.charge(MAX_UNSENT_BYTES));
+        let mut unsent =
+            Unsent(vec![0; 9 * large_bytes()].into(), budget.charge(MAX_UNSENT_BYTES.get()));
         let mut stalled = std::pin::pin!(budget.stalled());
         while unsent.has_remaining() {
             assert_eq!(stalled.as_mut().now_or_never(), None);
-            unsent.advance(LARGE_BYTES);
-            tokio::time::sleep(STALL_TIMEOUT).await;
+            unsent.advance(large_bytes());
+            tokio::time::sleep(stall_timeout()).await;
         }
-        assert_eq!(stalled.await, MAX_UNSENT_BYTES);
+        assert_eq!(stalled.await, MAX_UNSENT_BYTES.get());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::flags::{CompactionMode, duration};
+use crate::knobs;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -44,7 +45,7 @@ impl Compactor {
     pub(crate) fn interval(&self) -> Duration {
         match self.retention {
             Retention::Time(time) => (time.min(HOUR) / 10).max(Duration::from_millis(100)),
-            Retention::Revisions(_) => Duration::from_secs(300),
+            Retention::Revisions(_) => Duration::from_millis(knobs::COMPACTION_MILLIS.get() as u64),
         }
     }
 

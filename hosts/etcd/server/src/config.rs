@@ -10,7 +10,7 @@ use lessor_etcd::{Settings, with_tables};
 use lessor_raft::machine::TokioPlatform;
 use lessor_raft::pem::PemFile;
 use lessor_raft::simulation::Platform;
-use lessor_raft::{ClientListener, Security, Tls, member_id};
+use lessor_raft::{Admin, ClientListener, Security, Tls, member_id};
 
 use crate::compactor::Retention;
 use crate::data_dir::{DataDir, FORCED, STORE};
@@ -182,6 +182,12 @@ impl Config {
 
     pub(crate) fn directory(&self) -> &Path {
         &self.data_dir.path
+    }
+
+    /// A client of a peer port. With the ID 0 it accepts any member there.
+    pub(crate) fn admin(&self, member: MemberId, address: &str) -> Admin {
+        Admin::new(&self.raft.security, &self.raft.group, member, address)
+            .with_platform(self.platform.clone())
     }
 
     /// The shortest one.

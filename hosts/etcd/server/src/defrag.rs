@@ -7,17 +7,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::backend::RedbBackend;
 use lessor_etcd::{Error, KeyStore, Replica, with_tables};
 use lessor_raft::Remedy;
+use lessor_raft::simulation::FileSystem;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::Failure;
 use crate::config::Config;
 use crate::engine::{Engine, open_failure};
 use crate::service::{DRAIN_TIMEOUT, Service};
-use crate::{Failure, blocking};
 
 /// What closing the store may write, and opening it too: a checkpoint, and a new journal.
 const HEADROOM_MIB: u64 = 16;
@@ -27,8 +27,12 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The inner result is for the client. After an outer error the member has no engine.
 pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure> {
     let (config, engine) = (&service.config, service.engine());
-    let directory = config.directory().to_owned();
-    let reserved = match blocking(move || reserve(&directory)).await {
+    // A simulated disk does not fill up.
+    let directory = service.process.is_real.then(|| config.directory().to_owned());
+    let reserved = match service
+        .blocking(move || directory.as_deref().map(reserve).transpose())
+        .await
+    {
         Ok(reserved) => reserved,
         Err(error) => {
             return Ok(Err(format!(
@@ -50,10 +54,10 @@ pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure
     let replica = engine.node.pause(DRAIN_TIMEOUT).await;
     engine.stop().await?;
 
-    let (raft, retained) = (config.raft.clone(), replica.clone());
-    let compacted = blocking(move || {
+    let (files, raft, retained) = (config.platform.files(), config.raft.clone(), replica.clone());
+    let compacted = service.blocking(move || {
         let _reserved = reserved;
-        compact(&raft, retained).map_err(|error| {
+        compact(&*files, &raft, retained).map_err(|error| {
             format!("cannot defragment: {error}; no data is lost, so check the disk and try again")
         })
     });
@@ -81,10 +85,11 @@ fn reserve(directory: &Path) -> io::Result<File> {
 
 /// Unlike [`lessor_raft::compact`], this keeps to the member's cache size.
 fn compact(
+    files: &dyn FileSystem,
     config: &lessor_raft::Config,
     replica: Replica,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let store = RedbBackend::open_with_cache(&config.path, config.cache_bytes)?;
+    let store = files.open_store(&config.path, config.cache_bytes)?;
     let database = store.database();
     KeyStore::new(with_tables(store).synced_by_host(), replica).purge()?;
     Arc::into_inner(database).expect("the store is dropped").compact()?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lessor::MemberId;
 use lessor::driver::DriverError;
-use lessor_raft::{Admin, OpenError, RaftError, Refusal, Roster, is_replacement_id};
+use lessor_raft::{OpenError, RaftError, Refusal, Roster, is_replacement_id};
 use tracing::{info, warn};
 
 use crate::Failure;
@@ -82,7 +82,7 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
         addresses.extend(raft.members.values().map(Some));
     }
     // The token is checked before the ID, also by earlier releases.
-    let ask = async |address: &String| any_member(config, address).status().await;
+    let ask = async |address: &String| config.admin(MemberId(0), address).status().await;
     let asked = join_all(addresses.iter().flatten().map(|address| ask(address))).await;
     let refusals =
         Vec::from_iter(asked.iter().filter_map(|result| other_token(result.as_ref().err()?)));
@@ -134,7 +134,7 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
 
 async fn ask_others(config: &Config) -> Replies {
     let ask = async |address: &str| {
-        tokio::time::timeout(ASK_TIMEOUT, any_member(config, address).roster()).await?
+        tokio::time::timeout(ASK_TIMEOUT, config.admin(MemberId(0), address).roster()).await?
     };
     let mut others = config.raft.members.clone();
     others.remove(&config.raft.member);
@@ -171,11 +171,6 @@ fn choose(roster: &Roster, first: MemberId, address: &str) -> Result<MemberId, M
         None if roster.retired.contains(&first) => Ok(roster.replacement_id(address)),
         None => Ok(first),
     }
-}
-
-fn any_member(config: &Config, address: &str) -> Admin {
-    Admin::new(&config.raft.security, &config.raft.group, MemberId(0), address)
-        .with_platform(config.platform.clone())
 }
 
 fn other_token(error: &io::Error) -> Option<&Refusal> {

@@ -2,8 +2,6 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use lessor::driver::{Runtime as _, TokioRuntime};
-
 #[doc(hidden)]
 pub use self::program::main;
 
@@ -35,6 +33,8 @@ mod renew_deadlines;
 mod revision;
 mod rpc;
 mod service;
+mod serving;
+mod snapshot;
 mod status;
 mod tls;
 mod tls_reload;
@@ -56,10 +56,6 @@ impl From<String> for Failure {
     fn from(message: String) -> Self {
         Self { code: 1, message }
     }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    TokioRuntime::new().run_blocking(work).await
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

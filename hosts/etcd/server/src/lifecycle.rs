@@ -53,7 +53,7 @@ fn force_new_cluster(config: &Config) -> Result<(), String> {
 }
 
 impl Running {
-    pub(crate) async fn open(config: Config, process: Option<Process>) -> Result<Self, Failure> {
+    pub(crate) async fn open(config: Config, process: Process) -> Result<Self, Failure> {
         let is_new = !config.data_dir.has(STORE);
         if !config.forces_new_cluster {
             // Only the store needs to be writable.

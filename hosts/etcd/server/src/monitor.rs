@@ -13,6 +13,7 @@ use crate::compactor::Compactor;
 use crate::config::Config;
 use crate::data_dir::JOINING;
 use crate::engine::Engine;
+use crate::prometheus::Metrics;
 use crate::service::Service;
 use crate::{Failure, identity};
 
@@ -102,7 +103,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             Err(error) => warn!(%error, "this member cannot serve reads"),
         }
         service.set_health(health);
-        service.process.iter().for_each(|process| process.metrics.run_upkeep());
+        service.process.metrics.iter().for_each(Metrics::run_upkeep);
         sleep(PROBE_INTERVAL).await;
     }
 }
@@ -120,7 +121,7 @@ async fn note_first_health(config: &Config) {
 fn report_ready(service: &Service) {
     info!("ready to serve clients");
     #[cfg(unix)]
-    if service.process.is_some()
+    if service.process.is_real
         && let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready])
     {
         warn!(%error, "cannot notify systemd");

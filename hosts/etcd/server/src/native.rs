@@ -21,15 +21,20 @@ pub(crate) async fn bind(
     permits: Arc<Semaphore>,
 ) -> Result<Option<ClientPort>, String> {
     let Some(listener) = &config.native else { return Ok(None) };
-    let port = ClientPort::bind(listener, &config.raft, permits)
+    let port = ClientPort::bind_on(config.platform.clone(), listener, &config.raft, permits)
         .await
         .map_err(|error| error.to_string())?;
     info!(address = listener.address, "listening for lessor's own clients");
     Ok(Some(port))
 }
 
-/// The port outlasts the engine's restart for a defragmentation.
-pub(crate) async fn serve(port: ClientPort, service: Arc<Service>) -> Infallible {
+/// The port outlasts the engine's restart for a defragmentation, and its clients stay until the leadership is handed over.
+pub(crate) fn spawn(port: Option<ClientPort>, service: &Arc<Service>) {
+    let (Some(port), served) = (port, service.clone()) else { return };
+    service.config.platform.spawn_detached(Box::pin(async { match serve(port, served).await {} }));
+}
+
+async fn serve(port: ClientPort, service: Arc<Service>) -> Infallible {
     let server = port.server.clone();
     let status_loop = async {
         loop {

@@ -1,19 +1,16 @@
 //! The server on a real machine: its flags, files, ports and signals.
 
-use std::pin::{Pin, pin};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use lessor_raft::machine::TokioPlatform;
-use tokio::sync::mpsc;
-use tokio::time::sleep;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use crate::config::Config;
-use crate::lifecycle::{self, Running};
 use crate::listener::Listeners;
-use crate::service::{Defragmented, FAREWELL, Process, Service};
-use crate::{Failure, defrag, flags, logging, monitor, native, prometheus, rpc, tls_reload};
+use crate::prometheus::Metrics;
+use crate::service::{Process, Service};
+use crate::{Failure, flags, logging, serving, tls_reload};
 
 /// Runs the program.
 #[must_use]
@@ -46,58 +43,21 @@ pub fn main() -> ExitCode {
     )
 }
 
-async fn run(mut config: Config) -> Result<(), Failure> {
-    let mut terminated =
-        pin!(termination().map_err(|error| format!("cannot handle signals: {error}"))?);
-    let metrics = prometheus::install()?;
-    rpc::register_metrics();
+async fn run(config: Config) -> Result<(), Failure> {
+    let terminated = termination().map_err(|error| format!("cannot handle signals: {error}"))?;
+    let metrics = Some(Metrics::new().install()?);
     let listeners = Listeners::bind(&config).await?;
     config.data_dir.remove_unfinished_snapshots();
-    tokio::select! {
-        biased;
-        () = &mut terminated => return Ok(()),
-        prepared = lifecycle::prepare(&mut config) => prepared?,
-    }
-    let native_port = native::bind(&config, listeners.client_permits()).await?;
-    let (sender, defragmentations) = mpsc::unbounded_channel();
-    let running =
-        Running::open(config, Some(Process { metrics, defragmentations: sender })).await?;
-    let service = running.service.clone();
-    // Its clients stay until the leadership is handed over.
-    native_port
-        .into_iter()
-        .for_each(|port| drop(tokio::spawn(native::serve(port, service.clone()))));
-    let ended = tokio::select! {
-        biased;
-        ended = run_engines(&service, defragmentations, terminated) => ended,
-        never = listeners.serve(&service) => match never {},
-        never = tls_reload::run(&service.config) => match never {},
-    };
-    let stopped = running.stop(ended).await;
-    sleep(FAREWELL).await;
-    stopped
-}
-
-/// Returns when the server is to exit. A defragmentation restarts the engine, while the listeners stay.
-async fn run_engines(
-    service: &Service,
-    mut defragmentations: mpsc::UnboundedReceiver<Defragmented>,
-    mut terminated: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(), Failure> {
-    loop {
-        let engine = service.engine();
-        let reply = tokio::select! {
+    let permits = listeners.client_permits();
+    let accept = async |service: Arc<Service>| {
+        tokio::select! {
             biased;
-            () = &mut terminated => break,
-            ended = monitor::run(service, &engine) => return ended,
-            Some(reply) = defragmentations.recv() => reply,
-        };
-        let result = defrag::run(service).await?.inspect_err(|error| warn!("{error}"));
-        // The client may have left.
-        let _ = reply.send(result);
-    }
-    info!("shutting down");
-    Ok(())
+            never = listeners.serve(&service) => never,
+            never = tls_reload::run(&service.config) => match never {},
+        }
+    };
+    let process = Process { metrics, is_real: true, ..Process::default() };
+    serving::run(config, process, permits, accept, |_| {}, terminated).await
 }
 
 #[cfg(unix)]

@@ -4,15 +4,17 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lessor_etcd::{Node, Usage};
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
-    counter, gauge,
+    counter, gauge, with_local_recorder,
 };
 use metrics_exporter_prometheus::{
     Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,
 };
 
 use crate::class::Class;
+use crate::rpc::Statistics;
 use crate::service::{ETCD_VERSION, Service};
 
 /// Ours, etcd's, and the label that etcd has for `peer`.
@@ -42,7 +44,35 @@ const LEASES: &str = "lessor_leases";
 const GRANTED: &str = "lessor_lease_granted_total";
 const TTLS: &str = "lessor_lease_ttl_seconds";
 
-pub(crate) fn install() -> Result<PrometheusHandle, String> {
+/// The metrics of one server.
+pub(crate) struct Metrics {
+    recorder: Arc<WithoutHiddenLease>,
+    handle: PrometheusHandle,
+}
+
+impl Metrics {
+    pub(crate) fn new() -> Self {
+        let recorder = recorder();
+        Self { handle: recorder.handle(), recorder: WithoutHiddenLease(recorder).into() }
+    }
+
+    /// Also collects what the rest of the process records, such as the engine.
+    pub(crate) fn install(self) -> Result<Self, String> {
+        metrics::set_global_recorder(self.recorder.clone())
+            .map_err(|error| format!("cannot record metrics: {error}"))?;
+        Ok(self)
+    }
+
+    pub(crate) fn of_calls(&self) -> Statistics {
+        Statistics::register(self.recorder.clone())
+    }
+
+    pub(crate) fn run_upkeep(&self) {
+        self.handle.run_upkeep();
+    }
+}
+
+fn recorder() -> PrometheusRecorder {
     let seconds = [
         0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 2.0, 4.0, 8.0,
         16.0,
@@ -51,18 +81,22 @@ pub(crate) fn install() -> Result<PrometheusHandle, String> {
     let builder = PrometheusBuilder::new()
         .set_buckets(&seconds)
         .and_then(|builder| builder.set_buckets_for_metric(Matcher::Full(TTLS.to_owned()), &ttls));
-    let recorder = builder.expect("there are buckets").build_recorder();
-    let handle = recorder.handle();
-    metrics::set_global_recorder(WithoutHiddenLease(recorder))
-        .map_err(|error| format!("cannot record metrics: {error}"))?;
-    Ok(handle)
+    builder.expect("there are buckets").build_recorder()
 }
 
 pub(crate) async fn render(service: &Service) -> String {
+    let Some(Metrics { recorder, handle }) = &service.process.metrics else { return String::new() };
     let node = service.engine().node.clone();
     // A member whose disk hangs must still report the rest.
-    let sizes = async { (node.usage().await, service.file_bytes().await) };
-    if let Ok((Ok(usage), file_bytes)) = tokio::time::timeout(Duration::from_secs(1), sizes).await {
+    let sizes = async { Some((node.usage().await.ok()?, service.file_bytes().await)) };
+    let sizes = tokio::time::timeout(Duration::from_secs(1), sizes).await.ok().flatten();
+    with_local_recorder(&**recorder, || set_gauges(service, &node, sizes));
+    let text = handle.render();
+    [aliases(&text), service.process.is_real.then(process).unwrap_or_default(), text].concat()
+}
+
+fn set_gauges(service: &Service, node: &Node, sizes: Option<(Usage, u64)>) {
+    if let Some((usage, file_bytes)) = sizes {
         gauge!("lessor_server_keys").set(usage.keys as f64);
         gauge!("lessor_server_used_bytes").set(usage.bytes as f64);
         gauge!("lessor_server_compacted_revision").set(usage.compacted as f64);
@@ -81,8 +115,6 @@ pub(crate) async fn render(service: &Service) -> String {
         .set(service.admission.calls(Class::KeepAlive) as f64);
     gauge!("etcd_server_id", "server_id" => format!("{:x}", service.config.own.id)).set(1);
     gauge!("etcd_server_version", "server_version" => ETCD_VERSION).set(1);
-    let text = service.process.as_ref().map(|process| process.metrics.render()).unwrap_or_default();
-    [aliases(&text), process(), text].concat()
 }
 
 /// Copies the lines of each metric that etcd has too.

@@ -10,14 +10,13 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::engine::Engine;
-use crate::lock;
+use crate::{knobs, lock};
 
 /// Clients renew after a third of the TTL. Waiting for another third leaves them the last.
 const TTL_SHARE: u32 = 3;
 /// Taken off the wait: etcd's Go client renews up to half a second late, and pauses as long before it reconnects.
 const CLIENT_DELAY: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE: usize = 4_096;
 
 #[derive(Default)]
 pub(crate) struct RenewDeadlines {
@@ -40,7 +39,8 @@ impl RenewDeadlines {
         }
         let (mut ttls, mut after) = (BTreeMap::new(), None);
         let list = async {
-            while let Ok(mut page) = engine.handle.leases(LeaseOrder::Id, after.take(), PAGE).await
+            while let Ok(mut page) =
+                engine.handle.leases(LeaseOrder::Id, after.take(), knobs::LISTED_LEASES.get()).await
                 && !page.is_empty()
             {
                 ttls.extend(

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use lessor_etcd::Error;
 use lessor_raft::Status;
-use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Notify, RwLock, Semaphore, mpsc, oneshot};
 
 use crate::admission::Admission;
 use crate::class::Class;
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::prometheus::Metrics;
 use crate::renew_deadlines::RenewDeadlines;
-use crate::{blocking, lock};
+use crate::rpc::Statistics;
+use crate::{knobs, lock};
 
 /// The version whose behaviour is matched. Clients choose paths and features by it.
 pub(crate) const ETCD_VERSION: &str = "3.5.16";
@@ -27,16 +28,19 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// After the engine has stopped, streams get so long to tell their clients.
 pub(crate) const FAREWELL: Duration = Duration::from_millis(50);
 
-/// What a service has only as a program of its own. Without it, it uses no file and no socket.
+/// What a service has besides its member. By default it uses no file and no socket.
+#[derive(Default)]
 pub(crate) struct Process {
-    pub(crate) metrics: PrometheusHandle,
-    pub(crate) defragmentations: mpsc::UnboundedSender<Defragmented>,
+    pub(crate) metrics: Option<Metrics>,
+    pub(crate) defragmentations: Option<mpsc::UnboundedSender<Defragmented>>,
+    /// Whether it runs on a real machine, of which it may use more than its platform offers.
+    pub(crate) is_real: bool,
 }
 
 pub(crate) struct Service {
     pub(crate) config: Config,
     pub(crate) admission: Admission,
-    pub(crate) process: Option<Process>,
+    pub(crate) process: Process,
     /// Calls hold it for reading, and a defragmentation for writing.
     pub(crate) gate: RwLock<()>,
     pub(crate) renew_deadlines: RenewDeadlines,
@@ -46,6 +50,9 @@ pub(crate) struct Service {
     pub(crate) leader_lost: Notify,
     /// The cluster works, but this member does not catch up.
     pub(crate) lagging: Notify,
+    /// A permit for each large message that the JSON gateway translates.
+    pub(crate) json_threads: Semaphore,
+    statistics: Statistics,
     engine: Mutex<Arc<Engine>>,
     status: Mutex<Status>,
     /// The result of the last probe.
@@ -54,14 +61,11 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(
-        config: Config,
-        engine: Engine,
-        status: Status,
-        process: Option<Process>,
-    ) -> Self {
+    pub(crate) fn new(config: Config, engine: Engine, status: Status, process: Process) -> Self {
         Self {
             admission: Admission::new(config.max_streams as usize),
+            statistics: process.metrics.as_ref().map(Metrics::of_calls).unwrap_or_default(),
+            json_threads: Semaphore::new(knobs::JSON_THREADS.get()),
             config,
             process,
             gate: RwLock::new(()),
@@ -78,6 +82,24 @@ impl Service {
 
     pub(crate) fn engine(&self) -> Arc<Engine> {
         lock(&self.engine).clone()
+    }
+
+    pub(crate) fn statistics(&self) -> &Statistics {
+        &self.statistics
+    }
+
+    /// Runs work that blocks, off the async threads.
+    pub(crate) fn blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = T> + use<T, F> {
+        let (sender, result) = oneshot::channel();
+        let running =
+            self.config.platform.run_blocking(Box::new(move || drop(sender.send(work()))));
+        async move {
+            running.await;
+            result.await.expect("the work has run")
+        }
     }
 
     pub(crate) fn set_engine(&self, engine: Engine) {
@@ -141,10 +163,10 @@ impl Service {
 
     /// The size of the store's file.
     pub(crate) async fn file_bytes(&self) -> u64 {
-        if self.process.is_none() {
+        if !self.process.is_real {
             return 0;
         }
         let store = self.config.raft.path.clone();
-        blocking(move || store.metadata().map_or(0, |file| file.len())).await
+        self.blocking(move || store.metadata().map_or(0, |file| file.len())).await
     }
 }

@@ -3,10 +3,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use lessor::driver::{Runtime as _, TokioRuntime};
 use lessor_raft::Security;
 use tracing::{info, warn};
 
-use crate::blocking;
 use crate::config::Config;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub(crate) async fn run(config: &Config) -> Infallible {
                 native.map(|it| it.reload()),
             ]
         };
-        let results = blocking(reload).await;
+        let results = TokioRuntime::new().run_blocking(reload).await;
         if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
             config.check_authorities();
         }

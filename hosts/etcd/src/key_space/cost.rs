@@ -4,6 +4,7 @@ use lessor::{Change, Write};
 use prost::Message as _;
 
 use super::{HISTORY_SHARE, Key, KeyRange, KeySpace, Version};
+use crate::knobs;
 use crate::proto::etcdserverpb::TxnRequest;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::store::Command;
@@ -82,6 +83,6 @@ impl Cost<'_> {
 
     fn step(&mut self, bytes: usize) -> Option<()> {
         self.bytes += STEP_BYTES + bytes;
-        (self.bytes <= self.space.history.limits().deferred_bytes).then_some(())
+        (self.bytes <= knobs::DEFERRED_BYTES.get()).then_some(())
     }
 }

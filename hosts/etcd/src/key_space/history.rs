@@ -9,7 +9,7 @@ use twox_hash::XxHash64;
 
 use super::KeyRange;
 use super::erased::Erased;
-use crate::StoreLimits;
+use crate::knobs;
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 
@@ -134,18 +134,13 @@ pub(crate) struct History {
     just_compacted: (i64, Vec<Event>),
     erased: Erased,
     totals: Totals,
-    limits: StoreLimits,
 }
 
 impl History {
-    pub(crate) fn new(compacted: i64, limits: StoreLimits) -> Self {
+    pub(crate) fn new(compacted: i64) -> Self {
         let (keys, changes, live, totals) = Default::default();
         let (just_compacted, erased) = ((compacted, Vec::new()), Erased::new(compacted));
-        Self { keys, changes, live, compacted, just_compacted, erased, totals, limits }
-    }
-
-    pub(crate) fn limits(&self) -> StoreLimits {
-        self.limits
+        Self { keys, changes, live, compacted, just_compacted, erased, totals }
     }
 
     /// A compaction keeps the changes of its revision, so the last one remains unless [`advance`](Self::advance) drops it.
@@ -388,7 +383,8 @@ impl History {
     }
 
     fn recent_events(&self, until: i64) -> (i64, Vec<Event>) {
-        let StoreLimits { recent_changes, recent_bytes, .. } = self.limits;
+        let (recent_changes, recent_bytes) =
+            (knobs::RECENT_CHANGES.get(), knobs::RECENT_BYTES.get());
         let (mut from, mut events, mut bytes) = (self.compacted, Vec::new(), 0);
         for (index, change) in self.changes.range(..self.first_change(until)).enumerate().rev() {
             if bytes > recent_bytes || self.changes.len() - index > recent_changes {

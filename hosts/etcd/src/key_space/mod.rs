@@ -11,7 +11,7 @@ use self::rows::{FORMAT, Loaded, Rows};
 pub(crate) use self::txn::read;
 pub(crate) use self::validation::{validate, validate_put};
 pub(crate) use self::view::{Budget, View};
-use crate::StoreLimits;
+use crate::knobs;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{Member, TxnRequest, TxnResponse};
 use crate::proto::header_at;
@@ -55,10 +55,10 @@ pub(crate) struct KeySpace {
 }
 
 impl KeySpace {
-    pub(crate) fn new(limits: StoreLimits) -> Self {
+    pub(crate) fn new() -> Self {
         let (leases, items, item_bytes, members, rows) = Default::default();
         Self {
-            history: History::new(-1, limits),
+            history: History::new(-1),
             leases,
             items,
             item_bytes,
@@ -70,14 +70,10 @@ impl KeySpace {
     }
 
     /// Reads all rows, in their order.
-    pub(crate) fn load(
-        rows: &[u8],
-        leases: BTreeSet<i64>,
-        limits: StoreLimits,
-    ) -> Result<Self, String> {
-        let Loaded { meta, history, rows } = Rows::load(rows, limits)?;
+    pub(crate) fn load(rows: &[u8], leases: BTreeSet<i64>) -> Result<Self, String> {
+        let Loaded { meta, history, rows } = Rows::load(rows)?;
         let Meta { format, cluster_id, members, .. } = meta;
-        let mut space = Self { history, leases, cluster_id, members, rows, ..Self::new(limits) };
+        let mut space = Self { history, leases, cluster_id, members, rows, ..Self::new() };
         if format != FORMAT {
             space.save_compaction();
         }
@@ -196,7 +192,7 @@ impl KeySpace {
 
     /// Ends a commit. Returns the rows to write, and the changed keys with their revisions.
     pub(crate) fn take_rows(&mut self) -> (Vec<u8>, Vec<(i64, Key)>) {
-        self.rows.take(self.history.digest(), self.history.limits().removed_rows)
+        self.rows.take(self.history.digest(), knobs::REMOVED_ROWS.get())
     }
 
     /// The rows to write, with the removal of all compacted ones.

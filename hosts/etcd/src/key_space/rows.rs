@@ -7,7 +7,6 @@ use prost::Message as _;
 use super::Key;
 use super::erased::Erased;
 use super::history::{History, Logged, Position, Version};
-use crate::StoreLimits;
 use crate::knobs;
 use crate::proto::store::{Change, Digest, Erased as ErasedRecord, Meta, Row};
 
@@ -41,13 +40,13 @@ pub(super) struct Loaded {
 
 impl Rows {
     /// Reads all rows, in their order. A new table has format 0.
-    pub(super) fn load(mut bytes: &[u8], limits: StoreLimits) -> Result<Loaded, String> {
+    pub(super) fn load(mut bytes: &[u8]) -> Result<Loaded, String> {
         let corrupt = |why: &dyn std::fmt::Display| {
             format!("the key space is corrupt ({why}); replace this member, or restore a backup")
         };
         let malformed = |error: prost::DecodeError| corrupt(&error);
         let (mut meta, mut rows) = (Meta::default(), Self::default());
-        let mut history = History::new(-1, limits);
+        let mut history = History::new(-1);
         while !bytes.is_empty() {
             let row = Row::decode_length_delimited(&mut bytes).map_err(malformed)?;
             match (Position { revision: row.revision, sequence: row.sequence }) {
@@ -59,7 +58,7 @@ impl Rows {
                             meta.format
                         ));
                     }
-                    history = History::new(meta.compacted, limits);
+                    history = History::new(meta.compacted);
                 }
                 ERASED => {
                     let record = ErasedRecord::decode(row.value()).map_err(malformed)?;

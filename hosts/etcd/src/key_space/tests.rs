@@ -35,7 +35,7 @@ pub(crate) fn run(space: &mut KeySpace, requests: impl IntoIterator<Item = Reque
 }
 
 fn load(rows: &[u8], leases: BTreeSet<i64>) -> Result<KeySpace, String> {
-    KeySpace::load(rows, leases, StoreLimits::default())
+    KeySpace::load(rows, leases)
 }
 
 #[derive(Default)]
@@ -111,7 +111,7 @@ fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
 
 #[test]
 fn a_full_key_space_refuses_only_growth() {
-    let mut space = KeySpace::new(StoreLimits::default());
+    let mut space = KeySpace::new();
     assert_eq!(run(&mut space, [put("a", 20_000, 0), put("b", 10_000, 0)]), Refusal::None);
     assert_eq!(run(&mut space, [delete("b", ""), put("c", 11_000, 0)]), Refusal::NoSpace);
     assert!(
@@ -126,7 +126,7 @@ fn a_full_key_space_refuses_only_growth() {
 
 #[test]
 fn a_transaction_with_too_large_a_response_changes_nothing() {
-    let mut space = KeySpace::new(StoreLimits::default());
+    let mut space = KeySpace::new();
     space.take_rows();
     let get = Request::RequestRange(RangeRequest { key: "a".into(), ..RangeRequest::default() });
     let large = txn([put("a", 1 << 20, 0)].into_iter().chain(vec![get; 64]));
@@ -179,9 +179,8 @@ fn a_lost_or_altered_row_is_refused() {
 /// The work of a commit is bounded by its own changes, and a restart between two removals changes nothing.
 #[test]
 fn a_large_revoke_writes_few_rows_and_its_compaction_is_spread_over_commits() {
-    let limits = StoreLimits { removed_rows: 7, ..StoreLimits::default() };
-    let (mut space, mut table) =
-        (KeySpace::load(&[], [7].into(), limits).unwrap(), Table::default());
+    lessor::knobs::set([(knobs::REMOVED_ROWS.name.to_owned(), 7)].into());
+    let (mut space, mut table) = (KeySpace::load(&[], [7].into()).unwrap(), Table::default());
     let puts = txn((0..100).rev().map(|key| put(&key.to_string(), 1, 7)));
     space.handle_command(Kind::Txn(puts), 1 << 30, Cause::Request);
     table.write(&space.take_rows().0);
@@ -197,7 +196,7 @@ fn a_large_revoke_writes_few_rows_and_its_compaction_is_spread_over_commits() {
         let before = stored(&table);
         table.write(&space.take_rows().0);
         assert!(before <= stored(&table) + 9);
-        let loaded = KeySpace::load(&table.read(), BTreeSet::new(), limits).unwrap();
+        let loaded = KeySpace::load(&table.read(), BTreeSet::new()).unwrap();
         assert_eq!((loaded.history.live_keys(), loaded.history.dead_bytes()), (1, 0));
         if stored(&table) % 2 == 0 {
             space = loaded;
@@ -244,14 +243,14 @@ fn transactions_are_limited_in_length_depth_and_size() {
 
 #[test]
 fn the_lease_for_read_indexes_takes_no_key() {
-    let (mut space, lease) = (KeySpace::new(StoreLimits::default()), READ_INDEX.lease().get());
+    let (mut space, lease) = (KeySpace::new(), READ_INDEX.lease().get());
     space.handle_granted(lease);
     assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
 }
 
 #[test]
 fn only_small_commands_that_compact_nothing_are_cheap() {
-    let mut space = KeySpace::new(StoreLimits::default());
+    let mut space = KeySpace::new();
     let is_cheap = |space: &KeySpace, request: Request, quota| {
         let command = crate::proto::store::Command {
             kind: Some(Kind::Txn(request.into())),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::KeyRange;
+use crate::knobs::refusing::TXN_DEPTH;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
@@ -10,7 +11,7 @@ use crate::{Error, NodeLimits};
 
 pub(crate) fn validate(txn: &TxnRequest, limits: &NodeLimits) -> Result<(), Error> {
     let mut remaining = limits.nested_operations;
-    validate_level(txn, limits.operations, limits.depth, &mut remaining)?;
+    validate_level(txn, limits.operations, TXN_DEPTH.get(), &mut remaining)?;
     Writes::of(&txn.success).and(Writes::of(&txn.failure)).map(drop)
 }
 

@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 
 use super::KeyRange;
 use super::history::{History, Key, Version};
-use crate::NodeLimits;
+use crate::knobs::refusing::{READ_BYTES, SPARE_VISITS, WRITE_BYTES};
+use crate::knobs::{SMALL_READ_BYTES, SMALL_READ_KEYS};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{Compare, RangeRequest, RangeResponse};
@@ -27,12 +28,17 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Little enough to run on an async thread.
-    pub(crate) fn small(limits: &NodeLimits) -> Self {
-        Self { keys: limits.small_read_keys, bytes: limits.small_read_bytes }
+    pub(crate) fn small() -> Self {
+        let keys = SMALL_READ_KEYS.get().min(SPARE_VISITS.get());
+        Self { keys, bytes: SMALL_READ_BYTES.get().min(READ_BYTES.get()) }
     }
 
-    pub(crate) fn full(history: &History, bytes: usize) -> Self {
-        Self { keys: history.indexed_keys() * 4 + history.limits().spare_visits, bytes }
+    pub(crate) fn for_read(history: &History) -> Self {
+        Self::full(history, READ_BYTES.get())
+    }
+
+    fn full(history: &History, bytes: usize) -> Self {
+        Self { keys: history.indexed_keys() * 4 + SPARE_VISITS.get(), bytes }
     }
 
     pub(crate) fn visit(&mut self) -> Result<(), Refusal> {
@@ -41,7 +47,7 @@ impl Budget {
     }
 
     pub(crate) fn for_write(history: &History) -> Self {
-        Self::full(history, history.limits().write_bytes)
+        Self::full(history, WRITE_BYTES.get())
     }
 
     pub(crate) fn send(&mut self, found: KeyValue) -> Result<KeyValue, Refusal> {

@@ -67,11 +67,11 @@ impl Node {
                 if is_too_large { Error::Lagging } else { error }
             });
         }
-        let mut budget = Budget::small(&limits);
+        let mut budget = Budget::small();
         let mut result = self.read(|view, _| key_space::read(view, &request, &mut budget)).await?;
         if result == Err(Refusal::TooExpensive) {
             let full = self.read_large(move |view, _| {
-                key_space::read(view, &request, &mut Budget::full(view.history, limits.read_bytes))
+                key_space::read(view, &request, &mut Budget::for_read(view.history))
             });
             result = full.await?;
         }

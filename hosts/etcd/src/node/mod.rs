@@ -218,7 +218,7 @@ impl Node {
         read: impl Fn(View<'_>) -> T + Send + Sync + 'static,
     ) -> Result<T, Error> {
         let is_small = |view: View<'_>| {
-            let mut budget = Budget::small(self.limits());
+            let mut budget = Budget::small();
             view.history.scan(range, view.revision).all(|_| budget.visit().is_ok())
         };
         match self.read(|view, _| is_small(view).then(|| read(view))).await? {

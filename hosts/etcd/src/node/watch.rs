@@ -23,11 +23,7 @@ impl Node {
         let stream = WatchStream {
             node: self.clone(),
             requests: requests.boxed().fuse(),
-            watches: Watches::new(
-                self.0.settings.watch_batch_bytes,
-                *self.limits(),
-                self.0.replica.subscriber(),
-            ),
+            watches: Watches::new(self.0.settings.watch_batch_bytes, self.0.replica.subscriber()),
             progress_at: self.next_progress(),
         };
         stream::try_unfold(

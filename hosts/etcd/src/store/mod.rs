@@ -10,6 +10,7 @@ use prost::Message as _;
 pub use self::replica::Replica;
 pub use self::tables::with_tables;
 use crate::key_space::{Cause, KeySpace};
+use crate::knobs;
 use crate::proto::store::Command;
 
 mod replica;
@@ -117,8 +118,8 @@ impl<B: Backend> KeyStore<B> {
         leases: BTreeSet<i64>,
         items: impl IntoIterator<Item = Item>,
     ) -> Result<(), BackendError> {
-        let mut loaded = KeySpace::load(&self.inner.host_state()?, leases, self.replica.limits())
-            .map_err(BackendError::other)?;
+        let mut loaded =
+            KeySpace::load(&self.inner.host_state()?, leases).map_err(BackendError::other)?;
         items.into_iter().for_each(|item| loaded.handle_attached(&item));
         let mut space = self.replica.lock();
         let _old = std::mem::replace(&mut *space, loaded);
@@ -261,7 +262,7 @@ impl<B: Backend> Backend for KeyStore<B> {
             return false;
         }
         let Some(mut space) = self.replica.try_lock() else { return false };
-        let has_room = space.unstored_bytes() < self.replica.limits().deferred_bytes;
+        let has_room = space.unstored_bytes() < knobs::DEFERRED_BYTES.get();
         let is_deferred = has_room && space.is_cheap(&transaction.changes);
         if is_deferred {
             let replies = run(&self.replica, &mut space, &transaction.changes);

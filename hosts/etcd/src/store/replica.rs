@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::key_space::{Key, KeyRange, KeySpace, READ_INDEX, View};
 use crate::subscriptions::{Subscriber, Subscriptions};
-use crate::{Error, StoreLimits};
+use crate::{Error, knobs};
 
 /// A member's copy of the key space. One [`KeyStore`](super::KeyStore) writes it, and [`Node`](crate::Node)s read it.
 /// They see a revision only after its commit.
@@ -34,21 +34,14 @@ struct Shared {
     subscriptions: Subscriptions,
     /// How many leases of clients it has seen granted.
     granted: AtomicU64,
-    limits: StoreLimits,
 }
 
 impl Replica {
     /// An empty replica, for one store.
     #[must_use]
     pub fn new() -> Self {
-        Self::with_limits(StoreLimits::default())
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_limits(limits: StoreLimits) -> Self {
         Self(Arc::new(Shared {
-            space: RwLock::new(KeySpace::new(limits)),
+            space: RwLock::new(KeySpace::new()),
             applied: AtomicU64::new(0),
             revision: AtomicI64::new(1),
             cluster_id: AtomicU64::new(0),
@@ -59,7 +52,6 @@ impl Replica {
             revised: Notify::new(),
             subscriptions: Subscriptions::new(1),
             granted: AtomicU64::new(0),
-            limits,
         }))
     }
 
@@ -73,6 +65,13 @@ impl Replica {
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         LogIndex(self.0.applied.load(Ordering::Acquire))
+    }
+
+    /// How many streams and calls wait for changes of keys. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn subscribers(&self) -> usize {
+        self.0.subscriptions.len()
     }
 
     pub(crate) fn cluster_id(&self) -> u64 {
@@ -172,10 +171,6 @@ impl Replica {
         self.0.is_retained.load(Ordering::Acquire)
     }
 
-    pub(super) fn limits(&self) -> StoreLimits {
-        self.0.limits
-    }
-
     pub(super) fn lock(&self) -> RwLockWriteGuard<'_, KeySpace> {
         self.0.space.write().expect("a panic in a commit ends the engine")
     }
@@ -197,7 +192,7 @@ impl Replica {
 
     pub(super) fn note_ended(&self, lease: i64, revision: i64) {
         let mut ended = self.0.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        if ended.len() == self.0.limits.ended_leases {
+        if ended.len() == knobs::ENDED_LEASES.get() {
             ended.pop_front();
         }
         ended.push_back((lease, revision));

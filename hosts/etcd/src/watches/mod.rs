@@ -7,8 +7,9 @@ use std::ops::Bound;
 
 use prost::Message as _;
 
-use crate::NodeLimits;
 use crate::key_space::{KeyRange, View};
+use crate::knobs::CHANGES_PER_POLL;
+use crate::knobs::refusing::STREAM_BYTES;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -35,7 +36,6 @@ pub(crate) struct Watches {
     served_last: Option<i64>,
     wants_progress: bool,
     batch_bytes: usize,
-    limits: NodeLimits,
     ready: VecDeque<WatchResponse>,
 }
 
@@ -70,7 +70,7 @@ enum Progress {
 
 impl Watches {
     /// A response ends with the revision at which it reaches `batch_bytes`.
-    pub(crate) fn new(batch_bytes: usize, limits: NodeLimits, subscriber: Subscriber) -> Self {
+    pub(crate) fn new(batch_bytes: usize, subscriber: Subscriber) -> Self {
         let (watches, active, ready) = Default::default();
         Self {
             watches,
@@ -82,7 +82,6 @@ impl Watches {
             wants_progress: false,
             // An empty response must not count as full, or no watch would move.
             batch_bytes: batch_bytes.max(1),
-            limits,
             ready,
         }
     }
@@ -146,7 +145,7 @@ impl Watches {
             (watch.next, watch.is_idle) = (watch.next.max(revision), false);
             self.active.insert(id);
         }
-        let mut budget = self.limits.changes_per_poll;
+        let mut budget = CHANGES_PER_POLL.get();
         while let Some(watch_id) = self.next_turn() {
             let watch = self.watches.get_mut(&watch_id).expect("an active watch exists");
             let response = watch.poll(view, self.batch_bytes, &mut budget);
@@ -200,8 +199,8 @@ impl Watches {
         if KeyRange::new(&request.key, &request.range_end).is_empty() {
             return Err("mvcc: watcher range is empty".to_owned());
         }
-        if self.bytes + size_of(&request) > self.limits.stream_bytes {
-            let (count, limit) = (self.watches.len(), self.limits.stream_bytes >> 20);
+        if self.bytes + size_of(&request) > STREAM_BYTES.get() {
+            let (count, limit) = (self.watches.len(), STREAM_BYTES.get() >> 20);
             return Err(format!(
                 "the {count} watches of this stream take {limit} MiB; cancel some, or open another"
             ));

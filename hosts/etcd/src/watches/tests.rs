@@ -1,5 +1,4 @@
 use super::*;
-use crate::StoreLimits;
 use crate::key_space::tests::{delete, put, run};
 use crate::key_space::{Cause, KeySpace};
 use crate::proto::etcdserverpb::CompactionRequest;
@@ -16,8 +15,8 @@ struct Stream {
 impl Stream {
     fn new(batch_bytes: usize) -> Self {
         let subscriptions = Subscriptions::new(1);
-        let watches = Watches::new(batch_bytes, NodeLimits::default(), subscriptions.subscriber());
-        Self { space: KeySpace::new(StoreLimits::default()), subscriptions, watches }
+        let watches = Watches::new(batch_bytes, subscriptions.subscriber());
+        Self { space: KeySpace::new(), subscriptions, watches }
     }
 
     fn write(&mut self, requests: impl IntoIterator<Item = Request>) {

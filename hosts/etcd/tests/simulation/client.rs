@@ -3,50 +3,40 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lessor::driver::{Executor, Handle};
+use lessor::MemberId;
+use lessor::driver::Executor;
 
 use crate::model::Model;
+use crate::profile::{self, Profile};
 use crate::property::Violation;
 use crate::{FAULTY, State, lock};
 
+#[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) process: lessor_sim::Client<State>,
     model: Arc<Mutex<Model>>,
-    audit_at: lessor::Instant,
-}
-
-/// What all clients of a run have in common.
-#[derive(Clone, Copy)]
-pub(crate) struct Profile {
-    /// A small one refuses writes, and compacts at almost every write.
-    pub(crate) quota: u64,
-    /// Of the occasions to compact. Some runs need a long history.
-    pub(crate) compacts_one_in: i64,
 }
 
 impl Client {
     pub(crate) fn new(process: lessor_sim::Client<State>) -> Self {
-        let now = process.handle().executor().now();
-        let (model, started) = process.state(|state| {
-            (state.model.clone(), *state.started.entry(process.name().to_owned()).or_insert(now))
-        });
-        Self { process, model, audit_at: started.saturating_add(FAULTY) }
+        Self { model: process.state(|state| state.model.clone()), process }
     }
 
     pub(crate) fn name(&self) -> &str {
         self.process.name()
     }
 
-    pub(crate) fn handle(&self) -> &Handle {
-        self.process.handle()
-    }
-
     pub(crate) fn executor(&self) -> &Executor {
-        self.handle().executor()
+        self.process.handle().executor()
     }
 
     pub(crate) fn until_audit(&self) -> Duration {
-        self.audit_at.saturating_since(self.executor().now())
+        FAULTY.saturating_sub(self.process.elapsed())
+    }
+
+    /// Any member, even one that has yet to join or was removed.
+    pub(crate) fn member(&self) -> MemberId {
+        self.pick(&self.process.members())
     }
 
     /// Repeats a workload, and cancels it when the audit begins.
@@ -61,17 +51,13 @@ impl Client {
     }
 
     pub(crate) fn profile(&self) -> Profile {
-        let drawn = Profile {
-            quota: self.pick(&[2_800, 4_000, 30_000, 100_000, 1 << 30, 1 << 30, 1 << 30]),
-            compacts_one_in: self.pick(&[1, 1, 4, 20]),
-        };
-        self.process.state(|state| *state.profile.get_or_insert(drawn))
+        self.model(|model| model.profile(&|| self.executor().random()))
     }
 
     /// Records what must happen before the run ends, or with `None` that it has.
-    pub(crate) fn set_pending(&self, who: &str, what: Option<&'static str>) {
+    pub(crate) fn set_pending(&self, who: &str, what: Option<&str>) {
         self.process.state(|state| match what {
-            Some(what) => state.pending.insert(who.to_owned(), what),
+            Some(what) => state.pending.insert(who.to_owned(), what.to_owned()),
             None => state.pending.remove(who),
         });
     }
@@ -97,7 +83,7 @@ impl Client {
     }
 
     pub(crate) fn pick<T: Clone>(&self, choices: &[T]) -> T {
-        choices[usize::try_from(self.below(choices.len().try_into().unwrap())).unwrap()].clone()
+        profile::pick(&|| self.executor().random(), choices)
     }
 
     pub(crate) fn millis(&self, bound: i64) -> Duration {

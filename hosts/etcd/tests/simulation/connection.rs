@@ -1,81 +1,85 @@
-//! A node on one member's replica, or a connection to its server, whose calls can be delayed or cancelled at any await.
+//! A connection to one process of a member, whose calls can be delayed or cancelled.
 
-use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
-use std::time::Duration;
 
-use lessor::{MemberId, Term};
-use lessor_etcd::{Error, Node, Settings};
+use lessor::MemberId;
+use lessor_etcd::Error;
 
-use crate::MEMBERS;
-use crate::api::Api;
 use crate::checkers::{self, Call};
 use crate::client::Client;
 use crate::front::Front;
 use crate::model::Permit;
-use crate::spec::SPARE_VISITS;
+
+/// HTTP/2's default for a stream.
+const WINDOW: u32 = 65_535;
 
 pub(crate) struct Connection<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) api: Api,
-    pub(crate) settings: Settings,
+    pub(crate) api: Front,
     /// Its index in the model.
     pub(crate) process: usize,
-    /// The highest revision of a KV response.
-    revealed: Cell<i64>,
     is_disturbed: bool,
 }
 
 impl<'a> Connection<'a> {
-    /// To any member, even one that is cut off or has stopped, and with any limits.
+    /// To any member, even one that is cut off, and with any headers.
     pub(crate) async fn any(client: &'a Client) -> Self {
-        let (settings, is_disturbed) = (draw_settings(client), client.one_in(2));
-        let mut connection = Self { is_disturbed, ..Self::open(client, settings).await };
-        if let Api::Front(front) = &mut connection.api {
-            (front.requires_leader, front.has_deadlines) = (client.one_in(3), is_disturbed);
-        }
-        connection
-    }
-
-    pub(crate) async fn open(client: &'a Client, settings: Settings) -> Self {
         loop {
             client.pause(100).await;
-            if let Some(connection) = Box::pin(Self::try_open(client, settings.clone())).await {
-                tracing::info!("connects to member {}", settings.member);
-                return connection;
+            let window = client.pick(&[100, WINDOW, WINDOW, WINDOW]);
+            if let Some(mut it) = Self::try_open(client, client.member(), window).await {
+                it.is_disturbed = client.one_in(2);
+                (it.api.requires_leader, it.api.has_deadlines) =
+                    (client.one_in(3), it.is_disturbed);
+                return it;
             }
         }
     }
 
-    /// A server has settings of its own.
-    async fn try_open(client: &'a Client, mut settings: Settings) -> Option<Self> {
-        let member = settings.member;
-        let (process, replica) = client.model(|model| model.replica(member))?;
-        let api = if client.process.has_servers() {
-            settings = client.model(|model| model.process(process).server.clone())?;
-            let front = Front::connect(&client.process, member).await?;
-            client.model(|model| model.replica(member)).filter(|it| it.0 == process)?;
-            Api::Front(front)
-        } else {
-            let node = Node::new(client.handle().clone(), replica, settings.clone());
-            node.set_term(Term(checkers::TERM));
-            Api::Node(node)
-        };
-        Some(Self { client, api, settings, process, revealed: Cell::new(0), is_disturbed: false })
+    pub(crate) async fn open(client: &'a Client, member: MemberId) -> Self {
+        loop {
+            client.pause(30).await;
+            match Self::try_open(client, member, WINDOW).await {
+                Some(connection) => return connection,
+                None => client.pause(300).await,
+            }
+        }
+    }
+
+    pub(crate) async fn try_open(
+        client: &'a Client,
+        member: MemberId,
+        window: u32,
+    ) -> Option<Self> {
+        let process = client.model(|model| model.last_process(member))?;
+        let api = Box::pin(Front::connect(client, process, window)).await?;
+        tracing::info!("connects to member {member}");
+        Some(Self { client, api, process, is_disturbed: false })
     }
 
     /// What is known at the start of a call.
     pub(crate) fn begin(&self) -> Call {
-        let (process, settings) = (self.process, self.settings.clone());
-        let (start, applied) = self.client.model(|it| (it.position(), it.applied(process)));
-        let requires_leader = matches!(&self.api, Api::Front(front) if front.requires_leader);
-        Call { start, process, applied, revealed: self.revealed.get(), settings, requires_leader }
+        let (process, settings) = (self.process, self.api.server.settings.clone());
+        let (start, applied, revealed) = self
+            .client
+            .model(|it| (it.position(), it.applied(process), it.process(process).revealed));
+        Call {
+            start,
+            process,
+            applied,
+            revealed,
+            settings,
+            requires_leader: self.api.requires_leader,
+        }
     }
 
-    pub(crate) fn reveal(&self, revision: i64) {
-        self.revealed.set(self.revealed.get().max(revision));
+    /// A member that is being removed stops by itself.
+    pub(crate) fn excuse_removal(&self) {
+        if !self.client.process.remaining_members().contains(&self.api.server.settings.member) {
+            self.client.model(|model| model.process_mut(self.process).has_stopped = true);
+        }
     }
 
     /// Makes a call that may write what `permit` names. Returns `None` if it was cancelled or the cluster was
@@ -94,6 +98,7 @@ impl<'a> Connection<'a> {
         if let Some(permit) = permit.filter(|permit| permit.is_void_after(error)) {
             client.check(|model| model.use_up(&permit));
         }
+        self.excuse_removal();
         let waited = client.executor().now().saturating_since(began);
         client.check(|model| checkers::availability(model, &call, error, waited));
         (!checkers::is_unavailable(error)).then_some((call, result))
@@ -125,41 +130,4 @@ impl<'a> Connection<'a> {
             }
         }
     }
-}
-
-pub(crate) fn default_settings(member: MemberId) -> Settings {
-    let mut settings = Settings::default();
-    (settings.member, settings.progress_interval) = (member, Duration::from_millis(400));
-    // With the default, a watch that spins takes ten minutes to reach the simulator's limit on polls.
-    settings.limits.changes_per_poll = 30;
-    settings
-}
-
-/// Each limit is either small enough to be crossed, or the product's.
-fn draw_settings(client: &Client) -> Settings {
-    let mut settings = default_settings(client.pick(&MEMBERS));
-    // Members with different quotas must still agree.
-    settings.quota = client.profile().quota * client.pick(&[1, 1, 1, 1, 1, 1, 1, 2]);
-    settings.watch_batch_bytes = client.pick(&[0, 1, 60, 60, 1 << 20, 1 << 20]);
-    let limits = &mut settings.limits;
-    for (limit, small) in [
-        (&mut limits.request_bytes, [120, 140]),
-        (&mut limits.operations, [3, 5]),
-        (&mut limits.depth, [1, 2]),
-        (&mut limits.nested_operations, [4, 9]),
-        (&mut limits.read_bytes, [100, 600]),
-        (&mut limits.small_read_keys, [0, 2]),
-        (&mut limits.small_read_bytes, [0, 80]),
-        (&mut limits.stream_bytes, [774, 1_100]),
-        (&mut limits.changes_per_poll, [1, 3]),
-    ] {
-        *limit = client.pick(&[small[0], small[1], *limit, *limit, *limit]);
-    }
-    // As in the product, a small read has less than a large one.
-    limits.small_read_keys = limits.small_read_keys.min(SPARE_VISITS);
-    limits.small_read_bytes = limits.small_read_bytes.min(limits.read_bytes);
-    limits.request_timeout = client.pick(&[client.millis(1_000), limits.request_timeout]);
-    limits.apply_timeout = client.pick(&[client.millis(20), limits.apply_timeout]);
-    limits.lock_ttl = 2;
-    settings
 }

@@ -1,66 +1,65 @@
-//! The whole API on a simulated Raft cluster. `LESSOR_SIM_SEEDS=5000` runs more seeds.
+//! `lessor-server` on a simulated Raft cluster. `LESSOR_SIM_SEEDS=5000` runs more seeds.
 //!
 //! The [`Model`] runs the [`spec`] on the members' transactions in log order, and the [`checkers`] compare every
 //! response with the states that it had during the call.
+#![expect(clippy::disallowed_methods, reason = "std and tokio follow the simulated clock here")]
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lessor::{Instant, MemberId};
 use lessor_etcd::with_tables;
 use lessor_sim::Simulation;
 
-use self::client::{Client, Profile};
-use self::clients::{auditor, locker, observer, renewer, watcher, writer};
+use self::client::Client;
+use self::clients::auditor;
 use self::model::Model;
+use self::profile::Activity;
 use self::property::Property;
-use self::store::ObservedStore;
 
 mod api;
 mod checkers;
 mod client;
 mod clients;
 mod connection;
+mod engine_faults;
 mod front;
 mod model;
+mod ports;
+mod profile;
 mod property;
 mod requests;
 mod server;
 mod spec;
 mod store;
 
-const MEMBERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
-const DURATION: Duration = Duration::from_secs(24);
-/// The simulator injects faults in the first two thirds of a run. The audit has the rest.
+const DURATION: Duration = Duration::from_secs(15);
+/// The simulator injects faults in the first two thirds of a run. The audit has the rest and the overtime, and
+/// ends the run when it has passed.
 const FAULTY: Duration = Duration::from_secs(DURATION.as_secs() * 2 / 3);
+const OVERTIME: Duration = Duration::from_secs(10);
+const AUDITOR: &str = "auditor";
 
-/// Each client runs its own `Node` on one member's replica, so it can have any limits, and be paused or cancelled at any await.
-#[test]
-fn key_space_properties() {
-    let open = |state: &mut State, member, inner| ObservedStore::new(inner, member, &state.model);
-    run(Simulation::new(State::default).store(with_tables, open));
-}
-
-/// Each member runs `lessor-server`, and clients call it over gRPC and JSON.
 #[test]
 fn server_properties() {
-    front::load_schemas();
-    run(Simulation::new(State::default)
-        .servers(with_tables, server::open)
-        .knobs(lessor_server::knobs::ALL));
-}
-
-fn run(simulation: Simulation<State>) {
-    let mut simulation = simulation
-        .knobs(lessor_etcd::knobs::ALL)
-        .clients(["writer-1", "writer-2"], async |it| writer::run(&Client::new(it)).await)
-        .clients(["watcher-1", "watcher-2"], async |it| watcher::run(&Client::new(it)).await)
-        .clients(["locker-1", "locker-2"], async |it| locker::run(&Client::new(it)).await)
-        .client("observer", async |it| observer::run(&Client::new(it)).await)
-        .client("renewer", async |it| renewer::run(&Client::new(it)).await)
-        .client("auditor", async |it| auditor::run(&Client::new(it)).await);
+    front::preload();
+    let knobs =
+        [lessor_etcd::knobs::ALL, lessor_etcd::knobs::refusing::ALL, lessor_server::knobs::ALL];
+    let mut simulation = Simulation::new(State::new)
+        .servers_with_state(with_tables, server::open)
+        // Twice, so that a seed lowers over half of them. Many matter only together.
+        .knobs(&[knobs, knobs].concat().concat());
+    for (name, activity) in Activity::CLIENTS {
+        simulation = simulation.client(name, async move |it| {
+            Box::pin(clients::run(&Client::new(it), activity)).await;
+            Ok(())
+        });
+    }
+    simulation = simulation.client(AUDITOR, async |it| {
+        Box::pin(auditor::run(&Client::new(it))).await;
+        Ok(())
+    });
     for property in Property::ALL {
         let holds = move |state: &State| {
             lock(&state.model).broken.as_ref().is_none_or(|it| it.0 != property)
@@ -68,21 +67,23 @@ fn run(simulation: Simulation<State>) {
         simulation = simulation.invariant(&format!("{property:?}"), holds);
     }
     simulation
-        .finally("Progress", |state| !state.started.is_empty() && state.pending.is_empty())
+        .finally("Progress", |state| state.pending.is_empty())
         .duration(DURATION)
-        .seeds(0..5)
+        .overtime(OVERTIME)
+        .seeds(0..10)
         .run();
 }
 
-#[derive(Default)]
 struct State {
     model: Arc<Mutex<Model>>,
-    /// When each client first ran, on its own clock.
-    started: BTreeMap<String, Instant>,
-    /// Drawn by the first client.
-    profile: Option<Profile>,
     /// What must still happen before the run ends, by who waits for it.
-    pending: BTreeMap<String, &'static str>,
+    pending: BTreeMap<String, String>,
+}
+
+impl State {
+    fn new() -> Self {
+        Self { model: Arc::default(), pending: [(AUDITOR.into(), "its start".into())].into() }
+    }
 }
 
 impl fmt::Debug for State {

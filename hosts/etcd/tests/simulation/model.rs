@@ -2,16 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
+use std::time::Instant;
 
+use futures_util::FutureExt as _;
 use lessor::{Change, LogIndex, MemberId, Transaction, Write};
+use lessor_etcd::proto::etcdserverpb::MemberListRequest;
 use lessor_etcd::proto::store::Command;
 use lessor_etcd::proto::store::command::Kind;
-use lessor_etcd::{Error, Node, Replica, Settings};
+use lessor_etcd::{Error, Node, Replica};
 use prost::Message as _;
 
-use crate::property::Property::{Agreement, Refusal, Tenure};
+use crate::checkers::compactor;
+use crate::profile::Profile;
+use crate::property::Property::{Agreement, Membership, Refusal, Tenure};
 use crate::property::{Violation, violated};
-use crate::spec::KeySpace;
+use crate::server::Server;
+use crate::spec::{KeySpace, RESERVED_LEASE};
 
 pub(crate) struct Model {
     /// By position. It has every change that any member has begun to commit.
@@ -26,20 +32,49 @@ pub(crate) struct Model {
     /// without a request.
     held: BTreeSet<(Vec<u8>, i64)>,
     withdrawn: BTreeSet<(Vec<u8>, i64)>,
+    /// When each revision after the first was reached.
+    reached: Vec<Instant>,
+    /// By term, as members have reported them.
+    pub(crate) leaders: BTreeMap<u64, u64>,
+    /// By the compaction and the revision, as members have reported them.
+    pub(crate) hashes: BTreeMap<(i64, i64), u32>,
+    /// Drawn by the first process that needs it.
+    profile: Option<Profile>,
+    /// Whether the audit has begun.
+    pub(crate) is_calm: bool,
     pub(crate) broken: Option<Violation>,
 }
 
 /// One life of a member.
 pub(crate) struct Process {
-    member: MemberId,
+    pub(crate) member: MemberId,
     pub(crate) replica: Replica,
     /// The position at which it started, or last installed a snapshot.
     pub(crate) loaded: Option<usize>,
     pub(crate) has_stopped: bool,
     /// Reads during its commits.
     pub(crate) probe: Weak<Node>,
-    /// Those of its server, once that runs.
-    pub(crate) server: Option<Settings>,
+    pub(crate) server: Option<Server>,
+    /// The highest revision of its KV responses, and the highest term of any.
+    pub(crate) revealed: i64,
+    pub(crate) term: u64,
+    pub(crate) traffic: Traffic,
+}
+
+/// What the clients have exchanged with a process.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    pub(crate) requests: usize,
+    pub(crate) response_bytes: usize,
+    /// By the path of the method, and the gRPC code.
+    pub(crate) outcomes: BTreeMap<(String, i32), usize>,
+}
+
+/// What the headers of a process can no longer go back behind.
+#[derive(Clone, Copy)]
+pub(crate) struct Known {
+    pub(crate) cluster_id: u64,
+    pub(crate) term: u64,
 }
 
 /// A write that a client has asked for.
@@ -79,8 +114,23 @@ impl Permit {
 impl Default for Model {
     fn default() -> Self {
         let (log, processes, permits, held, withdrawn, broken) = Default::default();
+        let (reached, leaders, hashes, profile, is_calm) = Default::default();
         let (states, boundaries) = (vec![KeySpace::default()], [(LogIndex(0), 0)].into());
-        Self { states, log, boundaries, processes, permits, held, withdrawn, broken }
+        Self {
+            states,
+            log,
+            boundaries,
+            processes,
+            permits,
+            held,
+            withdrawn,
+            reached,
+            leaders,
+            hashes,
+            profile,
+            is_calm,
+            broken,
+        }
     }
 }
 
@@ -95,6 +145,10 @@ impl Model {
 
     pub(crate) fn at(&self, index: LogIndex) -> &KeySpace {
         &self.states[self.position_of(index)]
+    }
+
+    pub(crate) fn profile(&mut self, random: &dyn Fn() -> u64) -> Profile {
+        *self.profile.get_or_insert_with(|| Profile::draw(random))
     }
 
     /// Keeps the first violation.
@@ -113,6 +167,9 @@ impl Model {
             has_stopped: false,
             probe,
             server: None,
+            revealed: 0,
+            term: 0,
+            traffic: Traffic::default(),
         });
         self.processes.len() - 1
     }
@@ -121,10 +178,17 @@ impl Model {
         &self.processes[process]
     }
 
-    /// A member's latest process.
-    pub(crate) fn replica(&self, member: MemberId) -> Option<(usize, Replica)> {
-        let process = self.processes.iter().rposition(|it| it.member == member)?;
-        Some((process, self.processes[process].replica.clone()))
+    pub(crate) fn process_mut(&mut self, process: usize) -> &mut Process {
+        &mut self.processes[process]
+    }
+
+    pub(crate) fn last_process(&self, member: MemberId) -> Option<usize> {
+        self.processes.iter().rposition(|it| it.member == member)
+    }
+
+    pub(crate) fn known_of(&self, process: usize) -> Known {
+        let cluster_id = self.states[self.applied(process)].cluster_id;
+        Known { cluster_id, term: self.processes[process].term }
     }
 
     /// The position that a process shows its readers.
@@ -138,24 +202,20 @@ impl Model {
         }
     }
 
-    pub(crate) fn note_stopped(&mut self, process: usize) {
-        self.processes[process].has_stopped = true;
-    }
-
-    pub(crate) fn set_server(&mut self, process: usize, settings: Settings) {
-        self.processes[process].server = Some(settings);
-    }
-
-    pub(crate) fn set_probe(&mut self, process: usize, probe: Weak<Node>) {
-        self.processes[process].probe = probe;
-    }
-
     pub(crate) fn check_process(&self, process: usize) -> Result<(), Violation> {
         let replica = &self.processes[process].replica;
-        let expected = self.at(replica.applied()).revision();
-        Agreement.require(replica.revision() == expected, || {
-            format!("expected revision {expected}, got {replica:?}")
-        })
+        let state = self.at(replica.applied());
+        Agreement.require(replica.revision() == state.revision(), || {
+            format!("expected revision {}, got {replica:?}", state.revision())
+        })?;
+        // The member list of the RPC takes the roles from Raft instead.
+        let Some(node) = self.processes[process].probe.upgrade() else { return Ok(()) };
+        let list =
+            node.member_list(MemberListRequest::default()).now_or_never().and_then(Result::ok);
+        Membership
+            .require(list.as_ref().is_none_or(|it| state.members.values().eq(&it.members)), || {
+                format!("expected the members {:?}, got {list:?}", state.members)
+            })
     }
 
     pub(crate) fn permit(&mut self, permit: &Permit) {
@@ -200,7 +260,7 @@ impl Model {
     }
 
     /// After a violation the model no longer follows the log, and the position does not matter.
-    fn position_of(&self, index: LogIndex) -> usize {
+    pub(crate) fn position_of(&self, index: LogIndex) -> usize {
         if self.broken.is_some() { 0 } else { self.boundaries[&index] }
     }
 
@@ -211,6 +271,7 @@ impl Model {
                 let (id, ttl) = (record.id.get(), record.ttl.as_millis() / 1_000);
                 // A checkpoint writes the lease again.
                 if state.leases.insert(id, ttl.try_into().unwrap()).is_none() {
+                    state.grants += u64::from(id != RESERVED_LEASE);
                     self.use_up(&Permit::Grant(id))?;
                 }
             }
@@ -218,8 +279,18 @@ impl Model {
             Change::Host(_, host) => {
                 let Command { kind, quota, automatic } = Command::decode(&*host.payload).unwrap();
                 let (kind, next) = (kind.unwrap(), state.revision() + 1);
-                let (permit, _) = (Permit::of(&kind), state.execute(&kind, quota));
-                if !automatic {
+                let (permit, requested) = (Permit::of(&kind), state.compacted_on_request);
+                let _ = state.execute(&kind, quota);
+                if let (true, Kind::Compact(request)) = (automatic, &kind) {
+                    state.compacted_on_request = requested;
+                    let retention = self.profile.and_then(|it| it.retention);
+                    compactor::retention(
+                        retention,
+                        &self.reached,
+                        request.revision,
+                        Instant::now(),
+                    )?;
+                } else {
                     self.use_up(&permit)?;
                 }
                 if !self.permits.contains_key(&permit) {
@@ -232,10 +303,16 @@ impl Model {
                     self.check_tenure()?;
                 }
             }
-            Change::Write(_) | Change::RangeDelete(_) | Change::HostState(_) => {
-                unreachable!("there are no items")
+            Change::Write(Write::PutItem(item, _)) => _ = state.items.insert(item.key().to_vec()),
+            Change::Write(Write::DeleteItem(item)) => _ = state.items.remove(item.key()),
+            Change::RangeDelete(delete) => {
+                delete.items.iter().for_each(|item| _ = state.items.remove(item.key()));
+            }
+            Change::HostState(_) => {
+                unreachable!("only a snapshot has {change:?}")
             }
         }
+        self.reached.resize(usize::try_from(state.revision() - 1).unwrap(), Instant::now());
         self.states.push(state);
         self.log.push(change.clone());
         Ok(())

@@ -27,10 +27,16 @@ pub(crate) enum Property {
     Tenure,
     Leader,
     Stream,
+    Protocol,
+    Limits,
+    Monitoring,
+    Retention,
+    Durable,
+    Native,
 }
 
 impl Property {
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::Linearizable,
         Self::KeyLifetime,
         Self::Agreement,
@@ -54,6 +60,12 @@ impl Property {
         Self::Tenure,
         Self::Leader,
         Self::Stream,
+        Self::Protocol,
+        Self::Limits,
+        Self::Monitoring,
+        Self::Retention,
+        Self::Durable,
+        Self::Native,
     ];
 
     pub(crate) fn require(

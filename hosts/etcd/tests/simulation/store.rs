@@ -6,10 +6,10 @@ use futures_util::FutureExt as _;
 use lessor::backend::{Backend, BackendError, Stored, Undeleted};
 use lessor::{LogIndex, MemberId, StateAt, Transaction};
 use lessor_etcd::proto::etcdserverpb::RangeRequest;
-use lessor_etcd::{KeyStore, Replica, StoreLimits};
+use lessor_etcd::{KeyStore, Replica};
 
 use crate::model::Model;
-use crate::{checkers, lock, spec};
+use crate::{checkers, lock};
 
 pub(crate) struct ObservedStore {
     store: KeyStore<ProbedStore>,
@@ -23,7 +23,7 @@ impl ObservedStore {
         member: MemberId,
         model: &Arc<Mutex<Model>>,
     ) -> Self {
-        let replica = Replica::with_limits(limits(member));
+        let replica = Replica::new();
         let process = lock(model).add_process(member, replica.clone());
         let inner = ProbedStore { inner, model: model.clone(), process };
         let store = KeyStore::new(inner, replica);
@@ -32,25 +32,13 @@ impl ObservedStore {
         Self { store, model: model.clone(), process }
     }
 
+    fn note_stopped(&self) {
+        lock(&self.model).process_mut(self.process).has_stopped = true;
+    }
+
     fn check(&self) {
         lock(&self.model).check(|model| model.check_process(self.process));
     }
-}
-
-/// The limits that are local differ from member to member.
-pub(crate) fn limits(member: MemberId) -> StoreLimits {
-    let mut limits = StoreLimits::default();
-    (limits.write_bytes, limits.spare_visits) = (spec::WRITE_BYTES, spec::SPARE_VISITS);
-    limits.removed_rows = [0, 1, limits.removed_rows][usize::try_from(member.0 % 3).unwrap()];
-    if member.0 == 2 {
-        limits.deferred_bytes = 3 << 10;
-    }
-    match member.0 {
-        1 => (limits.recent_changes, limits.ended_leases) = (3, 1),
-        2 => (limits.recent_bytes, limits.ended_leases) = (60, 3),
-        _ => {}
-    }
-    limits
 }
 
 impl Backend for ObservedStore {
@@ -67,9 +55,7 @@ impl Backend for ObservedStore {
         if !is_snapshot {
             lock(&self.model).check(|model| model.follow(&transaction));
         }
-        self.store
-            .commit(transaction)
-            .inspect_err(|_| lock(&self.model).note_stopped(self.process))?;
+        self.store.commit(transaction).inspect_err(|_| self.note_stopped())?;
         lock(&self.model).note_loaded(self.process, is_snapshot);
         self.check();
         Ok(())
@@ -86,7 +72,7 @@ impl Backend for ObservedStore {
     }
 
     fn flush(&mut self) -> Result<(), BackendError> {
-        self.store.flush().inspect_err(|_| lock(&self.model).note_stopped(self.process))
+        self.store.flush().inspect_err(|_| self.note_stopped())
     }
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
@@ -112,7 +98,7 @@ impl Backend for ObservedStore {
 
 impl Drop for ObservedStore {
     fn drop(&mut self) {
-        lock(&self.model).note_stopped(self.process);
+        self.note_stopped();
     }
 }
 

@@ -15,17 +15,13 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::handler::{Context, Method, Requests, Responses, Shape, until};
-use super::statistics::Observed;
 use crate::admission::Permit;
 use crate::budget::Budget;
 use crate::class::Class;
+use crate::knobs::{MAX_STREAMED_BYTES, MESSAGE_OVERHEAD_BYTES};
 use crate::service::Service;
 use crate::status::status;
 
-/// A message may exceed the limit for writes by this, as in etcd, so that it gets the error that clients know.
-const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
-/// For each message of a request stream, which the limit on bytes in flight does not count.
-const MAX_STREAMED_BYTES: usize = 64 << 10;
 /// How often a stream checks whether its connection has room again.
 const BACKPRESSURE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -56,8 +52,9 @@ impl Call {
         } else {
             service.admission.admit(method.class, &budget)
         };
-        let permit =
-            Arc::new(permit.inspect_err(|status| Observed::start(method).end(status.code()))?);
+        let permit = Arc::new(
+            permit.inspect_err(|status| service.statistics().start(method).end(status.code()))?,
+        );
         let (charged, timeout) = (
             (method.shape != Shape::Bidirectional).then(|| permit.clone()),
             timeout(request.headers()),
@@ -80,9 +77,9 @@ impl Call {
 
     pub(super) fn max_message_bytes(&self) -> usize {
         match self.method.shape {
-            Shape::Bidirectional => MAX_STREAMED_BYTES,
+            Shape::Bidirectional => MAX_STREAMED_BYTES.get(),
             Shape::Unary | Shape::ServerStream => {
-                self.service.config.node.limits.request_bytes + MESSAGE_OVERHEAD_BYTES
+                self.service.config.node.limits.request_bytes + MESSAGE_OVERHEAD_BYTES.get()
             }
         }
     }
@@ -93,9 +90,10 @@ impl Call {
             requests =
                 requests.and_then(move |it| ready(permit.charge(it.len()).map(|()| it))).boxed();
         }
-        let (mut observed, timeout) = (Observed::start(self.method), self.timeout);
+        let (mut observed, timeout) = (self.service.statistics().start(self.method), self.timeout);
+        let requests = self.service.statistics().requests(requests);
         let is_unary = self.method.shape == Shape::Unary;
-        let responses = self.start(Observed::requests(requests));
+        let responses = self.start(requests);
         let responses = match timeout {
             None => responses.await,
             Some(timeout) if is_unary => {

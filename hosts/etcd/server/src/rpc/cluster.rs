@@ -54,7 +54,7 @@ impl Context {
                 "lessor-server has no permanent learners; add it as a voter, which it becomes only when it has caught up",
             ));
         }
-        let (raft, has_tls) = (&self.service.config.raft, self.service.config.has_peer_tls());
+        let has_tls = self.service.config.has_peer_tls();
         let url = match &request.peer_ur_ls[..] {
             [url] => {
                 url.parse::<Url>().ok().filter(|url| url.is_tls == has_tls && !url.is_wildcard())
@@ -70,12 +70,13 @@ impl Context {
         {
             return Err(Status::failed_precondition("etcdserver: Peer URLs already exists"));
         }
-        let id = match timeout(ASK_TIMEOUT, Admin::roster_at(&raft.security, &raft.group, &address))
-            .await
-        {
-            Ok(Ok(waiting)) if waiting.members.is_empty() => waiting.member,
-            _ => roster.replacement_id(&address),
-        };
+        let id =
+            match timeout(ASK_TIMEOUT, self.service.config.admin(MemberId(0), &address).roster())
+                .await
+            {
+                Ok(Ok(waiting)) if waiting.members.is_empty() => waiting.member,
+                _ => roster.replacement_id(&address),
+            };
         let register = |leader: Admin| {
             let address = &address;
             async move { leader.register(id, address).await }
@@ -170,7 +171,7 @@ impl Context {
         // Behind NAT a member may not reach its own advertised address, but only that is in its certificate.
         let own = raft.listen.as_ref().filter(|_| member == raft.member && !config.has_peer_tls());
         let address = own.or(roster.get(member)?.address.as_ref()).or(raft.members.get(&member))?;
-        Some(Admin::new(&raft.security, &raft.group, member, address))
+        Some(config.admin(member, address))
     }
 
     /// Repeats an idempotent change until a leader has made it, and then waits until this member knows of it.

@@ -21,21 +21,18 @@ use super::call::Call;
 use super::handler::Method;
 use super::methods::METHODS;
 use super::response;
-use crate::blocking;
 use crate::budget::Budget;
+use crate::knobs::INLINE_JSON_BYTES;
 use crate::service::Service;
 use crate::status::{too_large, unimplemented};
 
-/// Larger messages are translated off the async threads.
-const INLINE_BYTES: usize = 32 << 10;
 const JSON: &str = "application/json";
 
 static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).expect("the build has checked it")
 });
 
-/// Loads the gateway's schema, which its first call would do otherwise.
-pub fn load_schema() {
+pub(crate) fn load_schema() {
     LazyLock::force(&SCHEMA);
 }
 
@@ -54,19 +51,22 @@ pub(super) async fn serve(
     let descriptor = descriptor(method);
     let (input, output, is_stream) =
         (descriptor.input(), descriptor.output(), descriptor.is_server_streaming());
-    let (call, request) = Call::admit(service, budget, method, request)?;
+    let (call, request) = Call::admit(service.clone(), budget, method, request)?;
+    let reader = service.clone();
     // Base64 takes four bytes for three.
     let requests =
         objects(request.into_body(), call.max_message_bytes() / 2 * 3).and_then(move |text| {
             let input = input.clone();
-            translate(text.len(), move || to_protobuf(input, &text))
+            translate(reader.clone(), text.len(), move || to_protobuf(input, &text))
         });
     let mut responses = call
         .run(requests.boxed())
         .await?
         .and_then(move |message| {
             let output = output.clone();
-            translate(message.len(), move || Ok(to_json(output, &message, is_stream)))
+            translate(service.clone(), message.len(), move || {
+                Ok(to_json(output, &message, is_stream))
+            })
         })
         .boxed();
     // Clients tell a failed call by the HTTP status, so that waits for the first message.
@@ -140,11 +140,11 @@ fn http_status(code: Code) -> StatusCode {
 }
 
 async fn translate(
+    service: Arc<Service>,
     bytes: usize,
     work: impl FnOnce() -> Result<Bytes, Status> + Send + 'static,
 ) -> Result<Bytes, Status> {
-    static LARGE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
-    if bytes <= INLINE_BYTES {
+    if bytes <= INLINE_JSON_BYTES.get() {
         return work();
     }
     // In a task, because the stream of a client that does not read is not polled, and would keep its turn.
@@ -153,7 +153,7 @@ async fn translate(
         tokio::select! {
             biased;
             () = sender.closed() => {}
-            _turn = LARGE.acquire() => drop(sender.send(blocking(work).await)),
+            _turn = service.json_threads.acquire() => drop(sender.send(service.blocking(work).await)),
         }
     });
     translated.await.map_err(|_| Status::internal("cannot translate the message"))?

@@ -1,7 +1,5 @@
 //! The calls that report on this member, or work on its store.
 
-use std::fs::File;
-use std::io::{self, Read as _};
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
@@ -15,18 +13,14 @@ use lessor_etcd::proto::etcdserverpb::{
 use lessor_etcd::proto::health::health_check_response::ServingStatus;
 use lessor_etcd::proto::health::{HealthCheckRequest, HealthCheckResponse};
 use lessor_raft::MemberState;
-use ring::digest::{self, SHA256};
 use tokio::sync::oneshot;
 use tonic::Status;
-use tracing::info;
 
 use super::handler::Context;
-use crate::blocking;
-use crate::data_dir::SNAPSHOT_PREFIX;
 use crate::service::ETCD_VERSION;
+use crate::snapshot::Snapshot;
 use crate::status::status;
 
-const SNAPSHOT_CHUNK_BYTES: u64 = 256 << 10;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Context {
@@ -73,8 +67,12 @@ impl Context {
     ) -> Result<DefragmentResponse, Status> {
         self.require_admin()?;
         let (reply, result) = oneshot::channel();
-        let _ =
-            self.service.process.as_ref().map(move |process| process.defragmentations.send(reply));
+        let _ = self
+            .service
+            .process
+            .defragmentations
+            .as_ref()
+            .map(move |requests| requests.send(reply));
         result.await.map_err(|_| status(Error::Stopped))?.map_err(Status::internal)?;
         Ok(DefragmentResponse { header: self.service.engine().node.header() })
     }
@@ -86,7 +84,7 @@ impl Context {
     ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + use<>, Status> {
         self.require_admin()?;
         let failed =
-            |error: io::Error| Status::internal(format!("cannot take a snapshot: {error}"));
+            |error: std::io::Error| Status::internal(format!("cannot take a snapshot: {error}"));
         let _gate = self.service.gate.read().await;
         // A defragmentation may have replaced the engine meanwhile.
         let engine = self.service.engine();
@@ -98,29 +96,14 @@ impl Context {
         let backups = engine.backups.as_ref().filter(|_| roster.get(roster.member).is_some());
         let backups = backups
             .ok_or_else(|| Status::unavailable("this member has not joined its cluster yet"))?;
-        let parent = self.service.config.directory().to_owned();
-        let create = move || tempfile::Builder::new().prefix(SNAPSHOT_PREFIX).tempdir_in(parent);
-        let directory = blocking(create).await.map_err(failed)?;
-        let path = directory.path().join("backup");
-        let index = backups.save(path.clone()).await.map_err(io::Error::other).map_err(failed)?;
-        info!(index = index.0, "sending a snapshot to a client");
-        let file = File::open(path).map_err(failed)?;
-        let left = file.metadata().map_err(failed)?.len();
-        let state = Some((file, directory, digest::Context::new(&SHA256), left));
-        let header = self.engine.node.header();
-        Ok(stream::try_unfold(state, move |state| {
-            blocking(move || {
-                let Some((file, directory, mut hash, left)) = state else { return Ok(None) };
-                let mut blob = Vec::new();
-                let read =
-                    (&file).take(SNAPSHOT_CHUNK_BYTES).read_to_end(&mut blob).map_err(failed)?;
-                hash.update(&blob);
-                let remaining_bytes = left - read as u64;
-                let (blob, state) = match read {
-                    0 => (hash.finish().as_ref().to_vec(), None),
-                    _ => (blob, Some((file, directory, hash, remaining_bytes))),
-                };
-                Ok(Some((SnapshotResponse { header, remaining_bytes, blob }, state)))
+        let snapshot = Snapshot::save(&self.service, backups).await.map_err(failed)?;
+        let (service, header) = (self.service.clone(), self.engine.node.header());
+        Ok(stream::try_unfold(Some(snapshot), move |snapshot| {
+            service.blocking(move || {
+                let Some(snapshot) = snapshot else { return Ok(None) };
+                let (blob, rest) = snapshot.read().map_err(failed)?;
+                let remaining_bytes = rest.as_ref().map_or(0, Snapshot::remaining_bytes);
+                Ok(Some((SnapshotResponse { header, remaining_bytes, blob }, rest)))
             })
         }))
     }

@@ -15,8 +15,7 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::handler::{Context, Handler, Method, Requests, Responses, Running, Shape, until};
-use super::statistics::Proposal;
-use crate::budget::LARGE_BYTES;
+use crate::budget::large_bytes;
 use crate::class::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
 use crate::knobs;
 use crate::status::status;
@@ -52,7 +51,10 @@ macro_rules! write {
                     None
                 };
                 Ok(respond(
-                    &Proposal::observe(context.engine.node.$method(request))
+                    &context
+                        .service
+                        .statistics()
+                        .proposal(context.engine.node.$method(request))
                         .await
                         .map_err(status)?,
                 ))
@@ -158,7 +160,9 @@ fn txn(context: Context, requests: Requests) -> Running {
             Operation::RequestRange(_) | Operation::RequestTxn(_) => true,
         });
         let _room = if returns_keys { Some(context.budget.reserve().await?) } else { None };
-        Ok(respond(&Proposal::observe(node.txn(request)).await.map_err(status)?))
+        Ok(respond(
+            &context.service.statistics().proposal(node.txn(request)).await.map_err(status)?,
+        ))
     }
     .boxed()
 }
@@ -234,7 +238,7 @@ fn respond(response: &impl Message) -> Responses {
 }
 
 fn respond_if_room(context: &Context, response: &impl Message) -> Result<Responses, Status> {
-    if response.encoded_len() >= LARGE_BYTES {
+    if response.encoded_len() >= large_bytes() {
         context.budget.check_room()?;
     }
     Ok(respond(response))

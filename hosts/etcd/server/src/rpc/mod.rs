@@ -12,6 +12,7 @@ use serde_json::json;
 use tonic::Status;
 use tonic::body::Body;
 
+pub(crate) use self::statistics::Statistics;
 use crate::budget::Budget;
 use crate::prometheus;
 use crate::service::{ETCD_VERSION, Service};
@@ -24,11 +25,6 @@ pub(crate) mod json;
 mod maintenance;
 mod methods;
 mod statistics;
-
-/// Call it after the recorder is installed.
-pub(crate) fn register_metrics() {
-    statistics::register(methods::METHODS);
-}
 
 pub(crate) async fn route(
     service: Arc<Service>,

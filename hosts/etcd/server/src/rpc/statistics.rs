@@ -1,14 +1,17 @@
 //! The metrics of calls, under the names and labels that etcd's gRPC server has.
 #![expect(clippy::disallowed_methods, reason = "durations go only into metrics")]
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use metrics::{
+    Counter, Gauge, Histogram, Recorder, counter, gauge, histogram, with_local_recorder,
+};
 use tonic::Code;
 
 use super::handler::{Method, Requests, Responses, Shape};
+use super::methods::METHODS;
 
 const STARTED: &str = "grpc_server_started_total";
 const HANDLED: &str = "grpc_server_handled_total";
@@ -18,14 +21,17 @@ const PENDING: &str = "etcd_server_proposals_pending";
 const FAILED: &str = "etcd_server_proposals_failed_total";
 
 /// Empty in a server that exports no metrics.
-static SERIES: OnceLock<Series> = OnceLock::new();
+#[derive(Clone, Default)]
+pub(crate) struct Statistics(Option<Arc<Series>>);
 
 /// The series that every call updates, so that it looks up none.
 struct Series {
+    recorder: Arc<dyn Recorder + Send + Sync>,
     methods: Vec<MethodSeries>,
     received: Counter,
     sent: Counter,
     pending: Gauge,
+    failed: Counter,
 }
 
 struct MethodSeries {
@@ -36,51 +42,78 @@ struct MethodSeries {
     duration: OnceLock<Histogram>,
 }
 
-/// Queries for rates and differences need the series before the first call.
-pub(super) fn register(methods: &'static [Method]) {
-    let of_method = |method| MethodSeries {
-        method,
-        started: counter!(STARTED, &labels(method)),
-        succeeded: handled(method, Code::Ok),
-        duration: OnceLock::new(),
-    };
-    counter!(FAILED).increment(0);
-    SERIES.get_or_init(|| Series {
-        methods: methods.iter().map(of_method).collect(),
-        received: counter!(RECEIVED),
-        sent: counter!(SENT),
-        pending: gauge!(PENDING),
-    });
-}
-
 /// Counts a call when it is dropped: as cancelled, unless it has ended.
 pub(super) struct Observed {
     method: &'static Method,
-    series: Option<&'static MethodSeries>,
+    statistics: Statistics,
     began: Instant,
     code: Option<Code>,
 }
 
 /// Counts a write while it waits for the log.
-pub(super) struct Proposal(());
+struct Proposal<'a>(&'a Statistics);
+
+impl Statistics {
+    /// Queries for rates and differences need the series before the first call.
+    pub(crate) fn register(recorder: Arc<dyn Recorder + Send + Sync>) -> Self {
+        let of_method = |method| MethodSeries {
+            method,
+            started: counter!(STARTED, &labels(method)),
+            succeeded: handled(method, Code::Ok),
+            duration: OnceLock::new(),
+        };
+        let series = with_local_recorder(&*recorder, || Series {
+            recorder: recorder.clone(),
+            methods: METHODS.iter().map(of_method).collect(),
+            received: counter!(RECEIVED),
+            sent: counter!(SENT),
+            pending: gauge!(PENDING),
+            failed: counter!(FAILED),
+        });
+        Self(Some(series.into()))
+    }
+
+    pub(super) fn start(&self, method: &'static Method) -> Observed {
+        self.update(|all| all.of(method).started.increment(1));
+        Observed { method, statistics: self.clone(), began: Instant::now(), code: None }
+    }
+
+    pub(super) fn requests(&self, requests: Requests) -> Requests {
+        let this = self.clone();
+        requests
+            .inspect_ok(move |it| this.update(|all| all.received.increment(it.len() as u64)))
+            .boxed()
+    }
+
+    pub(super) async fn proposal<T>(
+        &self,
+        write: impl Future<Output = Result<T, lessor_etcd::Error>>,
+    ) -> Result<T, lessor_etcd::Error> {
+        self.update(|all| all.pending.increment(1));
+        let (_pending, result) = (Proposal(self), write.await);
+        if result.as_ref().is_err_and(|error| error.code() == Code::Unavailable as i32) {
+            self.update(|all| all.failed.increment(1));
+        }
+        result
+    }
+
+    fn update(&self, change: impl FnOnce(&Series)) {
+        if let Some(all) = &self.0 {
+            change(all);
+        }
+    }
+}
+
+impl Series {
+    fn of(&self, method: &Method) -> &MethodSeries {
+        let series = self.methods.iter().find(|it| std::ptr::eq(it.method, method));
+        series.expect("every method is registered")
+    }
+}
 
 impl Observed {
-    pub(super) fn start(method: &'static Method) -> Self {
-        let series = SERIES
-            .get()
-            .and_then(|all| all.methods.iter().find(|it| std::ptr::eq(it.method, method)));
-        series.inspect(|series| series.started.increment(1));
-        Self { method, series, began: Instant::now(), code: None }
-    }
-
     pub(super) fn end(&mut self, code: Code) {
         self.code.get_or_insert(code);
-    }
-
-    pub(super) fn requests(requests: Requests) -> Requests {
-        requests
-            .inspect_ok(|request| update(|all| all.received.increment(request.len() as u64)))
-            .boxed()
     }
 
     pub(super) fn responses(mut self, mut responses: Responses) -> Responses {
@@ -90,7 +123,9 @@ impl Observed {
         stream::poll_fn(move |cx| {
             responses.poll_next_unpin(cx).map(|response| {
                 match &response {
-                    Some(Ok(message)) => update(|all| all.sent.increment(message.len() as u64)),
+                    Some(Ok(message)) => {
+                        self.statistics.update(|all| all.sent.increment(message.len() as u64));
+                    }
                     Some(Err(status)) => self.end(status.code()),
                     None => self.end(Code::Ok),
                 }
@@ -103,40 +138,23 @@ impl Observed {
 
 impl Drop for Observed {
     fn drop(&mut self) {
-        let Some(series) = self.series else { return };
-        let code = self.code.unwrap_or(Code::Cancelled);
+        let Some(all) = &self.statistics.0 else { return };
+        let (series, code) = (all.of(self.method), self.code.unwrap_or(Code::Cancelled));
         if code == Code::Ok {
             series.succeeded.increment(1);
         } else {
-            handled(self.method, code).increment(1);
+            with_local_recorder(&*all.recorder, || handled(self.method, code)).increment(1);
         }
-        let duration = || histogram!("grpc_server_handling_seconds", &labels(self.method));
-        series.duration.get_or_init(duration).record(self.began.elapsed());
+        let register = || histogram!("grpc_server_handling_seconds", &labels(self.method));
+        let duration =
+            series.duration.get_or_init(|| with_local_recorder(&*all.recorder, register));
+        duration.record(self.began.elapsed());
     }
 }
 
-impl Proposal {
-    pub(super) async fn observe<T>(
-        write: impl Future<Output = Result<T, lessor_etcd::Error>>,
-    ) -> Result<T, lessor_etcd::Error> {
-        update(|all| all.pending.increment(1));
-        let (_pending, result) = (Self(()), write.await);
-        if result.as_ref().is_err_and(|error| error.code() == Code::Unavailable as i32) {
-            counter!(FAILED).increment(1);
-        }
-        result
-    }
-}
-
-impl Drop for Proposal {
+impl Drop for Proposal<'_> {
     fn drop(&mut self) {
-        update(|all| all.pending.decrement(1));
-    }
-}
-
-fn update(change: impl FnOnce(&Series)) {
-    if let Some(all) = SERIES.get() {
-        change(all);
+        self.0.update(|all| all.pending.decrement(1));
     }
 }
 

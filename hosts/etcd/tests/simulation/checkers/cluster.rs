@@ -1,21 +1,42 @@
-//! Headers, the member list, and the figures for monitoring.
+//! Headers, the member list, and who leads.
 
+use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
-use lessor_etcd::{Error, Usage};
 
-use super::{Call, TERM};
-use crate::model::{Model, sample};
-use crate::property::Property::{Membership, Quota};
+use super::Call;
+use crate::model::{Known, Model, sample};
+use crate::property::Property::Membership;
 use crate::property::{Violation, violated};
-use crate::spec::{KeySpace, LEASE_BYTES};
+use crate::spec::KeySpace;
 
-pub(crate) fn header(model: &Model, call: &Call, header: ResponseHeader) -> Result<(), Violation> {
-    let is_right = header.member_id == call.settings.member.0
-        && (header.raft_term == TERM || model.process(call.process).server.is_some())
-        && call.local_states(model).iter().any(|it| it.cluster_id == header.cluster_id);
-    Membership.require(is_right, || format!("member {} sends {header:?}", call.settings.member))
+/// It names its member and its cluster, and a term that never falls.
+pub(crate) fn header(
+    model: &mut Model,
+    process: usize,
+    known: Known,
+    header: Option<ResponseHeader>,
+) -> Result<(), Violation> {
+    let (member, latest) = (model.process(process).member, model.latest());
+    let is_right = header.is_some_and(|it| {
+        it.member_id == member.0
+            && [known.cluster_id, latest.cluster_id].contains(&it.cluster_id)
+            && it.raft_term >= known.term
+            && it.revision <= latest.revision()
+    });
+    let term = &mut model.process_mut(process).term;
+    *term = header.map_or(0, |it| it.raft_term).max(*term);
+    Membership.require(is_right, || {
+        format!("after term {}, member {member} sends {header:?}", known.term)
+    })
 }
 
+/// A term has one leader.
+pub(crate) fn leader(model: &mut Model, term: u64, leader: u64) -> Result<(), Violation> {
+    let first = *model.leaders.entry(term).or_insert(leader);
+    Membership.require(first == leader, || format!("term {term} is led by {first} and by {leader}"))
+}
+
+/// Each member is listed once, with what it has published. Raft says who the members are, which the audit checks.
 pub(crate) fn member_list(
     model: &Model,
     call: &Call,
@@ -23,57 +44,36 @@ pub(crate) fn member_list(
     result: &Result<MemberListResponse, Error>,
 ) -> Result<(), Violation> {
     let states = if is_linearizable { call.states(model) } else { call.local_states(model) };
-    let is_right = result
-        .as_ref()
-        .is_ok_and(|response| states.iter().any(|it| it.members.values().eq(&response.members)));
+    let is_right = result.as_ref().is_ok_and(|MemberListResponse { members, .. }| {
+        let is_published = |state: &KeySpace, it: &Member| {
+            let known = state.members.get(&it.id).cloned().unwrap_or_default();
+            (&known.name, &known.client_ur_ls) == (&it.name, &it.client_ur_ls)
+                && (known.peer_ur_ls.is_empty() || known.peer_ur_ls == it.peer_ur_ls)
+                && it.peer_ur_ls.iter().all(|url| url.starts_with("http://"))
+        };
+        members.is_sorted_by(|one, next| one.id < next.id)
+            && states.iter().any(|state| members.iter().all(|it| is_published(state, it)))
+    });
     Membership.require(is_right, || {
         format!("got {result:?}, while the members are {:?}", model.latest().members)
     })
 }
 
-/// A change of the member list has succeeded, and what it asked for held at some moment.
-pub(crate) fn change(
-    model: &Model,
-    call: &Call,
-    result: Result<(), Error>,
-    holds: impl Fn(&[&Member]) -> bool,
-) -> Result<(), Violation> {
-    let mut states = call.states(model).iter().skip(1);
-    let is_right = result.is_ok() && states.any(|it| holds(&Vec::from_iter(it.members.values())));
-    Membership.require(is_right, || {
-        format!("a change got {result:?}, and the members are {:?}", model.latest().members)
-    })
-}
-
-/// The alarm is on while a grant would be refused, and after a refused write until space is freed. A member does not
-/// know of refusals before its start or its last snapshot.
-pub(crate) fn usage(
-    model: &Model,
-    call: &Call,
-    result: Result<Usage, Error>,
-) -> Result<(), Violation> {
-    let forgotten = model.states[model.process(call.process).loaded.unwrap_or(0)].refusals;
-    let expected = |state: &KeySpace| {
-        let has_refused = state.refusals > forgotten
-            && state.refused_at.is_some_and(|bytes| state.live_bytes() >= bytes);
-        (
-            state.keys().count() as u64,
-            state.live_bytes() + state.history_bytes(),
-            state.compacted.max(0),
-            has_refused || !state.has_room(LEASE_BYTES, call.settings.quota),
-        )
-    };
-    let expected = Vec::from_iter(call.local_states(model).iter().map(expected));
-    let is_right =
-        result.is_ok_and(|it| expected.contains(&(it.keys, it.bytes, it.compacted, it.is_full)));
-    Quota.require(is_right, || format!("got {result:?}, expected one of {expected:?}"))
-}
-
 #[test]
 fn canary_wrong_member_list() {
-    let check = |members| {
+    let check = |name: &str| {
+        let members = vec![Member { name: name.into(), ..Member::default() }];
         let response = MemberListResponse { header: None, members };
         violated(member_list(&sample(), &Call::at(0), true, &Ok(response)))
     };
-    assert_eq!([check(Vec::new()), check(vec![Member::default()])], [None, Some(Membership)]);
+    assert_eq!([check(""), check("unpublished")], [None, Some(Membership)]);
+}
+
+#[test]
+fn canary_wrong_headers() {
+    let check = |member_id, raft_term| {
+        let sent = ResponseHeader { member_id, raft_term, ..ResponseHeader::default() };
+        violated(header(&mut sample(), 0, Known { cluster_id: 0, term: 2 }, Some(sent)))
+    };
+    assert_eq!([check(1, 2), check(2, 2), check(1, 1)], [None, Some(Membership), Some(Membership)]);
 }

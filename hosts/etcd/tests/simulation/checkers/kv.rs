@@ -2,6 +2,7 @@
 
 use lessor::LogIndex;
 use lessor_etcd::Error;
+use lessor_etcd::knobs::refusing::{READ_BYTES, WRITE_BYTES};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::response_op::Response;
 use lessor_etcd::proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
@@ -94,8 +95,8 @@ fn read(model: &Model, call: &Call, txn: &TxnRequest, outcome: &Outcome) -> Resu
     let mut expected = Vec::new();
     for state in states {
         // A member that lags has the leader read, which has the limit of a write.
-        let by_leader = || state.read(txn, spec::WRITE_BYTES);
-        let result = state.read(txn, call.settings.limits.read_bytes);
+        let by_leader = || state.read(txn, WRITE_BYTES.get());
+        let result = state.read(txn, READ_BYTES.get());
         if result == *outcome || !is_local && outcome.is_ok() && by_leader() == *outcome {
             let revision = outcome.as_ref().map_or(i64::MAX, |it| it.header.unwrap().revision);
             return Monotonic.require(revision >= call.revealed, || {

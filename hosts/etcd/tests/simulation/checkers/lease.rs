@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lessor_etcd::Error;
+use lessor_etcd::knobs::ENDED_LEASES;
 use lessor_etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
     LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -13,7 +14,6 @@ use crate::model::{Model, sample};
 use crate::property::Property::{Leases, Quota};
 use crate::property::{Violation, violated};
 use crate::spec::{self, KeySpace, LEASE_BYTES, RESERVED_LEASE};
-use crate::store;
 
 const MIN_TTL: i64 = 2;
 pub(crate) const MAX_TTL: i64 = 9_000_000_000;
@@ -68,7 +68,7 @@ pub(crate) fn revoke(
     let own = Vec::from_iter(own.copied());
     let is_remembered = own.last().is_some_and(|at| *at <= model.applied(call.process))
         && model.process(call.process).loaded.is_some_and(|at| at <= call.start)
-        && ends.len() <= store::limits(call.settings.member).ended_leases;
+        && ends.len() <= ENDED_LEASES.get();
     let is_exact = |at: &usize| states[*at].revision() == header.unwrap().revision;
     Leases.require(own.iter().any(|at| is_exact(at) || !is_remembered), describe)
 }

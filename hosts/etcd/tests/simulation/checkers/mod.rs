@@ -10,14 +10,14 @@ use crate::property::{Violation, violated};
 use crate::spec::KeySpace;
 
 pub(crate) mod cluster;
+pub(crate) mod compactor;
 pub(crate) mod election;
 pub(crate) mod kv;
 pub(crate) mod lease;
+pub(crate) mod maintenance;
+pub(crate) mod metrics;
 pub(crate) mod stream;
 pub(crate) mod watch;
-
-/// What every node is told for its headers.
-pub(crate) const TERM: u64 = 5;
 
 /// What was known when a call began.
 pub(crate) struct Call {
@@ -35,12 +35,12 @@ pub(crate) struct Call {
 
 impl Call {
     /// The states of the log during the call.
-    fn states<'a>(&self, model: &'a Model) -> &'a [KeySpace] {
+    pub(crate) fn states<'a>(&self, model: &'a Model) -> &'a [KeySpace] {
         &model.states[self.start..]
     }
 
     /// The states of the member during the call.
-    fn local_states<'a>(&self, model: &'a Model) -> &'a [KeySpace] {
+    pub(crate) fn local_states<'a>(&self, model: &'a Model) -> &'a [KeySpace] {
         &model.states[self.applied..=model.applied(self.process)]
     }
 
@@ -59,8 +59,8 @@ impl Call {
 
 /// Whether a client should try another member.
 pub(crate) fn is_unavailable(error: Error) -> bool {
-    const UNAVAILABLE: i32 = 14;
-    error.code() == UNAVAILABLE
+    use Error::{Lagging, NoLeader, Stopped, Timeout, TooManyRequests};
+    matches!(error, NoLeader | Timeout | Lagging | Stopped | TooManyRequests)
 }
 
 /// A node waits for a leader before it gives up, and claims to have stopped only if it has.

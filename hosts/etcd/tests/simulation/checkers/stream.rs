@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use lessor_etcd::Settings;
+use lessor_etcd::knobs::refusing::STREAM_BYTES;
 use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 use super::watch::WatchChecker;
@@ -151,7 +152,7 @@ impl StreamChecker {
         let bytes: usize = all.map(|it| it.key.len().max(1) + it.range_end.len() + 256).sum();
         if !contains(&request.key, &request.range_end, &request.key) {
             Some("range is empty")
-        } else if bytes > self.settings.limits.stream_bytes {
+        } else if bytes > STREAM_BYTES.get() {
             Some("watches of this stream")
         } else {
             (request.watch_id != 0 && self.watches.contains_key(&request.watch_id))

@@ -47,15 +47,10 @@ impl WatchChecker {
             self.is_new = true;
         } else if response.canceled {
             let compacted = response.compact_revision;
-            let WatchCreateRequest { key, range_end, .. } = &self.request;
-            let mut changes = model.latest().events(next).map(kv);
-            let has_missed =
-                changes.any(|it| it.mod_revision < compacted && contains(key, range_end, &it.key));
-            // A member that has merged what it erased can no longer tell.
-            let is_coarse = [ERASED_SPANS, ERASED_KEY_BYTES].iter().any(|it| it.get() < it.default);
             let is_right = next < compacted
                 && compacted <= model.latest().compacted
-                && (has_missed || is_coarse || next < model.latest().compacted_on_request);
+                && (self.may_have_missed(model, compacted)
+                    || next < model.latest().compacted_on_request);
             Resumable.require(is_right, || {
                 format!("a watch from {next} is cancelled by a compaction at {compacted}")
             })?;
@@ -77,6 +72,22 @@ impl WatchChecker {
             }
         }
         Ok(())
+    }
+
+    /// Whether a change before a compaction concerns it, as far as the notes on erased keys can tell. Those have only
+    /// the beginning of a long key, and beyond their number any change may have been merged into its range.
+    fn may_have_missed(&self, model: &Model, compacted: i64) -> bool {
+        let WatchCreateRequest { key, range_end, start_revision, .. } = &self.request;
+        let cut = |key: &[u8]| key[..key.len().min(ERASED_KEY_BYTES.get())].to_vec();
+        let erased = |from| {
+            let changes = model.latest().events(from).map(kv);
+            BTreeSet::from_iter(
+                changes.filter(|it| it.mod_revision < compacted).map(|it| cut(&it.key)),
+            )
+        };
+        let are_merged = erased(1).len() > ERASED_SPANS.get();
+        let concerns = |it: &Vec<u8>| are_merged || *it == cut(key) || contains(key, range_end, it);
+        erased(*start_revision).iter().any(concerns)
     }
 
     fn check_events(&mut self, model: &Model, events: &[Event]) -> Result<(), Violation> {

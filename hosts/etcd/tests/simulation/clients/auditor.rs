@@ -1,48 +1,96 @@
-//! After the faults, uses every service through every member. A round that fails is repeated, and the step that is
-//! pending when the run ends is the failure.
+//! After the faults, uses every service through every member, and then requires that the servers are idle. A round that
+//! fails is repeated, and the step that is pending when the run ends is the failure.
 
 use std::cell::Cell;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use lessor::MemberId;
-use lessor_etcd::Node;
 use lessor_etcd::proto::etcdserverpb::{
-    PutRequest, RangeRequest, WatchCreateRequest, WatchResponse,
+    DeleteRangeRequest, Member, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
-use lessor_sim::ClientError;
+use lessor_server::knobs::COMPACTION_MILLIS;
 
 use super::observer::Observer;
 use super::watcher::WatchStream;
-use crate::MEMBERS;
+use super::{limits, native, reopener};
+use crate::api::WATCH;
 use crate::checkers::election::{self, Acquired};
 use crate::checkers::stream::{ALL, Sent};
 use crate::checkers::watch::WatchChecker;
 use crate::client::Client;
-use crate::connection::{Connection, default_settings};
+use crate::connection::Connection;
+use crate::ports;
+use crate::profile::Retention;
+use crate::spec::RESERVED_LEASE;
 
-pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
+pub(crate) async fn run(client: &Client) {
+    client.process.sleep(client.until_audit()).await;
+    client.model(|model| model.is_calm = true);
+    let (members, revision) =
+        (client.process.remaining_members(), client.model(|it| it.latest().revision()));
+    let chosen = client.pick(&members);
     client.set_pending(client.name(), Some("its rounds"));
-    client.repeat_until_audit(async || lend_probe(client).await).await;
-    join_all(MEMBERS.map(|member| audit(client, member))).await;
+    // A small quota has room for one round at a time.
+    for members in members.chunks(if is_cramped(client) { 1 } else { members.len() }) {
+        join_all(members.iter().map(|member| audit(client, *member, *member == chosen))).await;
+    }
+    let others = || {
+        (client.process.state(|it| it.pending.len()) > 1).then(|| "the other clients".to_owned())
+    };
+    wait(client, others).await;
+    loop {
+        wait(client, || busy(client, &members)).await;
+        client.set_pending(client.name(), Some("the metrics and the limits of an idle server"));
+        let counted = Connection::open(client, chosen).await.check_metrics(true).await;
+        wait(client, || busy(client, &members)).await;
+        if counted.and(Box::pin(limits::probe(client, chosen)).await).is_some() {
+            break;
+        }
+    }
+    wait(client, || busy(client, &members)).await;
+    wait(client, || uncompacted(client, revision)).await;
+    reopener::reopen(client).await;
     client.set_pending(client.name(), None);
-    Ok(())
+    client.process.finish_run();
 }
 
-/// Gives a member a node with which to read during its commits. After a sync it needs no leader for that.
-async fn lend_probe(client: &Client) {
-    let connection = Connection::open(client, default_settings(client.pick(&MEMBERS))).await;
-    let Some(node) = connection.api.node() else { return std::future::pending().await };
-    if node.sync().await.is_ok() {
-        let node = Arc::new(node.clone());
-        client.model(|model| model.set_probe(connection.process, Arc::downgrade(&node)));
-        client.pause(3_000).await;
+async fn wait(client: &Client, pending: impl Fn() -> Option<String>) {
+    while let Some(what) = pending() {
+        client.set_pending(client.name(), Some(&what));
+        client.process.sleep(Duration::from_millis(30)).await;
     }
 }
 
-async fn audit(client: &Client, member: MemberId) {
+fn busy(client: &Client, members: &[MemberId]) -> Option<String> {
+    members.iter().find_map(|member| {
+        let server = client.model(|it| it.process(it.last_process(*member)?).server.clone())?;
+        let busy = server.load.busy();
+        (!busy.is_empty()).then(|| format!("member {member} to release {busy:?}"))
+    })
+}
+
+/// The history from before the audit outlives its retention during the audit.
+fn uncompacted(client: &Client, revision: i64) -> Option<String> {
+    let due = match client.profile().retention? {
+        Retention::Time(_) => revision,
+        Retention::Revisions(count) => {
+            (COMPACTION_MILLIS.get() < 3_000).then_some(revision - count)?
+        }
+    };
+    (client.model(|it| it.latest().compacted.max(1)) < due)
+        .then(|| format!("a compaction at {due}"))
+}
+
+fn is_cramped(client: &Client) -> bool {
+    client.profile().quota < 30_000
+}
+
+/// The `chosen` member also gets the steps that would take too long at each.
+async fn audit(client: &Client, member: MemberId, is_chosen: bool) {
     let (who, failed) =
         (format!("the audit of member {member}"), format!("its last round at {member}"));
     let last = Cell::new(None);
@@ -50,24 +98,96 @@ async fn audit(client: &Client, member: MemberId) {
         last.set(Some(what));
         client.set_pending(&who, Some(what));
     };
-    while Box::pin(round(client, member, &step)).await.is_none() {
-        client.set_pending(&failed, last.get());
+    let mut passed = 0;
+    while passed < if is_chosen { 4 } else { 2 } {
+        step("a connection");
+        let connection = Connection::open(client, member).await;
+        match Box::pin(round(&connection, passed, &step)).await {
+            Some(()) => passed += 1,
+            None => {
+                client.set_pending(&failed, last.get());
+                client.pause(200).await;
+            }
+        }
     }
     client.set_pending(&who, None);
     client.set_pending(&failed, None);
 }
 
-async fn round(client: &Client, member: MemberId, step: &impl Fn(&'static str)) -> Option<()> {
-    let mut settings = default_settings(member);
-    settings.watch_batch_bytes = client.pick(&[0, 1, settings.watch_batch_bytes]);
-    let connection = Connection::open(client, settings).await;
+async fn round(
+    connection: &Connection<'_>,
+    number: u8,
+    step: &impl Fn(&'static str),
+) -> Option<()> {
     // What an earlier round has left must not block this one.
-    let name = format!("audit-{:x}", client.executor().random()).into_bytes();
-    step("leases");
-    let leases = [connection.grant(0, 60).await?, connection.grant(0, 60).await?];
-    connection.keep_alive(leases[0]).await?;
-    keys(&connection, &name, step).await?;
-    election(&connection, &name, leases, step).await
+    let name = format!("a-{:x}", connection.client.below(1 << 20)).into_bytes();
+    match number {
+        0 => {
+            step("leases");
+            make_room(connection).await?;
+            let lease = connection.grant(0, 60).await?;
+            connection.keep_alive(lease).await?;
+            keys(connection, &name, step).await
+        }
+        1 => reports(connection, step).await,
+        2 => {
+            step("leases");
+            make_room(connection).await?;
+            let leases = [connection.grant(0, 60).await?, connection.grant(0, 60).await?];
+            election(connection, &name, leases, step).await
+        }
+        _ => {
+            step("a native client");
+            make_room(connection).await?;
+            native::session(connection).await?;
+            step("a deadline to end a stream");
+            let timeout = Duration::from_millis(connection.client.pick(&[0, 50, 50, 1_000]));
+            let mut watch = connection.api.call::<WatchResponse>(
+                WATCH,
+                &WatchRequest::default(),
+                Some(timeout),
+            );
+            watch.next().await.map(drop)
+        }
+    }
+}
+
+/// Freeing space works whatever the quota.
+async fn make_room(connection: &Connection<'_>) -> Option<()> {
+    if is_cramped(connection.client) {
+        connection
+            .delete(DeleteRangeRequest { key: vec![0], range_end: vec![0], prev_kv: false })
+            .await?;
+        let mut leases = connection.client.model(|model| model.latest().leases.clone());
+        leases.remove(&RESERVED_LEASE);
+        for id in leases.into_keys() {
+            // It may have expired.
+            connection.revoke(id).await;
+        }
+    }
+    Some(())
+}
+
+async fn reports(connection: &Connection<'_>, step: &impl Fn(&'static str)) -> Option<()> {
+    let client = connection.client;
+    step("the member to be ready");
+    connection.is_ready().await?.then_some(())?;
+    step("the status of a voter that knows its leader and its term");
+    let status = connection.status().await?;
+    let has_term = status.header?.raft_term == status.raft_term;
+    (status.leader != 0 && !status.is_learner && has_term && status.raft_applied_index > 0)
+        .then_some(())?;
+    step("the list of the voters, with their names and URLs");
+    let entry = |member: MemberId| Member {
+        id: member.0,
+        name: member.to_string(),
+        peer_ur_ls: vec![format!("http://10.0.0.{member}:7400")],
+        client_ur_ls: vec![ports::url(member, ports::CLIENTS)],
+        is_learner: false,
+    };
+    let expected = Vec::from_iter(client.process.remaining_members().into_iter().map(entry));
+    let is_stored = client.model(|model| model.latest().members.values().eq(&expected));
+    (is_stored && connection.member_list(true).await? == expected).then_some(())
 }
 
 async fn keys(connection: &Connection<'_>, key: &[u8], step: &impl Fn(&'static str)) -> Option<()> {
@@ -111,8 +231,7 @@ async fn election(
     step("a cancelled waiter to leave the queue");
     poll_until(client, pin!(connection.lock(name, second)), is_queued).await?;
     let deadline = client.executor().now().saturating_add(Duration::from_secs(1));
-    let is_leaving = || is_queued() && client.executor().now() < deadline;
-    while connection.api.node().map_or_else(is_leaving, Node::has_waiters) {
+    while is_queued() && client.executor().now() < deadline {
         client.pause(40).await;
     }
     // The key stays if the outcome of its write was unknown, and then the round is repeated.

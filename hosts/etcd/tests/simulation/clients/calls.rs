@@ -6,8 +6,8 @@ use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::response_op::Response;
 use lessor_etcd::proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, Member, MemberListRequest,
-    PutRequest, RangeRequest, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
+    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::{
@@ -17,7 +17,7 @@ use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 
 use crate::checkers::election::{self, Acquired};
 use crate::checkers::kv::{self, Outcome};
-use crate::checkers::{cluster, lease};
+use crate::checkers::lease;
 use crate::connection::Connection;
 use crate::model::Permit;
 use crate::property::Property::Validation;
@@ -100,38 +100,6 @@ impl Connection<'_> {
         result.ok().map(drop)
     }
 
-    pub(super) async fn member_list(&self, linearizable: bool) -> Option<()> {
-        let list = self.api.node()?.member_list(MemberListRequest { linearizable });
-        let (call, result) = self.call(None, list).await?;
-        self.client.check(|model| cluster::member_list(model, &call, linearizable, &result));
-        result.ok().map(drop)
-    }
-
-    pub(super) async fn publish(&self, member: Member) -> Option<()> {
-        let (call, result) = self.call(None, self.api.node()?.publish(member.clone())).await?;
-        let is_listed =
-            |it: &&Member| Member { is_learner: it.is_learner, ..member.clone() } == **it;
-        self.client
-            .check(|model| cluster::change(model, &call, result, |all| all.iter().any(is_listed)));
-        result.ok()
-    }
-
-    pub(super) async fn set_membership(&self, mut members: Vec<Member>) -> Option<()> {
-        let (call, result) =
-            self.call(None, self.api.node()?.set_membership(members.clone())).await?;
-        members.sort_by_key(|member| member.id);
-        let role = |member: &Member| (member.id, member.is_learner);
-        let is_set = |all: &[&Member]| all.iter().copied().map(role).eq(members.iter().map(role));
-        self.client.check(|model| cluster::change(model, &call, result, is_set));
-        result.ok()
-    }
-
-    pub(super) async fn usage(&self) -> Option<()> {
-        let (call, result) = self.call(None, self.api.node()?.usage()).await?;
-        self.client.check(|model| cluster::usage(model, &call, result));
-        result.ok().map(drop)
-    }
-
     pub(super) async fn lock(&self, name: &[u8], lease: i64) -> Option<Acquired> {
         self.acquire(CampaignRequest { name: name.into(), lease, value: Vec::new() }, async {
             let response = self.api.lock(LockRequest { name: name.into(), lease }).await?;
@@ -186,9 +154,11 @@ impl Connection<'_> {
         let permit = kv::as_read(&command).is_none().then(|| Permit::of(&command));
         let (call, mut outcome) = self.call(permit, request).await?;
         if let Ok(response) = &mut outcome {
-            let header = split(&mut response.header).unwrap();
-            self.client.check(|model| cluster::header(model, &call, header));
-            self.reveal(header.revision);
+            let revision = revision(split(&mut response.header));
+            self.client.model(|model| {
+                let revealed = &mut model.process_mut(self.process).revealed;
+                *revealed = revision.max(*revealed);
+            });
         }
         self.client.check(|model| kv::response(model, &call, &command, &outcome));
         outcome.ok().map(drop)

@@ -3,17 +3,14 @@
 
 use futures_util::future::{join, join_all};
 use lessor_etcd::proto::v3electionpb::LeaderKey;
-use lessor_sim::ClientError;
 
-use crate::MEMBERS;
 use crate::checkers::election::Acquired;
 use crate::client::Client;
-use crate::connection::{Connection, default_settings};
+use crate::connection::Connection;
 
-pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
+pub(super) async fn run(client: &Client) {
     let contender = || client.repeat_until_audit(async || _ = contend(client).await);
     join(contender(), contender()).await;
-    Ok(())
 }
 
 /// One name is contended. It is a prefix of the others, whose queues are often empty.
@@ -45,9 +42,12 @@ async fn contend(client: &Client) -> Option<()> {
     };
     // A member that lags must not deny it.
     let ask = async |member| {
-        Connection::open(client, default_settings(member)).await.leader(name).await;
+        Connection::open(client, member).await.leader(name).await;
     };
-    client.executor().timeout(client.millis(300), join_all(MEMBERS.map(ask))).await;
+    client
+        .executor()
+        .timeout(client.millis(300), join_all(client.process.members().into_iter().map(ask)))
+        .await;
     let leader = || match client.below(12) {
         0 => None,
         1 => held.leader.clone().map(|it| LeaderKey { rev: client.pick(&[0, it.rev - 1]), ..it }),

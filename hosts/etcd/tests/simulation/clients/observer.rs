@@ -4,18 +4,16 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join;
-use futures_util::stream::BoxStream;
-use lessor_etcd::Error;
 use lessor_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse};
-use lessor_sim::ClientError;
 
 use super::locker;
+use crate::api::Responses;
 use crate::checkers;
 use crate::checkers::election::ObserverChecker;
 use crate::client::Client;
 use crate::connection::Connection;
 
-pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
+pub(super) async fn run(client: &Client) {
     client.set_pending(client.name(), Some("the present leader"));
     let asks = client.repeat_until_audit(async || {
         Connection::any(client).await.leader(locker::name(client)).await;
@@ -23,7 +21,6 @@ pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
     });
     join(asks, async { while follow(client).await.is_none() {} }).await;
     client.set_pending(client.name(), None);
-    Ok(())
 }
 
 /// Returns `Some` if the stream has lasted into the audit, and has caught up there.
@@ -46,13 +43,13 @@ async fn follow(client: &Client) -> Option<()> {
 
 pub(super) struct Observer<'a> {
     connection: &'a Connection<'a>,
-    responses: BoxStream<'static, Result<LeaderResponse, Error>>,
+    responses: Responses<LeaderResponse>,
     checker: ObserverChecker,
 }
 
 impl<'a> Observer<'a> {
     pub(super) fn new(connection: &'a Connection<'a>, name: &[u8]) -> Self {
-        let responses = connection.api.observe(LeaderRequest { name: name.into() });
+        let responses = connection.api.observe(&LeaderRequest { name: name.into() });
         let checker = connection.client.model(|model| ObserverChecker::new(model, name));
         Self { connection, responses, checker }
     }
@@ -62,6 +59,7 @@ impl<'a> Observer<'a> {
         let Self { connection, responses, checker } = self;
         let Some(response) = connection.disturb(responses.next()).await else { return Some(()) };
         let (response, call) = (response.expect("it ends with an error"), connection.begin());
+        connection.excuse_removal();
         connection.client.check(|model| match &response {
             Ok(response) => checker.check(model, response),
             Err(error) => checkers::end_of_stream(model, &call, *error),

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream;
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
     WatchCancelRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use lessor_sim::ClientError;
 use tokio::sync::mpsc;
 
+use crate::api::Responses;
 use crate::checkers::stream::{Sent, StreamChecker};
 use crate::checkers::watch::WatchChecker;
 use crate::client::Client;
@@ -19,7 +19,7 @@ use crate::connection::Connection;
 use crate::property::Property::Availability;
 use crate::{checkers, requests};
 
-pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
+pub(super) async fn run(client: &Client) {
     client.set_pending(client.name(), Some("its events"));
     let mut watches = Vec::new();
     loop {
@@ -35,7 +35,7 @@ pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
         }
         if follow(client, &mut stream).await.is_some() {
             client.set_pending(client.name(), None);
-            return Ok(());
+            return;
         }
         watches = stream.checker.into_watches();
     }
@@ -69,7 +69,7 @@ pub(super) struct WatchStream<'a> {
     connection: &'a Connection<'a>,
     /// `None` once the client has closed its half of the stream.
     requests: Option<mpsc::UnboundedSender<WatchRequest>>,
-    responses: BoxStream<'static, Result<WatchResponse, Error>>,
+    responses: Responses<WatchResponse>,
     checker: StreamChecker,
 }
 
@@ -77,7 +77,7 @@ impl<'a> WatchStream<'a> {
     pub(super) fn new(connection: &'a Connection<'a>) -> Self {
         let (requests, mut receiver) = mpsc::unbounded_channel();
         let responses = connection.api.watch(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
-        let checker = StreamChecker::new(connection.settings.clone());
+        let checker = StreamChecker::new(connection.api.server.settings.clone());
         Self { connection, requests: Some(requests), responses, checker }
     }
 
@@ -102,6 +102,7 @@ impl<'a> WatchStream<'a> {
         loop {
             let Some(response) = connection.disturb(responses.next()).await else { continue };
             let (response, call) = (response.expect("it ends with an error"), connection.begin());
+            connection.excuse_removal();
             connection.client.check(|model| match &response {
                 Ok(response) => checker.check(model, response),
                 Err(error) => {

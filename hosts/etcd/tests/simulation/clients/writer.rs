@@ -1,17 +1,15 @@
-//! A client of the KV, Lease and Cluster services.
+//! A client of the KV and Lease services.
 
 use futures_util::future::join;
-use lessor_etcd::proto::etcdserverpb::Member;
-use lessor_sim::ClientError;
+use lessor_etcd::proto::etcdserverpb::RangeRequest;
 
 use crate::checkers::lease::MAX_TTL;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::requests;
 
-pub(crate) async fn run(client: &Client) -> Result<(), ClientError> {
+pub(super) async fn run(client: &Client) {
     client.repeat_until_audit(async || session(client).await).await;
-    Ok(())
 }
 
 async fn session(client: &Client) {
@@ -31,7 +29,7 @@ async fn act(connection: &Connection<'_>) -> Option<()> {
     let client = connection.client;
     let lease = requests::lease(client);
     let compacts = || client.one_in(client.profile().compacts_one_in);
-    match client.below(50) {
+    match client.below(48) {
         0..4 => {
             let ttl = client.pick(&[2, 2, 2, 2, 3, 0, -1, MAX_TTL + 1, MAX_TTL]);
             connection.grant(lease, ttl).await.map(drop)
@@ -44,7 +42,15 @@ async fn act(connection: &Connection<'_>) -> Option<()> {
             let put = requests::put(client);
             connection.put(put.clone()).await?;
             // A follower has rarely applied it yet.
-            if put.lease == 0 { None } else { connection.time_to_live(put.lease, true).await }
+            match put.lease {
+                0 if client.one_in(2) => None,
+                0 => {
+                    connection
+                        .range(RangeRequest { serializable: true, ..requests::range(client) })
+                        .await
+                }
+                lease => connection.time_to_live(lease, true).await,
+            }
         }
         19..23 => {
             connection.delete(requests::delete(client)).await?;
@@ -55,23 +61,7 @@ async fn act(connection: &Connection<'_>) -> Option<()> {
         23..34 => connection.txn(requests::txn(client)).await,
         34..36 if compacts() => connection.compact(requests::revision(client)).await,
         34..45 => connection.range(requests::range(client)).await,
-        45..47 => connection.usage().await,
-        47 => connection.member_list(client.one_in(2)).await,
-        _ => change_members(connection).await,
+        45 => connection.alarms().await,
+        _ => connection.status().await.map(drop),
     }
-}
-
-async fn change_members(connection: &Connection<'_>) -> Option<()> {
-    let client = connection.client;
-    let member = |id| Member { id, is_learner: client.one_in(3), ..Member::default() };
-    if client.one_in(2) {
-        let (name, client_ur_ls) = (client.below(100).to_string(), vec![client.name().to_owned()]);
-        connection
-            .publish(Member { name, client_ur_ls, ..member(client.pick(&[1, 2, 3])) })
-            .await?;
-    } else {
-        let ids = [3, 1, 2].into_iter().filter(|_| !client.one_in(4));
-        connection.set_membership(ids.map(member).collect()).await?;
-    }
-    connection.member_list(true).await
 }

@@ -1,9 +1,10 @@
 //! A naive key space that keeps a full copy of each revision, and shares no code with the product.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lessor_etcd::Error;
+use lessor_etcd::knobs::refusing::WRITE_BYTES;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{Member, ResponseHeader, TxnRequest, TxnResponse};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
@@ -15,15 +16,13 @@ pub(crate) use self::validation::defects;
 mod txn;
 mod validation;
 
-/// The limits on which all members must agree.
-pub(crate) const WRITE_BYTES: usize = 500;
-pub(crate) const SPARE_VISITS: usize = 6;
 /// Hidden from clients.
 pub(crate) const RESERVED_LEASE: i64 =
     lessor::RequestId(u64::from_be_bytes(*b"readindx")).lease().get();
-/// What a version counts towards the quota besides its key and value, and what a lease counts.
+/// What a version counts towards the quota besides its key and value, what a lease counts, and what an item counts besides its key.
 pub(crate) const VERSION_BYTES: u64 = 256;
 pub(crate) const LEASE_BYTES: u64 = 128;
+pub(crate) const ITEM_BYTES: u64 = 128;
 
 #[derive(Clone)]
 pub(crate) struct KeySpace {
@@ -34,6 +33,10 @@ pub(crate) struct KeySpace {
     pub(crate) compacted_on_request: i64,
     /// With their TTL in seconds.
     pub(crate) leases: BTreeMap<i64, i64>,
+    /// How many leases clients have got.
+    pub(crate) grants: u64,
+    /// Those of native clients.
+    pub(crate) items: BTreeSet<Vec<u8>>,
     pub(crate) cluster_id: u64,
     pub(crate) members: BTreeMap<u64, Member>,
     /// How many writes the quota has refused.
@@ -50,13 +53,15 @@ struct Revision {
 
 impl Default for KeySpace {
     fn default() -> Self {
-        let (leases, cluster_id, members, refusals, refused_at) = Default::default();
+        let (leases, grants, items, cluster_id, members, refusals, refused_at) = Default::default();
         let revisions = vec![Arc::default()];
         Self {
             revisions,
             compacted: -1,
             compacted_on_request: -1,
             leases,
+            grants,
+            items,
             cluster_id,
             members,
             refusals,
@@ -101,7 +106,8 @@ impl KeySpace {
     }
 
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.keys().map(bytes).sum::<u64>() + self.leases.len() as u64 * LEASE_BYTES
+        let items: u64 = self.items.iter().map(|item| item.len() as u64 + ITEM_BYTES).sum();
+        self.keys().map(bytes).sum::<u64>() + items + self.leases.len() as u64 * LEASE_BYTES
     }
 
     pub(crate) fn history_bytes(&self) -> u64 {
@@ -162,7 +168,7 @@ impl KeySpace {
     }
 
     fn write(&mut self, txn: &TxnRequest, quota: u64) -> Result<TxnResponse, Error> {
-        let (mut run, before) = (Run::new(self, WRITE_BYTES), self.live_bytes());
+        let (mut run, before) = (Run::new(self, WRITE_BYTES.get()), self.live_bytes());
         let mut result = run.txn(txn);
         let next = run.into_revision();
         let growth =

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 
 use lessor_etcd::Error;
+use lessor_etcd::knobs::refusing::SPARE_VISITS;
 use lessor_etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use lessor_etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
@@ -15,7 +16,7 @@ use lessor_etcd::proto::etcdserverpb::{
 use lessor_etcd::proto::mvccpb::event::EventType;
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
 
-use super::{KeySpace, Revision, SPARE_VISITS, contains, header};
+use super::{KeySpace, Revision, contains, header};
 
 pub(super) struct Run<'a> {
     before: &'a KeySpace,
@@ -32,7 +33,7 @@ impl<'a> Run<'a> {
         let mut indexed = BTreeSet::new();
         indexed.extend(before.retained().map(|kv| &kv.key[..]));
         let next = Revision { keys: before.last().keys.clone(), events: Vec::new() };
-        Self { before, next, visits: indexed.len() * 4 + SPARE_VISITS, indexed, bytes }
+        Self { before, next, visits: indexed.len() * 4 + SPARE_VISITS.get(), indexed, bytes }
     }
 
     pub(super) fn into_revision(self) -> Revision {

@@ -1,5 +1,6 @@
 //! What makes a transaction invalid in any state.
 
+use lessor_etcd::knobs::refusing::TXN_DEPTH;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{RequestOp, TxnRequest};
 use lessor_etcd::{Error, NodeLimits};
@@ -16,7 +17,7 @@ pub(crate) fn defects(txn: &TxnRequest, limits: &NodeLimits) -> Vec<Error> {
         let width = above + compare.len().max(success.len()).max(failure.len());
         total += compare.len() + success.len() + failure.len();
         note(width > limits.operations, Error::TooManyOperations);
-        note(depth > limits.depth || total > limits.nested_operations, Error::TooComplex);
+        note(depth > TXN_DEPTH.get() || total > limits.nested_operations, Error::TooComplex);
         note(compare.iter().any(|it| it.key.is_empty()), Error::EmptyKey);
         note(has_duplicate(success) || has_duplicate(failure), Error::DuplicateKey);
         for operation in success.iter().chain(failure) {
