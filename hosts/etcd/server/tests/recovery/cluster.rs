@@ -11,6 +11,8 @@ use tokio::time::sleep;
 
 use crate::client::{self, Keys};
 use crate::damage::{FORCED, STORE};
+use crate::etcdctl::save_snapshot;
+use crate::grpc::{CLIENT_PORT, NATIVE_PORT};
 use crate::machine::Machine;
 use crate::world::{Rule, World, lock};
 
@@ -24,7 +26,7 @@ pub(crate) struct Cluster {
     pub(crate) requires_all_founders: bool,
     token: &'static str,
     /// Where the operator's commands run.
-    console: Arc<Machine>,
+    pub(crate) console: Arc<Machine>,
 }
 
 /// A backup, or the files of a stopped member.
@@ -154,11 +156,21 @@ impl Cluster {
         let (keys, process) = (lock(&machine.served).clone(), machine.process());
         let name = format!("backup {}", self.backups.len() + 1);
         let (at, saved) = match process.server().filter(|_| self.world.one_in(2)) {
+            Some(_) if self.world.one_in(2) => {
+                let file = save_snapshot(machine).await.map_err(|status| status.message().into());
+                let write = |file| {
+                    lock(&machine.disk).put(BACKUP, Some(file));
+                };
+                (machine, file.map(write))
+            }
             Some(server) => {
                 let saved = process.run(server.backups.save(BACKUP.into())).await;
-                (machine, saved.unwrap_or(Err("it has ended".into())))
+                (machine, saved.unwrap_or(Err("it has ended".into())).map(drop))
             }
-            None => (&self.console, self.admin(machine).backup(BACKUP).await.map_err(Into::into)),
+            None => (
+                &self.console,
+                self.admin(machine).backup(BACKUP).await.map(drop).map_err(Into::into),
+            ),
         };
         lock(&self.console.disk).cut_power(&self.world);
         let store = lock(&at.disk).get(BACKUP);
@@ -271,7 +283,9 @@ impl Cluster {
         let token = (start != Start::WithoutToken)
             .then(|| format!("--initial-cluster-token {}", self.token));
         format!(
-            "--name {} --data-dir /data --allow-insecure=true --initial-cluster {list} --require-all-founders={} {}{extra}",
+            "--name {} --data-dir /data --allow-insecure=true --enable-admin-api=true \
+            --listen-client-urls http://{machine}:{CLIENT_PORT} --listen-native-url http://{machine}:{NATIVE_PORT} \
+            --initial-cluster {list} --require-all-founders={} {}{extra}",
             machine.name,
             self.requires_all_founders,
             token.unwrap_or_default()

@@ -33,8 +33,17 @@ pub(crate) async fn run(world: &Arc<World>) {
         if cluster.members.len() > 1 && world.one_in(4) {
             // Its ID then no longer follows from its name.
             let id = id_of(&cluster.settle().await, &machine);
-            cluster.crash(&machine).await;
-            cluster.replace(&machine, id).await;
+            if world.one_in(3) {
+                cluster.replace_by_rpcs(&machine, id).await;
+            } else {
+                cluster.crash(&machine).await;
+                cluster.replace(&machine, id).await;
+            }
+        }
+        if world.one_in(3) {
+            let id = id_of(&cluster.settle().await, &machine);
+            cluster.make_mistake(&machine, id).await;
+            cluster.defragment(&machine).await;
         }
         let (roster, is_idle) = (cluster.settle().await, world.one_in(6));
         if is_idle {
@@ -111,7 +120,16 @@ impl Cluster {
         let world = self.world.clone();
         for _ in 0..world.below(5) {
             let machine = world.pick(&self.members);
-            match world.below(6) {
+            match world.below(7) {
+                6 => {
+                    machine.note("is defragmented, which a fault may interrupt");
+                    machine.process().arm(40);
+                    // It may fail or hang, but must lose nothing.
+                    let call = machine.call::<()>("Maintenance/Defragment", &());
+                    let _ = tokio::time::timeout(Duration::from_secs(5), call).await;
+                    machine.process().disarm();
+                    self.must_start(&machine, Start::Usual).await;
+                }
                 0 => {
                     machine.note("is cut off");
                     lock(&world.network).isolated.insert(machine.address.clone());

@@ -18,6 +18,8 @@ mod cluster;
 mod damage;
 mod disasters;
 mod disk;
+mod etcdctl;
+mod grpc;
 mod machine;
 mod mount;
 mod network;
@@ -52,7 +54,10 @@ fn run(seed: u64, has_logs: bool) -> String {
         .build()
         .unwrap();
     let world = runtime.block_on(async { World::new(seed) });
-    let all = [knobs::ALL, lessor_raft::knobs::ALL, lessor_etcd::knobs::ALL];
+    // The clients here do not expect the server to shed load.
+    let of_server =
+        [lessor_server::knobs::SNAPSHOT_CHUNK_BYTES, lessor_server::knobs::LISTED_LEASES];
+    let all = [knobs::ALL, lessor_raft::knobs::ALL, lessor_etcd::knobs::ALL, &of_server];
     let lowered = knobs::draw(all.into_iter().flatten(), || world.random());
     runtime.block_on(async { world.note(format_args!("knobs: {lowered:?}")) });
     knobs::set(lowered);

@@ -84,6 +84,10 @@ impl Cluster {
     }
 
     pub(crate) async fn replace(&self, machine: &Arc<Machine>, id: MemberId) {
+        // MemberRemove is not idempotent.
+        if self.world.one_in(4) && self.roster().await.get(id).is_some() {
+            return self.replace_by_rpcs(machine, id).await;
+        }
         self.remove(machine, id).await;
         machine.wipe();
         self.must_start(machine, self.world.pick(&[Start::Usual, Start::Existing])).await;
