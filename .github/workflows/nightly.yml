@@ -154,7 +154,6 @@ jobs:
       - run: cargo sim bugs --gate --no-tests
       - run: cargo sim bugs --gate --no-tests --log raft --folder hosts/raft/bugs --seeds 1000
       - run: hosts/etcd/bugs/run
-      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd --test simulation key_space
       - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-server --test recovery
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::server::{ClientServer, Engine, Outcome};
-use crate::transport::platform::{Listener, Platform as _, TokioPlatform};
+use crate::transport::platform::{Listener, Platform, TokioPlatform};
 use crate::transport::port::PortGuard;
 use crate::{Config, Group, OpenError, Security};
 
@@ -84,8 +84,18 @@ impl ClientPort {
         config: &Config,
         connections: Arc<Semaphore>,
     ) -> Result<Self, OpenError> {
+        Self::bind_on(Arc::new(TokioPlatform::current()), listener, config, connections).await
+    }
+
+    /// As [`bind`](Self::bind), on any machine.
+    pub async fn bind_on(
+        platform: Arc<dyn Platform>,
+        listener: &ClientListener,
+        config: &Config,
+        connections: Arc<Semaphore>,
+    ) -> Result<Self, OpenError> {
         listener.check(&config.security)?;
-        let (platform, address) = (Arc::new(TokioPlatform::current()), listener.address.clone());
+        let address = listener.address.clone();
         let incoming = platform.listen(&listener.address).await;
         let incoming = incoming.map_err(|error| OpenError::Listen { address, error })?;
         let security = listener.security.clone();
