@@ -13,7 +13,7 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::runner::Runner;
 use crate::host::Testbed;
-use crate::host::app::server::Program;
+use crate::host::app::server::{MachineProgram, Program};
 use crate::host::app::{
     AnyApplication, Application, Client, ClientError, Condition, RunStatus, Store, When,
 };
@@ -47,6 +47,7 @@ pub struct Simulation<S> {
     members: u8,
     config: Config,
     duration: Duration,
+    overtime: Duration,
     seeds: Range<u64>,
     threads: Option<u16>,
     regressions: Option<PathBuf>,
@@ -60,6 +61,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             members: 3,
             config: Config::default(),
             duration: Duration::from_secs(60),
+            overtime: Duration::ZERO,
             seeds: 0..100,
             threads: None,
             regressions: None,
@@ -80,6 +82,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// lasts up to a third. So use at least six times your longest TTL.
     pub fn duration(self, duration: Duration) -> Self {
         Self { duration, ..self }
+    }
+
+    /// Lengthens the calm end of each run, for a test that ends its runs itself. Not a stable API.
+    #[doc(hidden)]
+    pub fn overtime(self, overtime: Duration) -> Self {
+        Self { overtime, ..self }
     }
 
     /// The default is `0..100`. The environment variable `LESSOR_SIM_SEEDS` overrides it.
@@ -119,7 +127,20 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     pub fn servers(
         self,
         prepare: fn(RedbBackend) -> RedbBackend,
-        open: impl Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, Program)
+        open: impl Fn(Box<dyn Backend>) -> (Box<dyn Backend>, Program) + Send + Sync + 'static,
+    ) -> Self {
+        self.servers_with_state(prepare, move |_, _, store| {
+            let (store, program) = open(store);
+            (store, Box::new(|seat, _| program(seat)))
+        })
+    }
+
+    /// As [`servers`](Self::servers), for programs that use the state of the run and their machine. Not a stable API.
+    #[doc(hidden)]
+    pub fn servers_with_state(
+        self,
+        prepare: fn(RedbBackend) -> RedbBackend,
+        open: impl Fn(&mut S, MemberId, Box<dyn Backend>) -> (Box<dyn Backend>, MachineProgram)
         + Send
         + Sync
         + 'static,
@@ -130,6 +151,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Tests the members too: seeds lower these knobs and the built-in ones, keep short logs, and restart all members.
+    /// With servers they also add and remove members. Not a stable API.
     #[doc(hidden)]
     pub fn knobs(mut self, knobs: &[lessor::knobs::Knob]) -> Self {
         self.application.knobs.extend(knobs);
@@ -246,6 +268,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             clients,
             has_servers,
             empty,
+            overtime: self.overtime,
             invocation,
             is_exercised,
             situations,
