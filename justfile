@@ -107,7 +107,7 @@ coverage-etcd seeds="100":
     program=$("${simulation[@]}" --no-run --message-format json-render-diagnostics |
         sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     rm -f "$directory"/*.profraw
-    LLVM_PROFILE_FILE="$directory/%p.profraw" LESSOR_SIM_SEEDS={{ seeds }} "${simulation[@]}" key_space_properties
+    LLVM_PROFILE_FILE="$directory/%p.profraw" LESSOR_SIM_SEEDS={{ seeds }} "${simulation[@]}" server_properties
     llvm-profdata-19 merge -sparse "$directory"/*.profraw -o "$directory/all.profdata"
     inputs=("$program" -instr-profile "$directory/all.profdata" hosts/etcd/src)
     llvm-cov-19 show "${inputs[@]}" -format html -output-dir "$directory/html"
