@@ -19,7 +19,8 @@ use tokio::sync::Semaphore;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::flags::Args;
-use crate::prometheus::Metrics;
+use crate::recorder::Metrics;
+use crate::series::Statistics;
 use crate::service::{FAREWELL, Process, Service};
 use crate::{connection, monitor, native, rpc, serving};
 
@@ -95,7 +96,9 @@ impl Server {
             native::spawn(native_port, &service);
             accept(listeners, service).await;
         };
-        let process = Process { metrics: has_metrics.then(Metrics::new), ..Process::default() };
+        let metrics = has_metrics.then(Metrics::new);
+        let statistics = Statistics::register(metrics.as_ref());
+        let process = Process { metrics, statistics, ..Process::default() };
         attach(config, engine, process, accept, terminated).await;
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::compactor::Compactor;
 use crate::config::Config;
 use crate::data_dir::JOINING;
 use crate::engine::Engine;
-use crate::prometheus::Metrics;
+use crate::recorder::Metrics;
 use crate::service::Service;
 use crate::{Failure, identity};
 

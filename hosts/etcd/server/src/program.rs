@@ -8,7 +8,8 @@ use tracing::{error, warn};
 
 use crate::config::Config;
 use crate::listener::Listeners;
-use crate::prometheus::Metrics;
+use crate::recorder::Metrics;
+use crate::series::Statistics;
 use crate::service::{Process, Service};
 use crate::{Failure, flags, logging, serving, tls_reload};
 
@@ -56,7 +57,8 @@ async fn run(config: Config) -> Result<(), Failure> {
             never = tls_reload::run(&service.config) => match never {},
         }
     };
-    let process = Process { metrics, is_real: true, ..Process::default() };
+    let statistics = Statistics::register(metrics.as_ref());
+    let process = Process { metrics, statistics, is_real: true, ..Process::default() };
     serving::run(config, process, permits, accept, |_| {}, terminated).await
 }
 

@@ -1,20 +1,13 @@
 //! `/metrics`. Where a metric means the same as one of etcd, it has that name too, for etcd's alerts and dashboards.
 
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::time::Duration;
 
 use lessor_etcd::{Node, Usage};
-use metrics::{
-    Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
-    counter, gauge, with_local_recorder,
-};
-use metrics_exporter_prometheus::{
-    Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,
-};
+use metrics::{counter, gauge, with_local_recorder};
 
 use crate::class::Class;
-use crate::rpc::Statistics;
+use crate::recorder::{GRANTED, LEASES};
 use crate::service::{ETCD_VERSION, Service};
 
 /// Ours, etcd's, and the label that etcd has for `peer`.
@@ -40,58 +33,15 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("lessor_server_revision", "etcd_debugging_mvcc_current_revision", ""),
     ("lessor_server_used_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes", ""),
 ];
-const LEASES: &str = "lessor_leases";
-const GRANTED: &str = "lessor_lease_granted_total";
-const TTLS: &str = "lessor_lease_ttl_seconds";
-
-/// The metrics of one server.
-pub(crate) struct Metrics {
-    recorder: Arc<WithoutHiddenLease>,
-    handle: PrometheusHandle,
-}
-
-impl Metrics {
-    pub(crate) fn new() -> Self {
-        let recorder = recorder();
-        Self { handle: recorder.handle(), recorder: WithoutHiddenLease(recorder).into() }
-    }
-
-    /// Also collects what the rest of the process records, such as the engine.
-    pub(crate) fn install(self) -> Result<Self, String> {
-        metrics::set_global_recorder(self.recorder.clone())
-            .map_err(|error| format!("cannot record metrics: {error}"))?;
-        Ok(self)
-    }
-
-    pub(crate) fn of_calls(&self) -> Statistics {
-        Statistics::register(self.recorder.clone())
-    }
-
-    pub(crate) fn run_upkeep(&self) {
-        self.handle.run_upkeep();
-    }
-}
-
-fn recorder() -> PrometheusRecorder {
-    let seconds = [
-        0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 2.0, 4.0, 8.0,
-        16.0,
-    ];
-    let ttls = [1.0, 4.0, 16.0, 64.0, 256.0, 1_024.0, 4_096.0];
-    let builder = PrometheusBuilder::new()
-        .set_buckets(&seconds)
-        .and_then(|builder| builder.set_buckets_for_metric(Matcher::Full(TTLS.to_owned()), &ttls));
-    builder.expect("there are buckets").build_recorder()
-}
 
 pub(crate) async fn render(service: &Service) -> String {
-    let Some(Metrics { recorder, handle }) = &service.process.metrics else { return String::new() };
+    let Some(metrics) = &service.process.metrics else { return String::new() };
     let node = service.engine().node.clone();
     // A member whose disk hangs must still report the rest.
     let sizes = async { Some((node.usage().await.ok()?, service.file_bytes().await)) };
     let sizes = tokio::time::timeout(Duration::from_secs(1), sizes).await.ok().flatten();
-    with_local_recorder(&**recorder, || set_gauges(service, &node, sizes));
-    let text = handle.render();
+    with_local_recorder(&*metrics.recorder(), || set_gauges(service, &node, sizes));
+    let text = metrics.render();
     [aliases(&text), service.process.is_real.then(process).unwrap_or_default(), text].concat()
 }
 
@@ -153,57 +103,4 @@ fn process() -> String {
         }
     }
     text
-}
-
-/// The engine counts the lease that serves read indexes. So its two counts of leases are taken from the key space
-/// instead, and the longest TTL is left out.
-struct WithoutHiddenLease(PrometheusRecorder);
-
-struct Ttls(Histogram);
-
-fn is_replaced(key: &Key, metadata: &Metadata<'_>) -> bool {
-    [LEASES, GRANTED].contains(&key.name()) && metadata.target() != module_path!()
-}
-
-impl Recorder for WithoutHiddenLease {
-    fn describe_counter(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.0.describe_counter(key, unit, description);
-    }
-
-    fn describe_gauge(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.0.describe_gauge(key, unit, description);
-    }
-
-    fn describe_histogram(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.0.describe_histogram(key, unit, description);
-    }
-
-    fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        if is_replaced(key, metadata) {
-            Counter::noop()
-        } else {
-            self.0.register_counter(key, metadata)
-        }
-    }
-
-    fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        if is_replaced(key, metadata) {
-            Gauge::noop()
-        } else {
-            self.0.register_gauge(key, metadata)
-        }
-    }
-
-    fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        let histogram = self.0.register_histogram(key, metadata);
-        if key.name() == TTLS { Histogram::from_arc(Arc::new(Ttls(histogram))) } else { histogram }
-    }
-}
-
-impl HistogramFn for Ttls {
-    fn record(&self, seconds: f64) {
-        if seconds < lessor::Ttl::MAX.as_duration().as_secs_f64() {
-            self.0.record(seconds);
-        }
-    }
 }

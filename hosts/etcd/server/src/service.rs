@@ -12,9 +12,9 @@ use crate::admission::Admission;
 use crate::class::Class;
 use crate::config::Config;
 use crate::engine::Engine;
-use crate::prometheus::Metrics;
+use crate::recorder::Metrics;
 use crate::renew_deadlines::RenewDeadlines;
-use crate::rpc::Statistics;
+use crate::series::Statistics;
 use crate::{knobs, lock};
 
 /// The version whose behaviour is matched. Clients choose paths and features by it.
@@ -32,6 +32,7 @@ pub(crate) const FAREWELL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct Process {
     pub(crate) metrics: Option<Metrics>,
+    pub(crate) statistics: Statistics,
     pub(crate) defragmentations: Option<mpsc::UnboundedSender<Defragmented>>,
     /// Whether it runs on a real machine, of which it may use more than its platform offers.
     pub(crate) is_real: bool,
@@ -52,7 +53,6 @@ pub(crate) struct Service {
     pub(crate) lagging: Notify,
     /// A permit for each large message that the JSON gateway translates.
     pub(crate) json_threads: Semaphore,
-    statistics: Statistics,
     engine: Mutex<Arc<Engine>>,
     status: Mutex<Status>,
     /// The result of the last probe.
@@ -64,7 +64,6 @@ impl Service {
     pub(crate) fn new(config: Config, engine: Engine, status: Status, process: Process) -> Self {
         Self {
             admission: Admission::new(config.max_streams as usize),
-            statistics: process.metrics.as_ref().map(Metrics::of_calls).unwrap_or_default(),
             json_threads: Semaphore::new(knobs::JSON_THREADS.get()),
             config,
             process,
@@ -85,7 +84,7 @@ impl Service {
     }
 
     pub(crate) fn statistics(&self) -> &Statistics {
-        &self.statistics
+        &self.process.statistics
     }
 
     /// Runs work that blocks, off the async threads.

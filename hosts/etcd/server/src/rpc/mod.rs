@@ -12,7 +12,6 @@ use serde_json::json;
 use tonic::Status;
 use tonic::body::Body;
 
-pub(crate) use self::statistics::Statistics;
 use crate::budget::Budget;
 use crate::prometheus;
 use crate::service::{ETCD_VERSION, Service};

@@ -1,17 +1,17 @@
 //! The metrics of calls, under the names and labels that etcd's gRPC server has.
 #![expect(clippy::disallowed_methods, reason = "durations go only into metrics")]
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use metrics::{
-    Counter, Gauge, Histogram, Recorder, counter, gauge, histogram, with_local_recorder,
-};
+use metrics::{Counter, counter, gauge, histogram, with_local_recorder};
 use tonic::Code;
 
 use super::handler::{Method, Requests, Responses, Shape};
 use super::methods::METHODS;
+use crate::recorder::Metrics;
+use crate::series::{MethodSeries, Series, Statistics};
 
 const STARTED: &str = "grpc_server_started_total";
 const HANDLED: &str = "grpc_server_handled_total";
@@ -19,28 +19,6 @@ const RECEIVED: &str = "etcd_network_client_grpc_received_bytes_total";
 const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
 const PENDING: &str = "etcd_server_proposals_pending";
 const FAILED: &str = "etcd_server_proposals_failed_total";
-
-/// Empty in a server that exports no metrics.
-#[derive(Clone, Default)]
-pub(crate) struct Statistics(Option<Arc<Series>>);
-
-/// The series that every call updates, so that it looks up none.
-struct Series {
-    recorder: Arc<dyn Recorder + Send + Sync>,
-    methods: Vec<MethodSeries>,
-    received: Counter,
-    sent: Counter,
-    pending: Gauge,
-    failed: Counter,
-}
-
-struct MethodSeries {
-    method: &'static Method,
-    started: Counter,
-    succeeded: Counter,
-    /// Only for methods that were called, since it has many buckets.
-    duration: OnceLock<Histogram>,
-}
 
 /// Counts a call when it is dropped: as cancelled, unless it has ended.
 pub(super) struct Observed {
@@ -55,9 +33,9 @@ struct Proposal<'a>(&'a Statistics);
 
 impl Statistics {
     /// Queries for rates and differences need the series before the first call.
-    pub(crate) fn register(recorder: Arc<dyn Recorder + Send + Sync>) -> Self {
+    pub(crate) fn register(metrics: Option<&Metrics>) -> Self {
+        let Some(recorder) = metrics.map(Metrics::recorder) else { return Self::default() };
         let of_method = |method| MethodSeries {
-            method,
             started: counter!(STARTED, &labels(method)),
             succeeded: handled(method, Code::Ok),
             duration: OnceLock::new(),
@@ -106,8 +84,8 @@ impl Statistics {
 
 impl Series {
     fn of(&self, method: &Method) -> &MethodSeries {
-        let series = self.methods.iter().find(|it| std::ptr::eq(it.method, method));
-        series.expect("every method is registered")
+        let position = METHODS.iter().position(|it| std::ptr::eq(it, method));
+        &self.methods[position.expect("every method is registered")]
     }
 }
 
