@@ -113,7 +113,11 @@ impl StorageBackend for StoreFile {
         self.record_error(self.0.file.content.len())
     }
 
+    /// redb trusts the pages that it reads after the open, even as it closes, and panics at those of another state.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if self.overwritten()?.is_some() {
+            return Err(io::Error::other(OVERWRITTEN));
+        }
         self.record_error(self.0.file.content.read(offset, out))
     }
 
