@@ -82,7 +82,7 @@ async fn lend(node: Arc<Node>, model: Arc<Mutex<Model>>, process: usize) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     lock(&model).process_mut(process).probe = Arc::downgrade(&node);
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// A deposed leader's view of the members, or an earlier process's entry, can enter the log late. The servers must

@@ -108,7 +108,7 @@ impl Connection<'_> {
         let (status, text) = self.api.get(path).await?;
         let (body, is_healthy) =
             (serde_json::from_str::<Value>(&text).unwrap_or_default(), status == StatusCode::OK);
-        let is_right = body["health"] == is_healthy.to_string()
+        let is_right = body["health"] == (if is_healthy { "true" } else { "false" })
             && (body["reason"] == "") == is_healthy
             && (is_healthy || status == StatusCode::SERVICE_UNAVAILABLE);
         self.client

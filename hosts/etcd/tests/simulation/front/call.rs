@@ -59,7 +59,7 @@ impl Front {
         let encoding = match self.draw_encoding(method) {
             // It can grow a message beyond the limit.
             Encoding::Gzip if message.len() + 40 > limit => Encoding::Grpc,
-            encoding => encoding,
+            encoding @ (Encoding::Grpc | Encoding::Gzip | Encoding::Json(_)) => encoding,
         };
         let mut bytes = encode(encoding, &descriptor, &message);
         let (is_too_large, mut route) = (message.len() > limit, Route::Http2);
