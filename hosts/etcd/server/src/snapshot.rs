@@ -1,4 +1,4 @@
-//! A backup on its way to a client: the file in chunks, and then its SHA-256.
+//! Streams a backup to a client: the file in chunks, and then its SHA-256.
 
 use std::io;
 
