@@ -1,5 +1,6 @@
 //! The Lease service. The simulator's own properties check when a lease may expire.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use lessor_etcd::Error;
@@ -48,11 +49,13 @@ pub(crate) fn grant(
     Leases.require(is_right, describe)
 }
 
-/// The header has the revision of the revoke, if the member has applied it and still remembers it.
+/// The header has the revision of the revoke. A member that cannot apply it in time, or no longer remembers it, gives its
+/// own revision.
 pub(crate) fn revoke(
     model: &Model,
     call: &Call,
     id: i64,
+    took: Duration,
     result: &Result<LeaseRevokeResponse, Error>,
 ) -> Result<(), Violation> {
     let describe = || format!("the revoke of {id} got {result:?}");
@@ -64,13 +67,18 @@ pub(crate) fn revoke(
     let ends = (call.start + 1..states.len())
         .filter(|at| states[*at].leases.len() < states[at - 1].leases.len());
     let ends = Vec::from_iter(ends);
-    let own = ends.iter().filter(|at| ttl(&states[*at - 1], id) != ttl(&states[**at], id));
-    let own = Vec::from_iter(own.copied());
-    let is_remembered = own.last().is_some_and(|at| *at <= model.applied(call.process))
-        && model.process(call.process).loaded.is_some_and(|at| at <= call.start)
-        && ends.len() <= ENDED_LEASES.get();
-    let is_exact = |at: &usize| states[*at].revision() == header.unwrap().revision;
-    Leases.require(own.iter().any(|at| is_exact(at) || !is_remembered), describe)
+    let mut own = ends.iter().filter(|at| ttl(&states[*at - 1], id) != ttl(&states[**at], id));
+    let revision = header.unwrap().revision;
+    let was_own = call.local_states(model).iter().any(|it| it.revision() == revision);
+    let may_lag = !model.is_calm || took >= call.settings.limits.apply_timeout;
+    let may_forget = model.process(call.process).loaded.is_none_or(|at| at > call.applied)
+        || ends.len() > ENDED_LEASES.get();
+    let fits = |at: &usize| match revision.cmp(&states[*at].revision()) {
+        Ordering::Less => was_own && may_lag,
+        Ordering::Equal => true,
+        Ordering::Greater => was_own && may_forget,
+    };
+    Leases.require(own.any(fits), describe)
 }
 
 /// A watch from after the header's revision sees the deletions when a renewed lease ends.

@@ -73,8 +73,10 @@ impl Connection<'_> {
     }
 
     pub(super) async fn revoke(&self, id: i64) -> Option<()> {
+        let began = self.client.executor().now();
         let (call, result) = self.call(None, self.api.revoke(LeaseRevokeRequest { id })).await?;
-        self.client.check(|model| lease::revoke(model, &call, id, &result));
+        let took = self.client.executor().now().saturating_since(began);
+        self.client.check(|model| lease::revoke(model, &call, id, took, &result));
         result.ok().map(drop)
     }
 

@@ -75,10 +75,13 @@ async fn grant(connection: &Connection<'_>, handle: &Handle) -> Option<LeaseId> 
     Some(lease)
 }
 
-/// Some items are as large as a small quota.
+/// Some items just fit a small quota, and some just exceed it.
 async fn attach(connection: &Connection<'_>, handle: &Handle, lease: LeaseId) -> Option<()> {
     let client = connection.client;
-    let item = vec![client.pick(b"xy"); client.pick(&[1, 1, 300, 1_200, 4_000])];
+    let room = client.model(|model| model.latest().room(connection.api.server.settings.quota));
+    let fitting = room.saturating_sub(ITEM_BYTES).clamp(1, 4_000) as usize;
+    let item =
+        vec![client.pick(b"xy"); client.pick(&[1, 1, 300, fitting, fitting + 1, fitting + 1])];
     let needs =
         |state: &KeySpace| (!state.items.contains(&item)).then_some(item.len() as u64 + ITEM_BYTES);
     match client.below(5) {

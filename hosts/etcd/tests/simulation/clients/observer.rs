@@ -1,9 +1,9 @@
-//! A client that observes an election, slowly at times, and queries its leader.
+//! A client that observes an election, slowly at times, queries its leader, and changes that faster than it reads.
 
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use lessor_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse};
 
 use super::locker;
@@ -16,11 +16,23 @@ use crate::connection::Connection;
 pub(super) async fn run(client: &Client) {
     client.set_pending(client.name(), Some("the present leader"));
     let asks = client.repeat_until_audit(async || {
-        Connection::any(client).await.leader(locker::name(client)).await;
+        let connection = Connection::any(client).await;
+        if client.one_in(3) {
+            client.executor().timeout(client.millis(2_000), Box::pin(lead(&connection))).await;
+        } else {
+            connection.leader(locker::name(client)).await;
+        }
         client.pause(1_000).await;
     });
     join(asks, async { while follow(client).await.is_none() {} }).await;
     client.set_pending(client.name(), None);
+}
+
+/// Concurrent proclamations often share a commit.
+async fn lead(connection: &Connection<'_>) -> Option<()> {
+    let held = connection.campaign(locker::name(connection.client), 0).await?;
+    join_all([(); 4].map(|()| connection.proclaim(held.leader.clone()))).await;
+    connection.resign(held.leader).await
 }
 
 /// Returns `Some` if the stream has lasted into the audit, and has caught up there.

@@ -118,6 +118,11 @@ impl KeySpace {
         self.live_bytes() + bytes <= quota - quota / 16
     }
 
+    /// The most bytes for which it has room.
+    pub(crate) fn room(&self, quota: u64) -> u64 {
+        (quota - quota / 16).saturating_sub(self.live_bytes())
+    }
+
     /// Whether KV requests cannot tell the two apart, given that they have the same past.
     pub(crate) fn reads_like(&self, other: &Self) -> bool {
         (self.revision(), self.compacted) == (other.revision(), other.compacted)
