@@ -49,8 +49,8 @@ pub(crate) fn grant(
     Leases.require(is_right, describe)
 }
 
-/// The header has the revision of the revoke. A member that cannot apply it in time, or no longer remembers it, gives its
-/// own revision.
+/// The header has the revision of the revoke. A member that cannot apply it in time, or no longer remembers it, gives the
+/// latest revision that it knows.
 pub(crate) fn revoke(
     model: &Model,
     call: &Call,
@@ -67,18 +67,22 @@ pub(crate) fn revoke(
     let ends = (call.start + 1..states.len())
         .filter(|at| states[*at].leases.len() < states[at - 1].leases.len());
     let ends = Vec::from_iter(ends);
-    let mut own = ends.iter().filter(|at| ttl(&states[*at - 1], id) != ttl(&states[**at], id));
+    let own = ends.iter().filter(|at| ttl(&states[*at - 1], id) != ttl(&states[**at], id));
     let revision = header.unwrap().revision;
-    let was_own = call.local_states(model).iter().any(|it| it.revision() == revision);
+    let known = states[call.applied].revision().max(call.revealed);
+    let is_current = (known..=model.latest().revision()).contains(&revision);
     let may_lag = !model.is_calm || took >= call.settings.limits.apply_timeout;
     let may_forget = model.process(call.process).loaded.is_none_or(|at| at > call.applied)
         || ends.len() > ENDED_LEASES.get();
     let fits = |at: &usize| match revision.cmp(&states[*at].revision()) {
-        Ordering::Less => was_own && may_lag,
+        Ordering::Less => is_current && may_lag,
         Ordering::Equal => true,
-        Ordering::Greater => was_own && may_forget,
+        Ordering::Greater => is_current && may_forget,
     };
-    Leases.require(own.any(fits), describe)
+    Leases.require(own.clone().any(fits), || {
+        let revisions = Vec::from_iter(own.map(|at| states[*at].revision()));
+        format!("{}; it ended at {revisions:?}, and the member knew {known}", describe())
+    })
 }
 
 /// A watch from after the header's revision sees the deletions when a renewed lease ends.

@@ -152,7 +152,7 @@ async fn round(
     }
 }
 
-/// Freeing space works whatever the quota.
+/// Freeing space works whatever the quota, and ends the alarm.
 async fn make_room(connection: &Connection<'_>) -> Option<()> {
     if is_cramped(connection.client) {
         connection
@@ -164,6 +164,7 @@ async fn make_room(connection: &Connection<'_>) -> Option<()> {
             // It may have expired.
             connection.revoke(id).await;
         }
+        connection.alarms().await?;
     }
     Some(())
 }

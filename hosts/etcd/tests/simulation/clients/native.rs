@@ -68,7 +68,7 @@ async fn grant(connection: &Connection<'_>, handle: &Handle) -> Option<LeaseId> 
         let exists = request.is_some_and(|it| state.leases.contains_key(&it.lease().get()));
         (!exists).then_some(LEASE_BYTES)
     };
-    let lease = within_quota(connection, needs, grant()).await?.id;
+    let lease = within_quota(connection, |_| Some(LEASE_BYTES), grant()).await?.id;
     if request.is_some() {
         within_quota(connection, needs, grant()).await?;
     }
@@ -79,11 +79,14 @@ async fn grant(connection: &Connection<'_>, handle: &Handle) -> Option<LeaseId> 
 async fn attach(connection: &Connection<'_>, handle: &Handle, lease: LeaseId) -> Option<()> {
     let client = connection.client;
     let room = client.model(|model| model.latest().room(connection.api.server.settings.quota));
-    let fitting = room.saturating_sub(ITEM_BYTES).clamp(1, 4_000) as usize;
-    let item =
-        vec![client.pick(b"xy"); client.pick(&[1, 1, 300, fitting, fitting + 1, fitting + 1])];
-    let needs =
-        |state: &KeySpace| (!state.items.contains(&item)).then_some(item.len() as u64 + ITEM_BYTES);
+    let fitting = room.saturating_sub(ITEM_BYTES).clamp(8, 4_000) as usize;
+    let length = client.pick(&[1, 1, 300, fitting, fitting + 1, fitting + 1]);
+    // A long item is unique, so the state after its own write cannot excuse it.
+    let bytes = if length == 1 { client.pick(&[1, 2]) } else { client.executor().random() };
+    let item = Vec::from_iter(bytes.to_le_bytes().into_iter().cycle().take(length));
+    let needs = |state: &KeySpace| {
+        (length > 1 || !state.items.contains(&item)).then_some(length as u64 + ITEM_BYTES)
+    };
     match client.below(5) {
         0 => handle.detach(lease, [item.clone()]).await.ok(),
         1 => within_quota(connection, needs, handle.claim(lease, [item.clone()])).await,
