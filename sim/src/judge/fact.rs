@@ -89,7 +89,7 @@ pub enum Fact<'a> {
         /// Whether the timer is spinning: due again immediately, without any work done.
         idle: bool,
     },
-    /// A member's state after an input, if it has few leases or was just promoted.
+    /// A member's state after an input, if it has few leases or was just promoted or demoted.
     After {
         /// The member's leases.
         records: &'a [LeaseRecord],

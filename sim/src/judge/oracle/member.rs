@@ -289,7 +289,7 @@ impl Oracle {
         }
         self.check_timer(now, id, clock, member, quiet);
         let few = self.inspects_always && member.lessor().len() <= INSPECTED_LEASES;
-        if !is_mid_command && (few || (!was && member.is_primary())) {
+        if !is_mid_command && (few || was != member.is_primary()) {
             self.inspect(now, id, clock, member);
         }
     }

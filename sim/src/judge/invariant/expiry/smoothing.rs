@@ -31,7 +31,7 @@ impl Invariant for Smoothing {
                 self.promoted.insert(scene.member);
                 return Ok(());
             }
-            Fact::After { deadlines, .. } => *deadlines,
+            Fact::After { deadlines, primary: true, .. } => *deadlines,
             _ => return Ok(()),
         };
         if !self.promoted.remove(&scene.member) || scene.latest > scene.clock {

@@ -1,4 +1,4 @@
-//! S6, primary only: only a primary expires and renews leases.
+//! S6, primary only: only a primary expires and renews leases, or has a timer for them.
 //!
 //! S6b, promotion barrier: a member is promoted only after applying all entries of earlier terms.
 
@@ -14,7 +14,7 @@ pub(crate) struct Primary {
 }
 
 impl Invariant for Primary {
-    wants!(Demoted Expired Promoted Served);
+    wants!(After Demoted Expired Promoted Served);
 
     fn observe(
         &mut self,
@@ -46,6 +46,9 @@ impl Invariant for Primary {
             Fact::Served { request: Request::Renew { id }, .. } => {
                 (format!("lease {id} was renewed"), Some(*id))
             }
+            Fact::After { timer: true, primary: false, .. } => {
+                ("its leases have a timer".to_owned(), None)
+            }
             _ => return Ok(()),
         };
         let what = format!("expected a non-primary to stay passive, but {what}");
@@ -60,6 +63,7 @@ mod tests {
     use crate::judge::invariant::harness::{
         Checked, History, batch, granted, millis, promoted, renew, renewed,
     };
+    use std::collections::BTreeMap;
     use std::time::Duration;
 
     use super::*;
@@ -83,6 +87,17 @@ mod tests {
         history.holds(Fact::Demoted);
         assert_eq!(history.check(expired()).map_err(|b| b.property), Err(Property::S6));
         assert_eq!(history.check(served()).map_err(|b| b.property), Err(Property::S6));
+    }
+
+    #[test]
+    fn canary_follower_with_timer() {
+        let mut history = History::<Primary>::default();
+        let (deadlines, items) = (&BTreeMap::new(), &BTreeMap::new());
+        let mut check = |primary| {
+            let fact = Fact::After { records: &[], deadlines, timer: true, primary, items };
+            history.check(fact).err().map(|broken| broken.property)
+        };
+        assert_eq!([check(true), check(false)], [None, Some(Property::S6)]);
     }
 
     #[test]
