@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use lessor::knobs::Knob;
 use lessor::{LeaseId, MemberId, Request, Ttl};
+use lessor_raft::knobs::MAX_ROW_BYTES;
 use strum::VariantArray as _;
 
 use super::draw::Draw;
@@ -27,6 +29,8 @@ pub(super) struct Plan<'a> {
     pub(super) is_idle: bool,
     /// Whether its stores may defer commits.
     pub(super) defers_commits: bool,
+    /// The knobs that must have their least value.
+    pub(super) lowest: Vec<Knob>,
 }
 
 impl<'a> Plan<'a> {
@@ -39,8 +43,9 @@ impl<'a> Plan<'a> {
     ) -> Self {
         // An idle cluster hides what only an entry would reveal.
         let (start, is_idle, steps) = (draw.span_ms(500, 2_500), draw.chance(15), Vec::new());
+        let (defers_commits, lowest) = (true, Vec::new());
         let mut plan =
-            Self { draw, members, max_log_bytes, start, steps, is_idle, defers_commits: true };
+            Self { draw, members, max_log_bytes, start, steps, is_idle, defers_commits, lowest };
         match plan.draw.below(20) {
             0 => plan.incident(),
             1..4 => plan.routine(),
@@ -125,7 +130,8 @@ impl<'a> Plan<'a> {
         let (leader, follower) = self.settle();
         let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
         let span = Some(by);
-        match self.draw.below(13) {
+        match self.draw.below(17) {
+            15 => self.replace_tail(leader),
             12 => {
                 // No write that a failed fsync has lost may count for a quorum. The next checkpoint would hide it.
                 self.load(0);
@@ -165,14 +171,15 @@ impl<'a> Plan<'a> {
                 );
                 self.load(0);
             }
-            2 => {
-                let by = Span(self.draw.span_ms(1_000, 4_000));
+            2 | 13 => {
+                let shortest = self.draw.pick(&[1_000, 3_000, 3_000]);
+                let by = Span(self.draw.span_ms(shortest, 4_000));
                 for member in self.all().filter(|member| *member != leader) {
                     self.fault(0, Fault::SlowDisk { member, by, span: Some(Span(EPISODE / 2)) });
                 }
                 self.load_for(0, Duration::from_secs(2));
             }
-            3 => self.depose_unaware(leader),
+            3 | 14 => self.depose_unaware(leader),
             4 => {
                 let is_inbound = self.draw.chance(50);
                 for other in self.all().filter(|other| *other != member) {
@@ -197,7 +204,7 @@ impl<'a> Plan<'a> {
                 self.load(0);
             }
             5 | 6 => self.fall_behind(follower),
-            7 => {
+            7 | 16 => {
                 // A rolling restart.
                 for (turn, member) in (0..)
                     .zip([leader].into_iter().chain(self.all().filter(|member| *member != leader)))
@@ -231,6 +238,19 @@ impl<'a> Plan<'a> {
         for request in [Request::Renew { id }, Request::Lookup { id }] {
             self.add(4_800, Instruction::request(Some(leader), request));
         }
+    }
+
+    /// An isolated leader saves a long tail, which its successor replaces with a shorter one.
+    fn replace_tail(&mut self, leader: MemberId) {
+        self.is_idle = true;
+        self.lowest.push(MAX_ROW_BYTES);
+        self.fault(0, Fault::Isolate { member: leader, span: Some(Span(EPISODE / 2)) });
+        for turn in 1..4 + u64::from(self.draw.below(8)) {
+            let grant = Request::Grant { id: None, ttl: Ttl::from_secs(30) };
+            self.add(turn * 30, Instruction::request(Some(leader), grant));
+        }
+        self.fault(6_000, Fault::Stop { member: leader });
+        self.fault(7_000, Fault::Restart { member: leader });
     }
 
     /// An operator changes the cluster permanently. Member 1 stays, at its address.

@@ -9,7 +9,7 @@ use lessor::{Item, LeaseId, MemberId, Request, Ttl};
 use super::clients::add_focused_recipes;
 use super::draw::Draw;
 use super::faults::{self, Limits};
-use super::operations::deploy;
+use super::operations::{deploy, rate};
 use super::{draw_settings, fit_duration, step, to_leader, triggers, workload};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::trigger::{Related, Window};
@@ -166,8 +166,8 @@ impl Focus<'_> {
         self.scenario.log.confirm = self.draw.span_ms(50, 400);
         let ttl = self.draw.span_ms(500, 1_500);
         let every = ttl * (85 + self.draw.below(25)) / 100;
-        let patience = self.draw.chance(60).then(|| self.draw.span_ms(50, 500));
-        self.herd(6, ttl, Some(every)).patience = patience;
+        let timeout = self.draw.chance(60).then(|| self.draw.span_ms(50, 500));
+        self.herd(6, ttl, Some(every)).patience = timeout;
         for id in (7..19).filter_map(LeaseId::new) {
             let at = self.draw.moment(self.until - ttl);
             self.add(at, to_leader(Request::Grant { id: Some(id), ttl: ttl.into() }));
@@ -207,9 +207,24 @@ impl Focus<'_> {
             faults::refuse_deletions(self.draw, self.until, &mut self.scenario);
             faults::keep_only_owners(&mut self.scenario);
             self.scenario.herds[0].leases = self.scenario.herds[0].leases.min(20);
-        } else {
+        } else if self.draw.chance(40) {
             let ttl = self.draw.span(4, 10);
             self.herd(3, ttl, None);
+        } else {
+            self.suspend();
+        }
+    }
+
+    /// The whole cluster is suspended while a backlog of leases is due, and keeps its leader.
+    fn suspend(&mut self) {
+        self.scenario.upkeep.election_timeout = Some(Duration::from_secs(8));
+        self.scenario.config.all.revoke_rate = rate(self.draw.pick(&[1, 3, 7]));
+        let ttl = self.draw.span_ms(500, 1_000);
+        let herd = self.herd(10, ttl, None);
+        (herd.leases, herd.start) = (herd.leases + 10, ttl);
+        let (at, span) = (2 * ttl + herd.over, Span(self.draw.span_ms(4_000, 7_000)));
+        for member in self.members() {
+            self.add(at, Instruction::Fault(Fault::Pause { member, span }));
         }
     }
 

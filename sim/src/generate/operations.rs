@@ -107,9 +107,10 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
     deploy(draw, scenario, datagrams);
     scenario.deployment.max_log_bytes = max_log_bytes.into();
     scenario.deployment.keep = draw.pick(&[5, 20, 10_000]);
-    let Plan { start: until, mut steps, is_idle, members, defers_commits, .. } =
+    let Plan { start: until, mut steps, is_idle, members, defers_commits, lowest, .. } =
         Plan::draw(draw, members, max_log_bytes, datagrams);
     scenario.deployment.defers_commits &= defers_commits;
+    scenario.deployment.knobs.extend(lowest.iter().map(|knob| (knob.name.to_owned(), knob.least)));
     steps.retain(|step| step.action.operation().is_none_or(|it| scenario.offers(it.what.needs())));
 
     scenario.story = format!(
@@ -156,6 +157,6 @@ pub(super) fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
     settings.defers_commits = draw.chance(80);
 }
 
-pub(super) fn rate(bytes_per_second: u32) -> NonZeroU32 {
-    NonZeroU32::new(bytes_per_second).expect("it is not 0")
+pub(super) fn rate(per_second: u32) -> NonZeroU32 {
+    NonZeroU32::new(per_second).expect("it is not 0")
 }

@@ -94,18 +94,27 @@ fn progress_is_shown_immediately() {
 
 // Verdicts
 
+/// A seed with a fault that has no effect. Which ones do changes with the generator.
+fn seed_with_miss() -> String {
+    let has_miss = |seed: &String| {
+        let report = json(&sim(&["replay", seed, "--json", "-"]).1);
+        report["misses"].as_array().is_some_and(|misses| !misses.is_empty())
+    };
+    (0..100).map(|seed| seed.to_string()).find(has_miss).expect("many seeds have one")
+}
+
 #[test]
 fn seed_and_file_share_verdict() {
-    let (_, text, _) = sim(&["replay", "17", "--scenario"]);
+    let seed = seed_with_miss();
+    let (_, text, _) = sim(&["replay", &seed, "--scenario"]);
     assert!(text.contains("\nmay_miss = true\n"), "{text}");
-    let (_directory, path) = file("seed-17.toml", &text);
+    let (_directory, path) = file(&format!("seed-{seed}.toml"), &text);
     let (by_seed, by_file) =
-        (sim(&["replay", "17", "--json", "-"]), sim(&["replay", &path, "--json", "-"]));
+        (sim(&["replay", &seed, "--json", "-"]), sim(&["replay", &path, "--json", "-"]));
     let (seed, of_file) = (json(&by_seed.1), json(&by_file.1));
     assert_eq!((by_seed.0, by_file.0), (0, 0));
     assert_eq!((&seed["verdict"], &of_file["verdict"]), (&"clean".into(), &"clean".into()));
     assert_eq!((&seed["hash"], &seed["findings"]), (&of_file["hash"], &of_file["findings"]));
-    assert!(seed["misses"].as_array().is_some_and(|misses| !misses.is_empty()), "{seed}");
     assert_eq!(sim(&["run", &path]).0, 0);
     // A hand-written scenario still fails if it is vacuous.
     let (_directory, path) = file("written.toml", &text.replace("may_miss = true\n", ""));
@@ -333,7 +342,7 @@ fn counters_and_notes_need_verbose() {
     for (arguments, detail) in [
         (&["run", CLEAN][..], "S9d"),
         (&["fuzz", "--seeds", "1"], "S9d"),
-        (&["replay", "17"], "may_miss"),
+        (&["replay", &seed_with_miss()], "may_miss"),
     ] {
         let (plain, verbose) = (sim(arguments).1, sim(&[arguments, &["--verbose"]].concat()).1);
         assert!(!plain.contains(detail) && verbose.contains(detail), "{arguments:?}");
