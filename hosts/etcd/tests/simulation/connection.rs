@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use lessor::MemberId;
 use lessor_etcd::Error;
@@ -72,6 +73,7 @@ impl<'a> Connection<'a> {
             revealed,
             settings,
             requires_leader: self.api.requires_leader,
+            took: Duration::ZERO,
         }
     }
 
@@ -94,13 +96,13 @@ impl<'a> Connection<'a> {
             client.model(|model| model.permit(permit));
         }
         let result = self.disturb(Box::pin(request)).await?;
+        let call = Call { took: client.executor().now().saturating_since(began), ..call };
         let Err(error) = result else { return Some((call, result)) };
         if let Some(permit) = permit.filter(|permit| permit.is_void_after(error)) {
             client.check(|model| model.use_up(&permit));
         }
         self.excuse_removal();
-        let waited = client.executor().now().saturating_since(began);
-        client.check(|model| checkers::availability(model, &call, error, waited));
+        client.check(|model| checkers::availability(model, &call, error, call.took));
         (!checkers::is_unavailable(error)).then_some((call, result))
     }
 

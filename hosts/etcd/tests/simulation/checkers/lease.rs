@@ -1,7 +1,6 @@
 //! The Lease service. The simulator's own properties check when a lease may expire.
 
 use std::cmp::Ordering;
-use std::time::Duration;
 
 use lessor_etcd::Error;
 use lessor_etcd::knobs::ENDED_LEASES;
@@ -55,7 +54,6 @@ pub(crate) fn revoke(
     model: &Model,
     call: &Call,
     id: i64,
-    took: Duration,
     result: &Result<LeaseRevokeResponse, Error>,
 ) -> Result<(), Violation> {
     let describe = || format!("the revoke of {id} got {result:?}");
@@ -71,7 +69,7 @@ pub(crate) fn revoke(
     let revision = header.unwrap().revision;
     let known = states[call.applied].revision().max(call.revealed);
     let is_current = (known..=model.latest().revision()).contains(&revision);
-    let may_lag = !model.is_calm || took >= call.settings.limits.apply_timeout;
+    let may_lag = !model.is_calm || call.took >= call.settings.limits.apply_timeout;
     let may_forget = model.process(call.process).loaded.is_none_or(|at| at > call.applied)
         || ends.len() > ENDED_LEASES.get();
     let fits = |at: &usize| match revision.cmp(&states[*at].revision()) {
@@ -90,14 +88,13 @@ pub(crate) fn keep_alive(
     model: &Model,
     call: &Call,
     id: i64,
-    took: Duration,
     result: &Result<LeaseKeepAliveResponse, Error>,
 ) -> Result<(), Violation> {
     let is_right = result.as_ref().is_ok_and(|response| {
         let fits = |it: &KeySpace| {
             // A slow response deducts its age.
-            let is_slow = took > call.settings.limits.renew_age;
-            let age = if is_slow { i64::try_from(took.as_secs()).unwrap() + 1 } else { 0 };
+            let is_slow = call.took > call.settings.limits.renew_age;
+            let age = if is_slow { i64::try_from(call.took.as_secs()).unwrap() + 1 } else { 0 };
             ttl(it, id).map_or(0..=0, |ttl| (ttl - age).max(1)..=ttl).contains(&response.ttl)
                 && it.revision() >= response.header.unwrap().revision
         };
@@ -150,7 +147,7 @@ fn ttl(state: &KeySpace, id: i64) -> Option<i64> {
 fn canary_wrong_keep_alives() {
     let check = |start, revision, ttl| {
         let response = LeaseKeepAliveResponse { header: spec::header(revision), id: 7, ttl };
-        violated(keep_alive(&sample(), &Call::at(start), 7, Duration::ZERO, &Ok(response)))
+        violated(keep_alive(&sample(), &Call::at(start), 7, &Ok(response)))
     };
     assert_eq!([check(2, 3, 2), check(2, 3, 0)], [None; 2]);
     assert_eq!([check(3, 3, 2), check(2, 4, 2), check(2, 3, 9)], [Some(Leases); 3]);

@@ -19,7 +19,7 @@ pub(crate) mod metrics;
 pub(crate) mod stream;
 pub(crate) mod watch;
 
-/// What was known when a call began.
+/// What was known when a call began, and how long it took.
 pub(crate) struct Call {
     /// The position of the log.
     pub(crate) start: usize,
@@ -31,6 +31,8 @@ pub(crate) struct Call {
     pub(crate) settings: Settings,
     /// Whether it asked to fail at once without a leader.
     pub(crate) requires_leader: bool,
+    /// Zero unless `Connection::call` has made it.
+    pub(crate) took: Duration,
 }
 
 impl Call {
@@ -53,6 +55,7 @@ impl Call {
             revealed: 0,
             settings: Settings::default(),
             requires_leader: false,
+            took: Duration::ZERO,
         }
     }
 }

@@ -73,19 +73,15 @@ impl Connection<'_> {
     }
 
     pub(super) async fn revoke(&self, id: i64) -> Option<()> {
-        let began = self.client.executor().now();
         let (call, result) = self.call(None, self.api.revoke(LeaseRevokeRequest { id })).await?;
-        let took = self.client.executor().now().saturating_since(began);
-        self.client.check(|model| lease::revoke(model, &call, id, took, &result));
+        self.client.check(|model| lease::revoke(model, &call, id, &result));
         result.ok().map(drop)
     }
 
     pub(super) async fn keep_alive(&self, id: i64) -> Option<()> {
-        let began = self.client.executor().now();
         let (call, result) =
             self.call(None, self.api.keep_alive(LeaseKeepAliveRequest { id })).await?;
-        let took = self.client.executor().now().saturating_since(began);
-        self.client.check(|model| lease::keep_alive(model, &call, id, took, &result));
+        self.client.check(|model| lease::keep_alive(model, &call, id, &result));
         result.ok().map(drop)
     }
 

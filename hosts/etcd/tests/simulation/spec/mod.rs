@@ -115,12 +115,12 @@ impl KeySpace {
     }
 
     pub(crate) fn has_room(&self, bytes: u64, quota: u64) -> bool {
-        self.live_bytes() + bytes <= quota - quota / 16
+        self.live_bytes() + bytes <= live_limit(quota)
     }
 
     /// The most bytes for which it has room.
     pub(crate) fn room(&self, quota: u64) -> u64 {
-        (quota - quota / 16).saturating_sub(self.live_bytes())
+        live_limit(quota).saturating_sub(self.live_bytes())
     }
 
     /// Whether KV requests cannot tell the two apart, given that they have the same past.
@@ -225,6 +225,11 @@ impl KeySpace {
     fn since(&self, revision: i64) -> &[Arc<Revision>] {
         self.revisions.get(usize::try_from(revision - 1).unwrap_or(0)..).unwrap_or_default()
     }
+}
+
+/// How much of a quota live data may fill.
+fn live_limit(quota: u64) -> u64 {
+    quota - quota / 16
 }
 
 pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
