@@ -25,6 +25,8 @@ struct Inner {
     locks: Mutex<Vec<Range>>,
     /// The expected header, once `watch` was called.
     header: Mutex<Option<[u8; HEADER_LEN]>>,
+    /// The header as of the last successful fsync, once `watch` was called.
+    synced_header: Mutex<Option<[u8; HEADER_LEN]>>,
     /// The last I/O error. After a fatal one, redb reports only that an earlier operation failed.
     failure: Mutex<Option<io::Error>>,
 }
@@ -34,6 +36,9 @@ type Range = (Bound<u64>, Bound<u64>);
 /// redb's header holds the IDs and checksums of the last two transactions, so it is unique to each
 /// commit.
 const HEADER_LEN: usize = 320;
+/// The header's byte of flags, and the one that says that the last commit had two phases.
+const FLAGS: usize = 9;
+const TWO_PHASE_COMMIT: u8 = 4;
 
 impl StoreFile {
     pub(super) fn new(file: OpenFile, path: &Path) -> io::Result<Self> {
@@ -42,6 +47,7 @@ impl StoreFile {
             path: std::path::absolute(path)?,
             locks: Mutex::default(),
             header: Mutex::default(),
+            synced_header: Mutex::default(),
             failure: Mutex::default(),
         })))
     }
@@ -50,7 +56,7 @@ impl StoreFile {
     pub(super) fn watch(&self) -> io::Result<()> {
         let mut header = [0; HEADER_LEN];
         self.0.file.content.read(0, &mut header)?;
-        *self.header() = Some(header);
+        (*self.header(), *self.synced_header()) = (Some(header), Some(header));
         Ok(())
     }
 
@@ -101,6 +107,23 @@ impl StoreFile {
         self.0.header.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn synced_header(&self) -> MutexGuard<'_, Option<[u8; HEADER_LEN]>> {
+        self.0.synced_header.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// After a failed fsync, Linux keeps the pages in its cache but never writes them. Unless the last commit had two
+    /// phases, the next open adopts the newest one that it can read, and a later power loss would corrupt the store.
+    /// redb compacts with such commits.
+    fn roll_back_header(&self) {
+        let (written, synced) = (*self.header(), *self.synced_header());
+        if let Some((written, synced)) = written.zip(synced)
+            && written[FLAGS] & TWO_PHASE_COMMIT == 0
+        {
+            // The caller gets the error of the fsync.
+            let _ = self.write(0, &synced);
+        }
+    }
+
     fn locks(&self) -> MutexGuard<'_, Vec<Range>> {
         self.0.locks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -126,7 +149,12 @@ impl StorageBackend for StoreFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.record_error(self.0.file.content.sync_data())
+        let (header, result) = (*self.header(), self.0.file.content.sync_data());
+        match result {
+            Ok(()) => *self.synced_header() = header,
+            Err(_) => self.roll_back_header(),
+        }
+        self.record_error(result)
     }
 
     /// Checks the header before writing to it, since that would erase the sign of an outside write.

@@ -47,11 +47,25 @@ fn empty_after(stored: &Stored) -> Transaction {
     }
 }
 
-/// A disk that can be made full.
-#[derive(Debug, Default)]
+/// A disk that can be made full, or fail its fsyncs.
+#[derive(Clone, Debug, Default)]
 struct Disk {
-    content: InMemoryBackend,
+    content: Arc<InMemoryBackend>,
     is_full: Arc<AtomicBool>,
+    fails_fsync: Arc<AtomicBool>,
+}
+
+impl Disk {
+    fn open(&self) -> RedbBackend {
+        let file = OpenFile { content: Box::new(self.clone()), is_at: Box::new(|_| Ok(true)) };
+        let path = Path::new("leases.redb");
+        let file = StoreFile::new(file, path).unwrap();
+        let database = Builder::new().create_with_backend(file.clone()).unwrap();
+        if has_no_tables(&database).unwrap() {
+            initialize(&database, None).unwrap();
+        }
+        RedbBackend::new(database, path.into(), Some(file), None).unwrap()
+    }
 }
 
 impl StorageBackend for Disk {
@@ -68,6 +82,9 @@ impl StorageBackend for Disk {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        if self.fails_fsync.load(Ordering::Relaxed) {
+            return Err(io::Error::other("input/output error"));
+        }
         Ok(())
     }
 
@@ -82,13 +99,7 @@ impl StorageBackend for Disk {
 #[test]
 fn commit_reports_earlier_host_failure() {
     let disk = Disk::default();
-    let is_full = disk.is_full.clone();
-    let file = OpenFile { content: Box::new(disk), is_at: Box::new(|_| Ok(true)) };
-    let path = Path::new("leases.redb");
-    let file = StoreFile::new(file, path).unwrap();
-    let database = Builder::new().create_with_backend(file.clone()).unwrap();
-    initialize(&database, None).unwrap();
-    let mut store = RedbBackend::new(database, path.into(), Some(file), None).unwrap();
+    let (is_full, mut store) = (&disk.is_full, disk.open());
     is_full.store(true, Ordering::Relaxed);
     store.database().begin_write().unwrap().commit().unwrap_err();
     is_full.store(false, Ordering::Relaxed);
@@ -96,4 +107,25 @@ fn commit_reports_earlier_host_failure() {
     let transaction = Transaction { after, applied, digest, changes: Vec::new(), reset: false };
     let error = store.commit(transaction).unwrap_err().to_string();
     assert_eq!(error, "leases.redb: cannot write the lease store: no storage space");
+}
+
+/// Its pages can be read from the cache, but may never reach the disk.
+#[test]
+fn one_phase_commit_is_dropped_after_failed_fsync() {
+    const TABLE: redb::TableDefinition<'_, u8, u8> = redb::TableDefinition::new("host");
+    let disk = Disk::default();
+    let store = disk.open();
+    let commit = |value| {
+        let write = store.database().begin_write().unwrap();
+        write.open_table(TABLE).unwrap().insert(0, value).unwrap();
+        write.commit()
+    };
+    commit(1).unwrap();
+    disk.fails_fsync.store(true, Ordering::Relaxed);
+    commit(2).unwrap_err();
+    drop(store);
+    disk.fails_fsync.store(false, Ordering::Relaxed);
+    let database = disk.open().database();
+    let table = database.begin_read().unwrap().open_table(TABLE).unwrap();
+    assert_eq!(table.get(0).unwrap().unwrap().value(), 1);
 }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::client;
 use crate::cluster::{Backup, Cluster, Start};
 use crate::damage::{Damage, JOURNAL, STORE};
-use crate::machine::Machine;
+use crate::machine::{Fault, Machine};
 use crate::world::{Rule, World, lock};
 
 pub(crate) async fn run(world: &Arc<World>) {
@@ -39,6 +39,13 @@ pub(crate) async fn run(world: &Arc<World>) {
                 cluster.crash(&machine).await;
                 cluster.replace(&machine, id).await;
             }
+        }
+        if world.one_in(12) {
+            cluster.fail_defragmentations(&machine).await;
+        }
+        if world.one_in(4) {
+            cluster.settle().await;
+            cluster.rename_by_mistake(&machine).await;
         }
         if world.one_in(3) {
             let id = id_of(&cluster.settle().await, &machine);
@@ -83,6 +90,34 @@ impl Cluster {
         }
         for machine in members {
             self.must_start(&machine, Start::Usual).await;
+        }
+    }
+
+    /// A data directory belongs to one name. Under another, the server refuses to start.
+    async fn rename_by_mistake(&self, machine: &Arc<Machine>) {
+        self.crash(machine).await;
+        let name = &machine.name;
+        let flags = self.flags(machine, Start::Usual);
+        let flags = flags.replace(&format!("--name {name} "), "--name z ");
+        machine.note("is named z by mistake");
+        let process = machine.start_server(flags.replace(&format!("{name}=http:"), "z=http:"));
+        let is_refused = async || process.error().map(drop);
+        let what = format!("{machine} to refuse another member's data directory");
+        self.world.eventually(Rule::Single, what, is_refused).await;
+        self.must_start(machine, Start::Usual).await;
+    }
+
+    /// An fsync fails at several steps of a defragmentation in turn, and then the power.
+    async fn fail_defragmentations(&self, machine: &Arc<Machine>) {
+        for step in (self.world.below(5)..35).step_by(5) {
+            self.must_serve(machine).await;
+            machine
+                .note(format_args!("is defragmented, and the fsync after step {step} will fail"));
+            machine.process().arm_with(step, Fault::FailedFsync);
+            let call = machine.call::<()>("Maintenance/Defragment", &());
+            let _ = tokio::time::timeout(Duration::from_secs(5), call).await;
+            machine.process().cut_power();
+            self.must_start(machine, Start::Usual).await;
         }
     }
 

@@ -153,7 +153,11 @@ impl Process {
     /// Draws a fault for one of its next steps on the disk.
     pub(crate) fn arm(&self, steps: usize) {
         let fault = self.world().pick(&[Fault::Kill, Fault::PowerCut, Fault::FailedFsync]);
-        *lock(&self.life.trap) = Trap::Armed(self.world().below(steps), fault);
+        self.arm_with(self.world().below(steps), fault);
+    }
+
+    pub(crate) fn arm_with(&self, step: usize, fault: Fault) {
+        *lock(&self.life.trap) = Trap::Armed(step, fault);
     }
 
     /// Returns whether the fault has happened.
