@@ -16,6 +16,9 @@ use crate::ports::Host;
 use crate::property::Property::{Native, Quota};
 use crate::spec::{ITEM_BYTES, KeySpace, LEASE_BYTES, RESERVED_LEASE};
 
+/// The default of `--initial-cluster-token`.
+const GROUP: &str = "leases";
+
 pub(super) async fn run(client: &Client) {
     client
         .repeat_until_audit(async || {
@@ -31,6 +34,10 @@ pub(super) async fn session(connection: &Connection<'_>) -> Option<()> {
     let platform: Arc<dyn Platform> = Arc::new(Host::Client(client.clone(), connection.process));
     let mut config = ClientConfig::new(["member"]);
     config.request_timeout = Duration::from_secs(1);
+    if client.one_in(4) {
+        connect_to_wrong_group(client, &platform).await;
+    }
+    config.group = client.one_in(2).then(|| GROUP.to_owned());
     let (handle, connected) = start_client(config, &platform, None);
     connected.await.ok()?.ok()?;
     be_refused(client, &handle).await;
@@ -42,6 +49,15 @@ pub(super) async fn session(connection: &Connection<'_>) -> Option<()> {
     // etcd's clients see the lease too.
     connection.time_to_live(lease.get(), true).await;
     if client.one_in(2) { handle.revoke(lease).await.ok().map(drop) } else { Some(()) }
+}
+
+async fn connect_to_wrong_group(client: &Client, platform: &Arc<dyn Platform>) {
+    let mut config = ClientConfig::new(["member"]);
+    config.group = Some(client.pick(&["", "lease", "leases2"]).to_owned());
+    let (_handle, connected) = start_client(config, platform, None);
+    let is_accepted = matches!(connected.await, Ok(Ok(())));
+    client
+        .check(|_| Native.require(!is_accepted, || "a client of another group is accepted".into()));
 }
 
 /// It must reach neither the key space nor the server's own lease.
