@@ -36,7 +36,7 @@ pub(super) fn add_focused_recipes(draw: &mut Draw, scenario: &mut Script) {
     // The action, its window with the most to skip, how many there are, and their shortest and longest time.
     let (action, on, count, (shortest, longest)) = draw.weighted(&[
         // A request that outlasts its timeout is sent again, and its first copy still arrives.
-        (3, (Delay, Some((Request, 4)), 4, (2_500, 3_500))),
+        (5, (Delay, Some((Request, 4)), 4, (2_500, 3_500))),
         (2, (Delay, Some((Request, 6)), 16, (20, 500))),
         (2, (Stall, Some((Await, 60)), 16, (20, 500))),
         (3, (Quota, Some((Request, 3)), 24, (20, 80))),

@@ -18,6 +18,39 @@ use crate::scenario::{Fault, Instruction, ScriptStep, Span, Unsynced};
 /// Twice as long as a failover may take.
 pub(super) const EPISODE: Duration = Duration::from_secs(8);
 
+#[derive(Clone, Copy)]
+enum Incident {
+    SlowDisk,
+    SlowFollowers,
+    ThrottledDisk,
+    FailedFsyncs,
+    HangBeforeSnapshot,
+    HangWithoutQuorum,
+    OneWayPartition,
+    UnawareLeader,
+    ReplacedTail,
+    LaggingFollower,
+    OvertakenCommand,
+    RollingRestart,
+    Demotion,
+}
+
+const INCIDENTS: [(u32, Incident); 13] = [
+    (4, Incident::SlowDisk),
+    (4, Incident::SlowFollowers),
+    (2, Incident::ThrottledDisk),
+    (2, Incident::FailedFsyncs),
+    (2, Incident::HangBeforeSnapshot),
+    (2, Incident::HangWithoutQuorum),
+    (2, Incident::OneWayPartition),
+    (4, Incident::UnawareLeader),
+    (4, Incident::ReplacedTail),
+    (3, Incident::LaggingFollower),
+    (1, Incident::OvertakenCommand),
+    (4, Incident::RollingRestart),
+    (2, Incident::Demotion),
+];
+
 pub(super) struct Plan<'a> {
     draw: &'a mut Draw,
     pub(super) members: u8,
@@ -130,9 +163,9 @@ impl<'a> Plan<'a> {
         let (leader, follower) = self.settle();
         let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
         let span = Some(by);
-        match self.draw.below(17) {
-            15 => self.replace_tail(leader),
-            12 => {
+        match self.draw.weighted(&INCIDENTS) {
+            Incident::ReplacedTail => self.replace_tail(leader),
+            Incident::FailedFsyncs => {
                 // No write that a failed fsync has lost may count for a quorum. The next checkpoint would hide it.
                 self.load(0);
                 for member in self.all() {
@@ -144,7 +177,7 @@ impl<'a> Plan<'a> {
                     self.add(at_ms, Activity::Admin(Procedure::Reopen {}).once());
                 }
             }
-            10 => {
+            Incident::HangBeforeSnapshot => {
                 // Only the snapshot that a follower needs can show that the leader's disk hangs.
                 self.is_idle = true;
                 self.fault(0, Fault::Kill { member: follower });
@@ -153,7 +186,7 @@ impl<'a> Plan<'a> {
                 self.fault(4_000, Fault::Restart { member: follower });
                 self.start += Duration::from_secs(4);
             }
-            11 => {
+            Incident::HangWithoutQuorum => {
                 // The leader's disk hangs while it has no quorum without itself to compare with.
                 self.is_idle = true;
                 self.fault(
@@ -164,14 +197,14 @@ impl<'a> Plan<'a> {
                 self.load_for(600, Duration::from_millis(500));
                 self.start += Duration::from_secs(3);
             }
-            0 | 1 => {
+            Incident::SlowDisk => {
                 self.fault(
                     0,
                     Fault::SlowDisk { member, by, span: Some(Span(Duration::from_secs(1))) },
                 );
                 self.load(0);
             }
-            2 | 13 => {
+            Incident::SlowFollowers => {
                 let shortest = self.draw.pick(&[1_000, 3_000, 3_000]);
                 let by = Span(self.draw.span_ms(shortest, 4_000));
                 for member in self.all().filter(|member| *member != leader) {
@@ -179,15 +212,15 @@ impl<'a> Plan<'a> {
                 }
                 self.load_for(0, Duration::from_secs(2));
             }
-            3 | 14 => self.depose_unaware(leader),
-            4 => {
+            Incident::UnawareLeader => self.depose_unaware(leader),
+            Incident::OneWayPartition => {
                 let is_inbound = self.draw.chance(50);
                 for other in self.all().filter(|other| *other != member) {
                     let (from, to) = if is_inbound { (other, member) } else { (member, other) };
                     self.fault(0, Fault::Block { from, to, span });
                 }
             }
-            6 if self.draw.chance(50) => {
+            Incident::OvertakenCommand => {
                 // A snapshot overtakes a large command that a starved follower is still applying.
                 let id = LeaseId::new(700_000).expect("it is not 0");
                 let items = (0..200).map(|item| format!("large/{item:03}").into()).collect();
@@ -203,9 +236,8 @@ impl<'a> Plan<'a> {
                 );
                 self.load(0);
             }
-            5 | 6 => self.fall_behind(follower),
-            7 | 16 => {
-                // A rolling restart.
+            Incident::LaggingFollower => self.fall_behind(follower),
+            Incident::RollingRestart => {
                 for (turn, member) in (0..)
                     .zip([leader].into_iter().chain(self.all().filter(|member| *member != leader)))
                 {
@@ -213,8 +245,8 @@ impl<'a> Plan<'a> {
                     self.fault(turn * 2_000 + 1_200, Fault::Restart { member });
                 }
             }
-            8 => self.add(0, to_leader(Request::Demote)),
-            _ => {
+            Incident::Demotion => self.add(0, to_leader(Request::Demote)),
+            Incident::ThrottledDisk => {
                 let bytes_per_second = rate(20_000 << self.draw.below(6));
                 self.disrupt(0, member, EPISODE / 2, Disruption::ThrottleDisk { bytes_per_second });
                 self.load(0);
@@ -257,7 +289,7 @@ impl<'a> Plan<'a> {
     fn procedure(&mut self) {
         let (second, last) = (MemberId(2), MemberId(self.members.into()));
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
-        match self.draw.weighted(&[(2, 0), (3, 1), (3, 2), (2, 3), (2, 4), (4, 5), (3, 6)]) {
+        match self.draw.weighted(&[(2, 0), (3, 1), (3, 2), (2, 3), (2, 4), (4, 5), (5, 6)]) {
             6 => {
                 // A follower fails at each step of a replacement. Its slow disk keeps the save behind the apply.
                 let (by, span) = (Span(self.draw.span_ms(100, 200)), Some(Span(EPISODE)));

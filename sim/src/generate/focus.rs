@@ -199,6 +199,11 @@ impl Focus<'_> {
         let (ttl, over) = (self.draw.span_ms(300, 1_000), self.until * 3 / 4);
         let herd = self.herd(15, ttl, None);
         (herd.leases, herd.over) = (herd.leases + 10, over);
+        if self.draw.chance(60) {
+            // Another timer fires while expiry is held back.
+            self.scenario.config.all.checkpoint_interval = self.draw.span_ms(100, 400);
+            self.herd(2, self.until, None);
+        }
     }
 
     fn silence(&mut self) {
