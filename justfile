@@ -196,4 +196,4 @@ release-check since: deny check-msrv (semver since)
     cargo public-api --package lessor --all-features diff {{ since }}..HEAD
     cargo publish --dry-run --locked --package lessor --package lessor-spec --package lessor-raft \
         --package lessor-raft-cli --package lessor-sim --package lessor-etcd --package lessor-server \
-        --package lessor-etcd-sim
+        --package lessor-etcd-sim --package lessor-sim-libc

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use lessor::MemberId;
+
 use super::clients::{client_faults, client_step, longest_fault_ms, single_cut_offs};
 use super::draw::Draw;
 use super::faults::Limits;
@@ -10,7 +12,7 @@ use super::step;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::deployment::Settings;
 use crate::scenario::operation::{Activity, Workload};
-use crate::scenario::{Ending, FaultKind, PartName, Script, ScriptStep, Span};
+use crate::scenario::{Ending, FaultKind, MemberClock, PartName, Script, ScriptStep, Span};
 
 /// Adds faults to the first two thirds of an empty scenario. All are within what the engine tolerates: no lost disk,
 /// no restore, no clock step. Most seeds use the modelled log, which is several times cheaper.
@@ -19,6 +21,7 @@ pub(crate) fn for_application(
     seed: u64,
     clients: &[String],
     has_servers: bool,
+    is_on_raft: bool,
 ) -> Script {
     use FaultKind::{Block, Crash, Delay, Isolate, Kill, Noise, Partition, Pause, SlowDisk, Stop};
     let draw = &mut Draw::stream(seed, "application");
@@ -34,6 +37,13 @@ pub(crate) fn for_application(
         ..empty.clone()
     };
     scenario.clocks.bound_ppm = 200;
+    let clocks = &mut Draw::stream(seed, "application/clocks");
+    let drift = |number| MemberClock {
+        member: MemberId(number),
+        offset: Duration::ZERO,
+        drift_ppm: clocks.rate(200),
+    };
+    scenario.clocks.members = (1..=empty.members.into()).map(drift).collect();
     scenario.network.latency = draw.span_ms(1, 10);
     scenario.upkeep.election_timeout = Some(Duration::from_secs(1));
     scenario.upkeep.compact_every = draw.chance(30).then_some(5);
@@ -58,6 +68,7 @@ pub(crate) fn for_application(
     }
     scenario.steps.sort_by_key(|step| step.at);
     match empty.members {
+        _ if is_on_raft => scenario.on_log(PartName::RAFT),
         1 if !has_servers => scenario.on_log(PartName::LOCAL),
         // The modelled log cannot make a snapshot of an application's tables.
         _ if seed % 10 == 9 || empty.store == PartName::APPLICATION => {

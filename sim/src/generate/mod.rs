@@ -41,7 +41,7 @@ pub(crate) use self::focus::focused;
 pub(crate) use self::interrupted_writes::add_interrupted_writes;
 pub(crate) use self::operations::{maybe_on_raft, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
-pub(crate) use self::servers::add_member_changes;
+pub(crate) use self::servers::{add_behaviours, add_member_changes};
 pub(crate) use self::staged::{add_staged, place};
 pub(crate) use self::stress::add_stress;
 pub(crate) use self::triggers::add_triggers;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{MemberId, Request};
 
 use super::clients::{client_step, longest_fault_ms};
 use super::draw::Draw;
@@ -36,6 +36,32 @@ pub(super) fn add_server_faults(
         let (fault, span) = draw.pick(&[(Disruption::Reset {}, None), (throttle, Some(span))]);
         steps.push(step(draw.moment(limits.until), Activity::Fault(fault).at(member, span)));
     }
+}
+
+/// Switches on most of these. Each is a step, so that shrinking keeps only those that matter.
+pub(crate) fn add_behaviours(scenario: &mut Script, behaviours: &[&str]) {
+    let draw = &mut Draw::stream(scenario.seed, "application/behaviours");
+    let imitate = |name: &&str| {
+        let procedure = Procedure::Imitate { behaviour: (*name).to_owned() };
+        draw.chance(75).then(|| step(Duration::ZERO, Activity::Admin(procedure).once()))
+    };
+    scenario.steps.splice(..0, Vec::from_iter(behaviours.iter().filter_map(imitate)));
+    if let Some(ending) =
+        scenario.ending.as_ref().filter(|_| !behaviours.is_empty() && draw.chance(25))
+    {
+        stall_leader(draw, scenario.members, ending.at, &mut scenario.steps);
+    }
+    scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// An fsync of the leader outlasts etcd's request timeout.
+fn stall_leader(draw: &mut Draw, members: u8, until: Duration, steps: &mut Vec<ScriptStep>) {
+    let (member, stall, span) = (draw.member(members), draw.span(9, 14), Duration::from_secs(3));
+    let Some(latest) = until.checked_sub(stall + 3 * span) else { return };
+    let at = span + draw.moment(latest);
+    steps.push(step(at, Instruction::request(Some(member), Request::Promote)));
+    let fault = Fault::SlowDisk { member, by: Span(stall), span: Some(Span(span)) };
+    steps.push(step(at + span, Instruction::Fault(fault)));
 }
 
 /// An operator adds a member, removes one, or replaces one by another.

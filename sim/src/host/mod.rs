@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use crate::judge::Kind;
 use crate::model::clock::Clock;
 use crate::record::events::Detail;
+use crate::record::evidence::evidence;
 use crate::record::report::{Panic, Report};
 use crate::record::trace::Focus;
 use crate::scenario::{Scenario, Script};
@@ -133,10 +134,6 @@ impl Testbed {
         self.run(World::new(scenario), scenario, options)
     }
 
-    pub(crate) fn replay_script(&self, scenario: &Script) -> Report {
-        self.run(World::new(scenario), scenario, &Options::default())
-    }
-
     /// The same verdict and hash, without rendering the frequent lines of the trace.
     pub(crate) fn replay_for_verdict(&self, scenario: &Script, options: &Options) -> Report {
         let mut world = World::new(scenario);
@@ -144,8 +141,30 @@ impl Testbed {
         self.run(world, scenario, options)
     }
 
+    /// For an application, which can end a run in a way that no second run could confirm. The error describes that.
+    pub(crate) fn try_replay(
+        &self,
+        scenario: &Script,
+        options: &Options,
+    ) -> Result<Report, String> {
+        let mut world = World::new(scenario);
+        if options.events.is_none() {
+            world.hash_only();
+        }
+        self.try_run(world, scenario, options)
+    }
+
+    fn run(&self, world: World, scenario: &Script, options: &Options) -> Report {
+        self.try_run(world, scenario, options).unwrap_or_else(|text| panic!("{text}"))
+    }
+
     #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
-    fn run(&self, mut world: World, scenario: &Script, options: &Options) -> Report {
+    fn try_run(
+        &self,
+        mut world: World,
+        scenario: &Script,
+        options: &Options,
+    ) -> Result<Report, String> {
         if let Err(unknown) = self.validate_script(scenario) {
             panic!("{unknown}");
         }
@@ -178,6 +197,7 @@ impl Testbed {
         let (application, is_of_user) = (self.application.clone(), self.starts_clients);
         let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
         let (watched, knobs) = (pulse.clone(), scenario.deployment.knobs.clone());
+        let watched_world = world.clone();
         // Hash keys and RNGs are thread-local, so each replay needs a new thread.
         let thread = std::thread::spawn(move || {
             let _is_running = is_running;
@@ -185,7 +205,10 @@ impl Testbed {
             lessor::knobs::set(knobs);
             let mut config = madsim::Config::default();
             config.net.send_latency = latency.start..latency.end + Duration::from_nanos(1);
-            let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
+            let mut runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
+            if is_of_user {
+                app::control_threads(&mut runtime);
+            }
             let inside = world.clone();
             let run = || {
                 runtime.block_on(async move {
@@ -220,13 +243,39 @@ impl Testbed {
             }
             report
         });
-        if let Some(on_hang) = &self.on_hang
+        if (is_of_user || self.on_hang.is_some())
             && let Some(at) = watched.watch(&running, HANG_TIMEOUT)
         {
+            let Some(on_hang) = &self.on_hang else {
+                // Nothing can stop the thread, so it stays until the test program exits.
+                let what = format!(
+                    "has run for {} s at {at:.3?} without yielding. Look for a loop without an `await` that waits, \
+                     a deadlock, or a blocking call that waits for another task",
+                    HANG_TIMEOUT.as_secs()
+                );
+                return Err(abort_text(&watched_world, watched.client(), &what));
+            };
             on_hang(&scenario.into(), at);
         }
-        thread.join().expect("every panic inside was caught")
+        let report = thread.join().expect("every panic inside was caught");
+        watched.aborted.get().cloned().map_or(Ok(report), Err)
     }
+}
+
+/// Says what a client has done, and adds the last lines, unless the stuck thread holds the world.
+fn abort_text(world: &Mutex<World>, client: Option<usize>, what: &str) -> String {
+    let Some(world) = (0..1_000).find_map(|_| world.try_lock().ok()) else {
+        return format!("the simulation {what}.");
+    };
+    let who = client
+        .map_or("the simulation".to_owned(), |it| format!("client {:?}", world.clients.name(it)));
+    let report = world.report();
+    format!("seed {}: {who} {what}.\n\n{}", report.seed, evidence(&report, "", ""))
+}
+
+/// Takes the first panic of this run, if the caller handles it.
+fn take_panic(is_handled: impl FnOnce(&mut Panic) -> bool) -> Option<Panic> {
+    PANIC.with_borrow_mut(|kept| kept.as_mut()?.take_if(is_handled))
 }
 
 /// Replays the recording of a real engine. Returns the report, and the lines of a summary.
@@ -342,6 +391,14 @@ impl Shared {
             cancelled,
             pulse,
         }))
+    }
+
+    /// Fails the test at once, without a second run or shrinking. `what` follows the client's name.
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    fn abort(&self, client: usize, what: &str) {
+        self.pulse.aborted.get_or_init(|| abort_text(&self.world, Some(client), what));
+        self.cancelled.store(true, Ordering::Relaxed);
+        self.changed.notify_one();
     }
 
     /// Whether the caller has cancelled the replay. If so, wakes the main task to end it.

@@ -1,7 +1,7 @@
 //! Notices a replay that is stuck in a loop or a deadlock. No checker can, since no further event comes.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -16,12 +16,24 @@ const POLLS: u32 = 40;
 pub(super) struct Pulse {
     now: AtomicU64,
     thread: OnceLock<Thread>,
+    /// One more than the client whose code runs, or 0.
+    client: AtomicUsize,
+    /// Why the run was given up.
+    pub(super) aborted: OnceLock<String>,
 }
 
 impl Pulse {
     pub(super) fn beat(&self, now: Duration) {
         self.thread.get_or_init(Thread::current);
         self.now.store(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(super) fn set_client(&self, client: Option<usize>) {
+        self.client.store(client.map_or(0, |it| it + 1), Ordering::Relaxed);
+    }
+
+    pub(super) fn client(&self) -> Option<usize> {
+        self.client.load(Ordering::Relaxed).checked_sub(1)
     }
 
     /// Waits until the sender of `running` is dropped, or returns the virtual time at which the run hangs.

@@ -94,6 +94,7 @@ fn client(workload: &Workload) -> Option<String> {
 fn admin(procedure: &Procedure) -> String {
     match procedure {
         Procedure::Compact {} => "compacts the history".into(),
+        Procedure::Imitate { behaviour } => format!("makes the servers imitate etcd's {behaviour}"),
         Procedure::Mistakes {} => "makes calls that must change nothing".into(),
         Procedure::Reopen {} => "opens copies of all disks, as a power cut would leave them".into(),
         Procedure::ReopenAtFsyncs { count } => {

@@ -49,6 +49,7 @@ pub(crate) enum Workload {
 #[strum(serialize_all = "kebab-case")]
 pub(crate) enum Procedure {
     Compact {},
+    Imitate { behaviour: String },
     Mistakes {},
     Move {},
     Rebuild(Rebuild),
@@ -174,9 +175,10 @@ impl Activity {
             Self::Client(workload) => {
                 matches!(workload, Workload::Retry { .. } | Workload::Oversized {})
             }
-            Self::Admin(procedure) => {
-                !matches!(procedure, Procedure::Compact {} | Procedure::Reopen {})
-            }
+            Self::Admin(procedure) => !matches!(
+                procedure,
+                Procedure::Compact {} | Procedure::Imitate { .. } | Procedure::Reopen {}
+            ),
             Self::Fault(fault) => !matches!(fault, Disruption::Client(_)),
         }
     }
@@ -196,7 +198,7 @@ impl Activity {
             Self::Admin(Procedure::ReopenAtFsyncs { .. }) => {
                 &[Need::BuiltInHost, Need::Redb, Need::Replication]
             }
-            Self::Admin(Procedure::Compact {}) => &[],
+            Self::Admin(Procedure::Compact {} | Procedure::Imitate { .. }) => &[],
             Self::Admin(Procedure::Reopen {}) => &[Need::LogInStore, Need::HostCommands],
             Self::Client(Workload::Oversized {}) | Self::Admin(_) => &[Need::Streams],
             Self::Client(_) => &[],

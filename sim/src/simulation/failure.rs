@@ -1,11 +1,13 @@
 //! The outcome of a failed simulation, and its text.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use super::job::Outcome;
+use crate::host::app::server::DEVIATION;
 use crate::record::evidence::evidence;
 use crate::record::report::{Panic, Report};
-use crate::record::trace::{Line, shortened};
 
 /// Why a [`Simulation`](crate::Simulation) failed. Its text has the relevant events and the command that replays it.
 pub struct Failure {
@@ -38,31 +40,22 @@ impl Failure {
         Self { text, invariant: None, scenario: None, timeline: None }
     }
 
-    pub(super) fn of(report: &Report) -> Self {
-        let mut text = report.findings().collect::<Vec<_>>().join("\n");
-        let locks = report.trace.lines().iter().filter(|line| line.kind == "locks");
-        for line in locks.map(|line| &*line.words).chain(report.panic.as_ref().and_then(remedy)) {
-            let _ = write!(text, "\n{line}");
-        }
-        let _ = write!(text, "\n\n{}", evidence(report, "", ""));
-        let invariant = report.violations.first().map(|violation| violation.title().to_owned());
-        Self { invariant, ..Self::other(text) }
-    }
-
-    pub(super) fn nondeterministic(first: &Report, second: &Report) -> Self {
-        let (one, other) = (first.trace.lines(), second.trace.lines());
+    pub(super) fn nondeterministic(first: &Outcome, second: &Outcome, is_isolated: bool) -> Self {
+        let (one, other) = (&first.lines, &second.lines);
         let same = one.iter().zip(other).take_while(|(one, other)| one == other).count();
-        let show = |lines: &[Line]| match lines.get(same) {
-            Some(line) => {
-                format!("at {:?}, {} {}", line.at, line.kind, shortened(&line.words, 400))
-            }
+        let show = |lines: &[_]| match lines.get(same) {
+            Some((at, kind, words)) => format!("at {at:?}, {kind} {words}"),
             None => "no further event".to_owned(),
         };
-        let causes = if cfg!(tokio_unstable) {
-            "Look for state that outlives a run, real I/O, or a `futures::select!`."
-        } else {
+        let causes = if !cfg!(tokio_unstable) {
             "tokio's `select!` and `watch` are deterministic only with `--cfg tokio_unstable`; add it to the rustflags \
              beside `--cfg madsim`. Otherwise look for state that outlives a run, or real I/O."
+        } else if is_isolated {
+            "Look for files that outlive a run, hashes of addresses, or a `spawn_blocking` that reads the clock or random \
+             numbers."
+        } else {
+            "Look for state that outlives a run, such as a static or a file. ahash, uuid and `futures::select!` have \
+             statics too. Add `.process_per_seed()` to the simulation, to run each seed in a fresh process."
         };
         Self::other(format!(
             "the clients are not deterministic: two runs of seed {} first differ at event {}\n  first:  {}\n  \
@@ -75,6 +68,19 @@ impl Failure {
     }
 }
 
+/// What has gone wrong, and the lines that lead to it.
+pub(super) fn describe(report: &Report) -> String {
+    let mut text = report.findings().collect::<Vec<_>>().join("\n");
+    let lines = report.trace.lines().iter();
+    let locks = lines.clone().filter(|line| line.kind == "locks").map(|line| &*line.words);
+    let deviations = lines.filter_map(|line| Some(&line.words[line.words.find(DEVIATION)?..]));
+    let remedy = report.panic.as_ref().and_then(remedy);
+    for line in locks.chain(BTreeSet::from_iter(deviations)).chain(remedy) {
+        let _ = write!(text, "\n{line}");
+    }
+    format!("{text}\n\n{}", evidence(report, "", ""))
+}
+
 /// What to use instead, if a client has panicked because it did what cannot be simulated.
 fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
     let is_in_thread_creation = file.contains("std/src/sys") && file.contains("thread");
@@ -83,14 +89,22 @@ fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
          it, sleep and spawn through `Handle::executor`."
     } else if message.contains("no reactor running") {
         "Only a client's own tasks run on tokio. Move this out of `call`, the invariants and madsim's tasks."
+    } else if message.contains("failed to spawn thread") {
+        "`thread::spawn` cannot be simulated. Use `tokio::spawn`, or `spawn_blocking` for work that ends by itself."
+    } else if message.contains("can't spawn worker thread")
+        || message.contains("Cannot drop a runtime")
+    {
+        "A `tokio::runtime::Runtime` of its own cannot be simulated. Use `tokio::spawn`, or pass in `Handle::current()`."
+    } else if message.contains("block_in_place") {
+        "`block_in_place` cannot be simulated, because a client has one thread. Await the work, or use `spawn_blocking`."
     } else if is_in_thread_creation {
-        "Threads cannot be simulated, nor can `spawn_blocking`, `tokio::fs` and DNS lookups, which use them. Use \
+        "Threads cannot be simulated on this system, nor can `spawn_blocking`, `tokio::fs` and DNS lookups. Use \
          `tokio::spawn` for work, `Client::storage` for files, and `Client::connect` or `Client::try_call` for the network."
     } else if message.contains("IO is disabled") {
-        "Real sockets cannot be simulated. Use `Client::listen` and `Client::connect` between clients, and \
+        "Sockets are simulated only on Linux. Use `Client::listen` and `Client::connect` between clients, and \
          `Client::try_call` for an external service."
     } else if message.contains("no signal driver") {
-        "Real signals cannot be simulated. Use `Client::stop_requested`."
+        "Signals are simulated only on Linux. Use `Client::stop_requested`."
     } else if message.contains("runtime from within a runtime") {
         "A client already runs on tokio. Await your async code, instead of calling `block_on` or a `#[tokio::main]`."
     } else {

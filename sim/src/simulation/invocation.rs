@@ -19,7 +19,7 @@ pub(super) struct Invocation {
     pub(super) regressions: PathBuf,
     pub(super) timelines: PathBuf,
     /// libtest names a test's thread after it.
-    test: Option<String>,
+    pub(super) test: Option<String>,
     package_root: PathBuf,
 }
 
@@ -70,23 +70,54 @@ impl Invocation {
                 "the seeds {seeds:?} are empty and no failure is saved; use at least one seed"
             ));
         }
-        // Test programs are in `target/<profile>/deps`.
-        let program = env::current_exe().unwrap_or_default();
-        let profile = program.parent().filter(|deps| deps.ends_with("deps")).and_then(Path::parent);
         let timelines =
-            profile.map_or_else(env::temp_dir, Path::to_owned).join("sim-timelines").join(name);
+            profile_directory().unwrap_or_else(env::temp_dir).join("sim-timelines").join(name);
         Ok(Self { files, seeds, threads, shrink_time, regressions, timelines, test, package_root })
     }
 
     pub(super) fn replay_command(&self, file: &Path) -> String {
         let file = quote_path(file.strip_prefix(&self.package_root).unwrap_or(file));
-        let release = if cfg!(debug_assertions) { "" } else { " --release" };
-        let package = env::var("CARGO_PKG_NAME")
-            .map_or(String::new(), |name| format!(" -p {}", quote(&name)));
+        format!("{REPLAY}={file} {}", self.test_command())
+    }
+
+    pub(super) fn seed_command(&self, seed: u64) -> String {
+        format!("{SEEDS}={seed}..{} {}", seed.saturating_add(1), self.test_command())
+    }
+
+    /// Any other profile, flag or selection of packages would start a new build.
+    fn test_command(&self) -> String {
+        let flags =
+            env::var("RUSTFLAGS").map_or(String::new(), |it| format!("RUSTFLAGS={} ", quote(&it)));
+        let arguments = cargo_arguments().unwrap_or_else(guess_arguments);
+        let arguments = Vec::from_iter(arguments.iter().map(|it| quote(it))).join(" ");
         let test =
             self.test.as_ref().map_or(String::new(), |test| format!(" -- --exact {}", quote(test)));
-        format!("{REPLAY}={file} cargo test{release}{package}{test}")
+        format!("{flags}cargo {arguments}{test}")
     }
+}
+
+/// Test programs are in `target/<profile>/deps`.
+fn profile_directory() -> Option<PathBuf> {
+    let program = env::current_exe().ok()?;
+    Some(program.parent().filter(|deps| deps.ends_with("deps"))?.parent()?.to_owned())
+}
+
+/// Those before `--`, if cargo has started this program and Linux shows them. They may begin with an alias.
+fn cargo_arguments() -> Option<Vec<String>> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();
+    let line = std::fs::read_to_string(format!("/proc/{parent}/cmdline")).ok()?;
+    let mut words = line.split_terminator('\0');
+    Path::new(words.next()?).ends_with("cargo").then_some(())?;
+    Some(words.take_while(|word| *word != "--").map(str::to_owned).collect())
+}
+
+fn guess_arguments() -> Vec<String> {
+    let directory = profile_directory().unwrap_or_default();
+    let profile = directory.file_name().and_then(|name| name.to_str()).filter(|it| *it != "debug");
+    let profile = profile.map(|name| ["--profile".to_owned(), name.to_owned()]);
+    let package = env::var("CARGO_PKG_NAME").ok().map(|name| ["-p".to_owned(), name]);
+    ["test".to_owned()].into_iter().chain(profile.into_iter().chain(package).flatten()).collect()
 }
 
 fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {

@@ -11,16 +11,20 @@ use lessor::{Config, MemberId};
 
 pub use self::failure::Failure;
 use self::invocation::Invocation;
+use self::isolation::Isolation;
+use self::job::Executor;
 use self::runner::Runner;
 use crate::host::Testbed;
 use crate::host::app::server::{MachineProgram, Program};
 use crate::host::app::{
-    AnyApplication, Application, Client, ClientError, Condition, RunStatus, Store, When,
+    AnyApplication, Application, Client, ClientError, Condition, LogFilter, RunStatus, Store, When,
 };
 use crate::scenario::{PartName, Script};
 
 mod failure;
 mod invocation;
+mod isolation;
+mod job;
 mod runner;
 
 /// Runs an application's clients against a cluster under faults, once per seed. docs/APPLICATIONS.md is the guide.
@@ -51,6 +55,9 @@ pub struct Simulation<S> {
     seeds: Range<u64>,
     threads: Option<u16>,
     regressions: Option<PathBuf>,
+    is_on_raft: bool,
+    behaviours: &'static [&'static str],
+    log_filter: Option<String>,
 }
 
 impl<S: Debug + Send + 'static> Simulation<S> {
@@ -65,6 +72,9 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             seeds: 0..100,
             threads: None,
             regressions: None,
+            is_on_raft: false,
+            behaviours: &[],
+            log_filter: None,
         }
     }
 
@@ -107,6 +117,34 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { regressions: Some(directory.into()), ..self }
     }
 
+    /// Runs every seed on `lessor-raft`, instead of every tenth. The members then have the
+    /// [addresses](Client::member_addresses) that a program's own `lessor_raft::connect` needs.
+    pub fn on_raft(self) -> Self {
+        Self { is_on_raft: true, ..self }
+    }
+
+    /// Runs each seed in a fresh process, so that no static keeps a value from another. A program that handles SIGTERM
+    /// needs this too. The clients of one seed still share their statics.
+    ///
+    /// Each process runs the test from its start, and skips the simulations that come before this one.
+    pub fn process_per_seed(mut self) -> Self {
+        self.application.options.is_isolated = true;
+        self
+    }
+
+    /// Lets a task of `tokio::spawn` panic, for a program that handles that. The trace shows it. A panic in a client's
+    /// `main` still fails the test.
+    pub fn allow_task_panics(mut self) -> Self {
+        self.application.options.allows_task_panics = true;
+        self
+    }
+
+    /// Selects the lines of `tracing` and `log` for the report and the timeline, as in `"warn,my_app=debug"`. By default
+    /// they have all of `tracing`, and none of `log`. This installs the test program's logger for `log`.
+    pub fn log_filter(self, directives: &str) -> Self {
+        Self { log_filter: Some(directives.to_owned()), ..self }
+    }
+
     /// Gives the members a store with host commands of your own, whenever one starts. `prepare` is
     /// `lessor_raft::Config::store`, and `wrap` the argument of `lessor_raft::open_with_backend`; it can leave in the
     /// state what clients need to read the member's tables. All seeds of a cluster then run on `lessor-raft`.
@@ -147,7 +185,14 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     ) -> Self {
         let mut this = self.store(prepare, |_, _, store| store);
         this.application.server = Some(Box::new(open));
+        this.application.options.has_servers = true;
         this
+    }
+
+    /// Names what its servers can imitate of etcd. Seeds switch each on or not. Not a stable API.
+    #[doc(hidden)]
+    pub fn behaviours(self, behaviours: &'static [&'static str]) -> Self {
+        Self { behaviours, ..self }
     }
 
     /// Tests the members too: seeds lower these knobs and the built-in ones, keep short logs, and restart all members.
@@ -161,7 +206,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
     /// tasks end. A panic fails the test, also in a spawned task.
     ///
-    /// With `--cfg tokio_unstable` it runs in a tokio runtime of its own, which has tasks and timers but no I/O.
+    /// With `--cfg tokio_unstable` it runs in a tokio runtime of its own, which on Linux has simulated sockets.
     pub fn client(
         self,
         name: &str,
@@ -249,24 +294,38 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     ///
     /// If an invariant or a property of the engine is violated, a client panics or is not deterministic, no client ever
     /// uses the state that the invariants read, no seed reaches a required situation, or the settings are invalid.
-    pub fn try_run(self) -> Result<(), Failure> {
+    pub fn try_run(mut self) -> Result<(), Failure> {
+        let isolation = Isolation::next();
         let empty = self.empty_scenario().map_err(Failure::other)?;
-        let invocation =
-            Invocation::read(self.seeds, self.threads, self.regressions).map_err(Failure::other)?;
+        if let Some(directives) = &self.log_filter {
+            self.application.options.log_filter =
+                LogFilter::install(directives).map_err(Failure::other)?;
+        }
         let application = Arc::new(self.application);
         let is_exercised =
             (!application.conditions.is_empty()).then(|| application.is_exercised.clone());
-        let situations = application.conditions.iter().filter_map(|it| match &it.when {
-            When::Sometimes(is_reached) => Some((it.name.clone(), is_reached.clone())),
-            When::Always | When::AtTheEnd => None,
-        });
-        let has_servers = application.server.is_some();
-        let (clients, situations) = (application.names(), situations.collect());
+        let situations =
+            Vec::from_iter(application.conditions.iter().filter_map(|it| match &it.when {
+                When::Sometimes(is_reached) => Some((it.name.clone(), is_reached.clone())),
+                When::Always | When::AtTheEnd => None,
+            }));
+        let flags =
+            is_exercised.iter().chain(situations.iter().map(|(_, flag)| flag)).cloned().collect();
+        let executor =
+            Executor { testbed: Testbed::new().with_application(application.clone()), flags };
+        if isolation.serve(&executor) {
+            return Ok(());
+        }
+        let invocation =
+            Invocation::read(self.seeds, self.threads, self.regressions).map_err(Failure::other)?;
         Runner {
+            executor,
+            isolation: application.options.is_isolated.then_some(isolation),
             knobs: application.knobs.clone(),
-            testbed: Testbed::new().with_application(application),
-            clients,
-            has_servers,
+            is_on_raft: self.is_on_raft,
+            behaviours: self.behaviours,
+            clients: application.names(),
+            has_servers: application.options.has_servers,
             empty,
             overtime: self.overtime,
             invocation,

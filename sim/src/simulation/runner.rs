@@ -9,23 +9,24 @@ use std::time::Duration;
 
 use super::failure::Failure;
 use super::invocation::Invocation;
+use super::isolation::Isolation;
+use super::job::{Executor, Explanation, Job, Outcome};
+use crate::campaign::pool;
 use crate::campaign::shrink::{Budget, shrink_script};
-use crate::campaign::{fingerprint, pool};
-use crate::generate::{add_member_changes, add_stress, for_application};
-use crate::host::{Options, Testbed};
-use crate::record::events::Detail;
-use crate::record::evidence::evidence;
-use crate::record::picture::picture;
-use crate::record::report::{Report, Verdict};
+use crate::generate::{add_behaviours, add_member_changes, add_stress, for_application};
 use crate::scenario::operation::Workload;
 use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
 
 pub(super) struct Runner {
-    pub(super) testbed: Testbed,
+    pub(super) executor: Executor,
+    /// Set if each run has a process of its own.
+    pub(super) isolation: Option<Isolation>,
     pub(super) clients: Vec<String>,
     /// Whether the members run a server program.
     pub(super) has_servers: bool,
+    pub(super) is_on_raft: bool,
+    pub(super) behaviours: &'static [&'static str],
     pub(super) knobs: Vec<lessor::knobs::Knob>,
     /// The cluster's shape, without faults.
     pub(super) empty: Script,
@@ -48,13 +49,13 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, report: &Report) {
+    fn add(&mut self, outcome: &Outcome) {
         for (_, error) in
-            report.trace.lines().iter().filter_map(|line| line.words.split_once(": fails: "))
+            outcome.lines.iter().filter_map(|(.., words)| words.split_once(": fails: "))
         {
             *self.client_errors.entry(error.to_owned()).or_default() += 1;
         }
-        let hash = u128::from_str_radix(&report.trace.hash(), 16).expect("it is hexadecimal");
+        let hash = u128::from_str_radix(&outcome.hash, 16).expect("it is hexadecimal");
         self.hash = self.hash.wrapping_add(hash);
     }
 }
@@ -63,22 +64,20 @@ impl Runner {
     pub(super) fn run(&self) -> Result<(), Failure> {
         for file in &self.invocation.files {
             let scenario = self.load(file).map_err(Failure::other)?;
-            if let Some(report) = self.replay(&scenario, true)? {
-                return Err(self.explain(&scenario, &report, Ok(file.clone())));
+            if let Some(outcome) = self.replay(&scenario, true)? {
+                return Err(self.explain(&scenario, &outcome, Ok(file.clone()))?);
             }
         }
-        if let Some(report) = self.search()? {
-            println!("seed {}: {}", report.seed, report.findings().next().unwrap_or_default());
-            let (scenario, is_minimal) = self.shrink(&report);
+        if let Some(outcome) = self.search()? {
+            println!("seed {}: {}", outcome.seed, outcome.finding);
+            let (scenario, is_minimal) = self.shrink(&outcome);
             let Some(shrunk) = self.replay(&scenario, true)? else {
-                return Err(Failure::nondeterministic(
-                    &report,
-                    &self.testbed.replay_script(&self.scenario(report.seed)),
-                ));
+                let again = self.execute(&self.scenario(outcome.seed), &CHECK, None)?;
+                return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
             };
-            let name = format!("{}-{}.toml", scenario.name, &shrunk.trace.hash()[..6]);
+            let name = format!("{}-{}.toml", scenario.name, &shrunk.hash[..6]);
             let file = save(&self.invocation.regressions, &name, &scenario.to_toml());
-            let mut failure = self.explain(&scenario, &shrunk, file);
+            let mut failure = self.explain(&scenario, &shrunk, file)?;
             if !is_minimal {
                 failure.text += "\nnote:     shrinking ran out of time; some faults may not matter";
             }
@@ -87,8 +86,8 @@ impl Runner {
         let is_vacuous =
             self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed));
         if is_vacuous && !self.invocation.seeds.is_empty() {
-            let first = self.testbed.replay_script(&self.scenario(self.invocation.seeds.start));
-            let events = evidence(&first, "", "");
+            let first = self.scenario(self.invocation.seeds.start);
+            let events = self.explanation(&first, &self.execute(&first, &CHECK, None)?)?.evidence;
             return Err(Failure::other(format!(
                 "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
             )));
@@ -110,20 +109,23 @@ impl Runner {
     }
 
     fn scenario(&self, seed: u64) -> Script {
-        let mut scenario = for_application(&self.empty, seed, &self.clients, self.has_servers);
+        let mut scenario =
+            for_application(&self.empty, seed, &self.clients, self.has_servers, self.is_on_raft);
         if !self.knobs.is_empty() {
             if self.has_servers {
                 add_member_changes(&mut scenario);
             }
             add_stress(&mut scenario, &self.knobs);
         }
+        add_behaviours(&mut scenario, self.behaviours);
         scenario.duration += self.overtime;
         scenario
     }
 
     fn load(&self, file: &Path) -> Result<Script, String> {
         let scenario = Script::from_file(file).map_err(|error| error.to_string())?;
-        self.testbed
+        self.executor
+            .testbed
             .validate_script(&scenario)
             .map_err(|error| format!("{}: {error}", file.display()))?;
         for name in scenario.steps.iter().filter_map(|step| step.action.operation()?.what.client())
@@ -138,8 +140,8 @@ impl Runner {
         Ok(scenario)
     }
 
-    /// The report of the lowest seed that fails.
-    fn search(&self) -> Result<Option<Report>, Failure> {
+    /// The outcome of the lowest seed that fails.
+    fn search(&self) -> Result<Option<Outcome>, Failure> {
         let seeds = &self.invocation.seeds;
         let (end, outcome) = (AtomicU64::new(seeds.end), Mutex::new(Ok(None)));
         pool::each(self.invocation.threads, |number| {
@@ -157,37 +159,58 @@ impl Runner {
         outcome.into_inner().expect("no holder panics")
     }
 
-    /// The report, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
-    fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Report>, Failure> {
-        let run = || self.testbed.replay_for_verdict(scenario, &Options::default());
-        let report = run();
-        self.totals.lock().expect("no holder panics").add(&report);
-        let fails = !fingerprint(&report).is_empty();
+    /// The outcome, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
+    fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Outcome>, Failure> {
+        let outcome = self.execute(scenario, &CHECK, None)?;
+        self.totals.lock().expect("no holder panics").add(&outcome);
+        let fails = !outcome.fingerprint.is_empty();
         if fails || verifies {
-            let again = run();
-            if again.trace.hash() != report.trace.hash() {
-                return Err(Failure::nondeterministic(&report, &again));
+            let again = self.execute(scenario, &CHECK, None)?;
+            if again.hash != outcome.hash {
+                return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
             }
         }
-        Ok(fails.then_some(report))
+        Ok(fails.then_some(outcome))
+    }
+
+    /// Fails if the run is aborted.
+    fn execute(
+        &self,
+        scenario: &Script,
+        job: &Job,
+        give_up: Option<Arc<AtomicBool>>,
+    ) -> Result<Outcome, Failure> {
+        let outcome = match &self.isolation {
+            Some(isolation) => isolation.run(self.invocation.test.as_deref(), scenario, job),
+            None => self.executor.run(scenario, job, give_up),
+        };
+        let outcome = outcome.map_err(|text| {
+            Failure::other(format!(
+                "{text}\nreplay:   {}",
+                self.invocation.seed_command(scenario.seed)
+            ))
+        })?;
+        for (flag, is_set) in self.executor.flags.iter().zip(&outcome.flags) {
+            flag.fetch_or(*is_set, Ordering::Relaxed);
+        }
+        Ok(outcome)
     }
 
     /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the calm end, without which a
     /// `finally` condition would fail even after the fix. Also returns whether it finished in time.
-    fn shrink(&self, report: &Report) -> (Script, bool) {
-        let (original, goal) = (self.scenario(report.seed), fingerprint(report));
-        let until = (report.verdict() == Verdict::Safety)
-            .then(|| report.failed_at() + self.empty.duration / 6);
+    fn shrink(&self, outcome: &Outcome) -> (Script, bool) {
+        let original = self.scenario(outcome.seed);
+        let job = Job::Check { until: outcome.violated_at.map(|at| at + self.empty.duration / 6) };
         let fails = |candidate: &Script, cancelled: &Arc<AtomicBool>| {
-            let options = Options { give_up: Some(cancelled.clone()), until, ..Options::default() };
             let mut rest =
                 Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() };
             rest.deployment.knobs.clone_from(&original.deployment.knobs);
             rest == original
                 && start(candidate) == start(&original)
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
-                && self.testbed.validate_script(candidate).is_ok()
-                && fingerprint(&self.testbed.replay_for_verdict(candidate, &options)) == goal
+                && self.executor.testbed.validate_script(candidate).is_ok()
+                && (self.execute(candidate, &job, Some(cancelled.clone())))
+                    .is_ok_and(|it| it.fingerprint == outcome.fingerprint)
                 && !cancelled.load(Ordering::Relaxed)
         };
         let shrunk = stopwatch::within(self.invocation.shrink_time, |interrupted| {
@@ -196,28 +219,31 @@ impl Runner {
         });
         let story = format!(
             "Shrunk from seed {}. Commit this file: its test replays it first.",
-            report.seed
+            outcome.seed
         );
         (Script { story, ..Script::from(&shrunk.scenario) }, shrunk.complete)
+    }
+
+    fn explanation(&self, scenario: &Script, outcome: &Outcome) -> Result<Explanation, Failure> {
+        let explained = self.execute(scenario, &Job::Explain(outcome.focus.clone()), None)?;
+        Ok(explained.explanation.expect("it was asked for"))
     }
 
     fn explain(
         &self,
         scenario: &Script,
-        report: &Report,
+        outcome: &Outcome,
         file: Result<PathBuf, String>,
-    ) -> Failure {
-        // This replay also shows the changes of the state.
-        let options = Options { events: Some(Detail::of(report, &[])), ..Options::default() };
-        let detailed = self.testbed.replay_with(&scenario.into(), &options);
-        let page = picture(detailed.events.as_ref().expect("they were asked for"));
-        let timeline = save(&self.invocation.timelines, &format!("{}.html", scenario.name), &page);
+    ) -> Result<Failure, Failure> {
+        let Explanation { mut text, invariant, timeline, .. } =
+            self.explanation(scenario, outcome)?;
+        let timeline =
+            save(&self.invocation.timelines, &format!("{}.html", scenario.name), &timeline);
         let show = |path: &Result<PathBuf, String>| {
             path.as_ref().map_or_else(Clone::clone, |it| it.display().to_string())
         };
-        let mut failure = Failure::of(&detailed);
         let _ = write!(
-            failure.text,
+            text,
             "\nfaults:   {}\nscenario: {}\ntimeline: {}\nreplay:   {}",
             scenario.steps.len() - usize::from(start(scenario).is_some()),
             show(&file),
@@ -227,7 +253,7 @@ impl Runner {
                 Err(_) => format!("save this as that file:\n{}", scenario.to_toml()),
             },
         );
-        Failure { scenario: file.ok(), timeline: timeline.ok(), ..failure }
+        Ok(Failure { text, invariant, scenario: file.ok(), timeline: timeline.ok() })
     }
 }
 
@@ -246,6 +272,7 @@ fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
     written.map_err(|error| format!("cannot write {}: {error}", path.display())).map(|()| path)
 }
 
+const CHECK: Job = Job::Check { until: None };
 /// One in this many passing seeds runs twice.
 const VERIFIED: u64 = 16;
 /// Faults that wait for a window depend little on the seed, so a candidate gets few others.

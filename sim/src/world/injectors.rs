@@ -79,6 +79,7 @@ impl World {
     fn start_procedure(&mut self, step: usize, member: MemberId, procedure: &Procedure) -> Started {
         match *procedure {
             Procedure::Compact {} => self.push_task(ClientTask::Compact),
+            Procedure::Imitate { ref behaviour } => self.clients.imitate(behaviour),
             Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),
             Procedure::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
             Procedure::Reopen {} => self.agenda.push_action(HostAction::Reopen),

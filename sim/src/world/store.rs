@@ -46,8 +46,7 @@ impl World {
         let mut slower = self.faults.active().slower_disk(member) + self.write_time(member);
         // Only the Raft host has several operations in flight. They queue behind one that hangs.
         if self.scenario.runs_raft_host() {
-            slower =
-                slower.max(self.machines.storage(member).hung_until().saturating_sub(self.now()));
+            slower = slower.max(self.disk_hang(member));
         }
         if !slower.is_zero() {
             if slower >= HANG {
@@ -58,6 +57,11 @@ impl World {
             self.faults.count_hit_at(FaultKind::SlowDisk, member);
         }
         self.scenario.disks.latency + slower
+    }
+
+    /// How much longer an operation on the member's disk hangs.
+    pub(crate) fn disk_hang(&self, member: MemberId) -> Duration {
+        self.machines.storage(member).hung_until().saturating_sub(self.now())
     }
 
     /// How long a throttled disk takes for the bytes written since the last call.

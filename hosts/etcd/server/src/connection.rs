@@ -7,10 +7,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::Status;
+use tonic::body::Body;
 use tracing::warn;
 
 use crate::config::Config;
@@ -26,11 +33,18 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// Gets each request of a simulated connection, and the server's own handler for it.
+pub type Interceptor =
+    Arc<dyn Fn(Request<Body>, Handler) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+/// Serves a request.
+pub type Handler = Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+
 pub(crate) async fn serve(
     stream: Box<dyn Stream>,
     peer: &str,
     service: Arc<Service>,
     serves_rpcs: bool,
+    interceptor: Option<Interceptor>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
@@ -44,10 +58,20 @@ pub(crate) async fn serve(
         .keep_alive_interval(pings.map(|(interval, _)| interval))
         .keep_alive_timeout(pings.unwrap_or_default().1);
     let budget = service.admission.connection();
-    let respond = service_fn(|request| {
-        let (service, budget) = (service.clone(), budget.clone());
+    let respond = service_fn(|request: Request<Incoming>| {
+        let (service, budget, interceptor) = (service.clone(), budget.clone(), interceptor.clone());
+        let request = request
+            .map(|body| Body::new(body.map_err(|error| Status::cancelled(error.to_string()))));
         async move {
-            let response = rpc::route(service, budget.clone(), request, serves_rpcs).await;
+            let charged = budget.clone();
+            let response = if let Some(intercept) = interceptor {
+                let route = move |request| {
+                    rpc::route(service.clone(), charged.clone(), request, serves_rpcs).boxed()
+                };
+                intercept(request, Arc::new(route)).await
+            } else {
+                rpc::route(service, charged, request, serves_rpcs).await
+            };
             Ok::<_, Infallible>(response.map(|body| budget.track(body)))
         }
     });

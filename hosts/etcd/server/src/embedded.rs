@@ -13,10 +13,11 @@ use lessor_etcd::{Node, Replica, Settings};
 use lessor_raft::Group;
 use lessor_raft::machine::BackupSource;
 use lessor_raft::simulation::{self, Platform};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::DuplexStream;
 use tokio::sync::Semaphore;
 
 use crate::config::Config;
+pub use crate::connection::{Handler, Interceptor};
 use crate::engine::Engine;
 use crate::flags::Args;
 use crate::recorder::Metrics;
@@ -42,15 +43,16 @@ pub struct Member {
 /// does.
 pub async fn serve(
     Member { id, client_url, handle, group, replica }: Member,
-    connections: impl Stream<Item: AsyncRead + AsyncWrite + Send + Unpin + 'static>,
+    connections: impl Stream<Item = (DuplexStream, Interceptor)>,
     terminated: impl Future<Output = ()>,
 ) {
     let config = Config::embedded(id, client_url);
     let engine = Engine::new(handle, group, replica, &config);
     let accept = async |service: Arc<Service>| {
         let mut connections = pin!(connections);
-        while let Some(stream) = connections.next().await {
-            tokio::spawn(connection::serve(Box::new(stream), "a client", service.clone(), true));
+        while let Some((stream, interceptor)) = connections.next().await {
+            let (stream, interceptor) = (Box::new(stream), Some(interceptor));
+            tokio::spawn(connection::serve(stream, "a client", service.clone(), true, interceptor));
         }
     };
     attach(config, engine, Process::default(), accept, terminated).await;
@@ -197,7 +199,8 @@ async fn accept(listeners: Listeners, service: Arc<Service>) -> Infallible {
         let served = service.clone();
         service.config.platform.spawn_detached(Box::pin(async move {
             // A client that leaves is no failure of the server.
-            let _ = connection::serve(Box::new(stream), "a client", served, serves_rpcs).await;
+            let _ =
+                connection::serve(Box::new(stream), "a client", served, serves_rpcs, None).await;
         }));
     }
     std::future::pending().await

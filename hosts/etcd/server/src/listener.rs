@@ -142,5 +142,5 @@ async fn serve_connection(
         }
         None => Box::new(stream),
     };
-    connection::serve(stream, &peer.to_string(), service, serves_rpcs).await
+    connection::serve(stream, &peer.to_string(), service, serves_rpcs, None).await
 }

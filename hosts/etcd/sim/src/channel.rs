@@ -16,7 +16,7 @@ use tonic::transport::channel::Change;
 use tower::{BoxError, Service, ServiceExt as _, service_fn};
 
 use crate::Client;
-use crate::rpc_log::{Observer, observed};
+use crate::rpc_log::{Observer, Side, observed};
 
 /// A channel for any tonic client. Like tonic's balanced one, it sends each call to a random member, also to one that
 /// is down, and reconnects at the next call. It writes the calls into the client's lane of the trace.
@@ -39,10 +39,6 @@ pub(crate) fn url(member: MemberId) -> String {
     format!("http://member-{member}:2379")
 }
 
-pub(crate) fn urls<S: Debug + Send + 'static>(client: &Client<S>) -> Vec<String> {
-    client.members().into_iter().map(url).collect()
-}
-
 impl Channel {
     /// A channel to all members. `configure` can give each endpoint timeouts and keep-alive pings.
     ///
@@ -53,7 +49,7 @@ impl Channel {
         client: &Client<S>,
         configure: impl Fn(Endpoint) -> Endpoint,
     ) -> Self {
-        let urls = urls(client);
+        let urls = crate::endpoints(client);
         let (channel, updater) = Self::balanced(client, urls.len());
         for url in urls {
             let endpoint = configure(Endpoint::from_shared(url).expect("it is a URL"));
@@ -69,10 +65,6 @@ impl Channel {
         client: &Client<S>,
         capacity: usize,
     ) -> (Self, Updater) {
-        assert!(
-            client.has_servers(),
-            "the members are no etcd servers; begin the test with `lessor_etcd_sim::simulation`"
-        );
         let (updater, changes) = mpsc::channel(capacity);
         let (dialer, observer, executor) =
             (client.clone(), client.clone(), client.handle().executor().clone());
@@ -128,9 +120,13 @@ impl Service<Request<Body>> for Channel {
         let (picked, observer) = (self.pick(), self.observer.clone());
         Box::pin(async move {
             let (uri, channel) = picked.ok_or("the channel has no endpoint; add one")?;
-            Ok(observed(observer, uri.host().unwrap_or_default(), request, |request| {
-                channel.oneshot(request)
-            })
+            Ok(observed(
+                observer,
+                uri.host().unwrap_or_default(),
+                Side::Client,
+                request,
+                |request| channel.oneshot(request),
+            )
             .await?)
         })
     }

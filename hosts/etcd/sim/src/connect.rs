@@ -6,7 +6,7 @@ use etcd_client::{BalancedChannelBuilder, ConnectOptions, Error};
 use tower::util::BoxCloneSyncService;
 
 use crate::Client;
-use crate::channel::{Channel, Updater, urls};
+use crate::channel::{Channel, Updater};
 
 /// Does what `etcd_client::Client::connect` does with the URLs of all members. The options have their usual effect, except
 /// those for TLS and TCP.
@@ -23,7 +23,7 @@ pub async fn connect<S: Debug + Send + 'static>(
     options: Option<ConnectOptions>,
 ) -> Result<etcd_client::Client, Error> {
     etcd_client::Client::connect_with_balanced_channel(
-        urls(client),
+        crate::endpoints(client),
         options,
         Builder(client.clone()),
     )

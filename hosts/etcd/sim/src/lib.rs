@@ -1,17 +1,12 @@
 //! Runs a program that was written for etcd under lessor's simulator. Each simulated member runs the code of
 //! `lessor-server` on Raft, and seeds add what etcd's users meet: failovers, broken streams, timeouts and compactions.
 //!
-//! Start a test with [`simulation`] instead of `Simulation::new`, and replace `etcd_client::Client::connect` by `connect`,
-//! which needs the feature `etcd-client`. docs/ETCD-CLIENT.md is the guide.
+//! Start a test with [`etcd_simulation`], and give the program the URLs of [`endpoints`]. On Linux its own
+//! `etcd_client::Client::connect` then reaches the simulated members. docs/ETCD-CLIENT.md is the guide.
 
 use std::fmt::Debug;
 
-use futures_util::StreamExt as _;
-use lessor::backend::Backend;
-use lessor_etcd::proto::etcdserverpb::CompactionRequest;
-use lessor_etcd::{KeyStore, Node, Replica, Settings, with_tables};
-use lessor_server::embedded::{Member, serve};
-use lessor_sim::server::{Program, ServerSeat};
+use lessor_etcd::with_tables;
 pub use lessor_sim::{Client, Simulation};
 
 pub use self::channel::Channel;
@@ -22,6 +17,9 @@ mod channel;
 #[cfg(feature = "etcd-client")]
 mod connect;
 mod describe;
+mod etcd;
+mod grpc;
+mod member;
 mod rpc_log;
 
 #[cfg(not(tokio_unstable))]
@@ -29,32 +27,34 @@ compile_error!(
     "lessor-etcd-sim needs `--cfg tokio_unstable`; add it to the rustflags beside `--cfg madsim`"
 );
 
-/// A simulation whose members are etcd servers. `new_state` creates the shared state of each run, as for
+/// A simulation for a program that runs on etcd in production. It is a [`simulation`] whose seeds also switch on the
+/// behaviours in which etcd is harsher than `lessor-server`.
+pub fn etcd_simulation<S: Debug + Send + 'static>(
+    new_state: impl Fn() -> S + Send + Sync + 'static,
+) -> Simulation<S> {
+    simulation(new_state).behaviours(&etcd::BEHAVIOURS)
+}
+
+/// A simulation whose members are `lessor-server`s. `new_state` creates the shared state of each run, as for
 /// [`Simulation::new`]. Do not call its method `store`.
 pub fn simulation<S: Debug + Send + 'static>(
     new_state: impl Fn() -> S + Send + Sync + 'static,
 ) -> Simulation<S> {
-    Simulation::new(new_state).servers(with_tables, open)
+    Simulation::new(new_state).servers_with_state(with_tables, |_, _, store| member::open(store))
 }
 
-fn open(store: Box<dyn Backend>) -> (Box<dyn Backend>, Program) {
-    let replica = Replica::new();
-    let store = KeyStore::new(store, replica.clone()).deferring();
-    (Box::new(store), Box::new(|seat| Box::pin(run(seat, replica))))
-}
-
-async fn run(seat: ServerSeat, replica: Replica) {
-    let ServerSeat { member: id, handle, group, listener, stop, compact } = seat;
-    let operator = Node::new(handle.clone(), replica.clone(), Settings::default());
-    tokio::spawn(async move {
-        loop {
-            compact.notified().await;
-            let revision = operator.header().unwrap_or_default().revision;
-            // Another member may have been first, or there is no leader.
-            let _ = operator.compact(CompactionRequest { revision, ..Default::default() }).await;
-        }
-    });
-    let member = Member { id, client_url: channel::url(id), handle, group, replica };
-    serve(member, listener.filter_map(|stream| std::future::ready(stream.ok())), stop.notified())
-        .await;
+/// The members' URLs, such as `http://member-1:2379`, for the program's settings. Only on Linux can its own sockets reach
+/// them.
+///
+/// # Panics
+///
+/// If the test has not begun with [`etcd_simulation`] or [`simulation`].
+#[must_use]
+#[track_caller]
+pub fn endpoints<S: Debug + Send + 'static>(client: &Client<S>) -> Vec<String> {
+    assert!(
+        client.has_servers(),
+        "the members are no etcd servers; begin the test with `lessor_etcd_sim::simulation` or `etcd_simulation`"
+    );
+    client.members().into_iter().map(channel::url).collect()
 }

@@ -15,17 +15,28 @@ use crate::describe;
 
 pub(crate) type Observer = Arc<dyn Fn(&Observation<'_>) + Send + Sync>;
 
-pub(crate) async fn observed<
-    F: Future<Output = Result<Response<Body>, tonic::transport::Error>>,
->(
+/// Where a call is observed.
+#[derive(Clone, Copy)]
+pub(crate) enum Side {
+    Client,
+    Server,
+}
+
+pub(crate) async fn observed<E: Error + 'static, F: Future<Output = Result<Response<Body>, E>>>(
     observer: Observer,
     member: &str,
+    side: Side,
     request: Request<Body>,
     send: impl FnOnce(Request<Body>) -> F,
-) -> Result<Response<Body>, tonic::transport::Error> {
+) -> Result<Response<Body>, E> {
     let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
-    let call =
-        Arc::new(Call { observer, method, member: member.to_owned(), subject: Mutex::default() });
+    let call = Arc::new(Call {
+        observer,
+        method,
+        member: member.to_owned(),
+        side,
+        subject: Mutex::default(),
+    });
     let request = request.map(|body| tap(body, &call, Call::handle_request));
     let response = send(request).await.inspect_err(|error| call.fail(error))?;
     call.handle_status(response.headers());
@@ -41,6 +52,7 @@ struct Call {
     observer: Observer,
     method: String,
     member: String,
+    side: Side,
     /// What the last request was about.
     subject: Mutex<describe::Subject>,
 }
@@ -51,7 +63,10 @@ impl Call {
         let is_shown = subject.may_write;
         *self.subject.lock().expect("no holder panics") = subject;
         if is_shown {
-            self.note("sent");
+            self.note(match self.side {
+                Side::Client => "sent",
+                Side::Server => "received",
+            });
         }
         (self.observer)(if self.method == "LeaseKeepAlive" {
             &Observation::Renew

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use lessor::MemberId;
 use lessor_raft::simulation::{Callback, Listener, Platform, Stream};
-use lessor_sim::server::Machine;
+use lessor_sim::server::{Connections, Machine};
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf,
 };
@@ -49,8 +49,8 @@ pub(crate) enum Host {
 
 impl Host {
     /// Hands each connection to the listener of its port.
-    pub(crate) async fn dispatch(self: Arc<Self>, mut connections: lessor_sim::Listener) {
-        while let Ok(stream) = connections.accept().await {
+    pub(crate) async fn dispatch(self: Arc<Self>, mut connections: Connections) {
+        while let Some((stream, _)) = connections.recv().await {
             let (host, timer) = (self.clone(), Box::pin(sleep(KEEPALIVE)));
             let mut stream = KeptAlive { stream, timer, heard: Instant::now() };
             tokio::spawn(async move {

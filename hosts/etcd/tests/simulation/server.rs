@@ -45,7 +45,7 @@ pub(crate) fn open(
 }
 
 async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine: Machine) {
-    let ServerSeat { member: id, mut handle, group, listener, stop, .. } = seat;
+    let ServerSeat { member: id, mut handle, group, connections, stop, .. } = seat;
     let executor = handle.executor().clone();
     let random = || executor.random();
     let (profile, replica) = {
@@ -66,7 +66,7 @@ async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine
     }
     let on_start = |load| {
         lock(&model).process_mut(process).server = Some(Server { settings, flags, load });
-        tokio::spawn(host.dispatch(listener));
+        tokio::spawn(host.dispatch(connections));
     };
     let terminated = async {
         stop.notified().await;

@@ -12,6 +12,7 @@ use lessor::driver::Handle;
 use lessor::knobs::Knob;
 
 use super::client::{Client, ClientError};
+use super::logging::LogFilter;
 use super::net::ClientNetwork;
 use super::process::Process;
 use super::server::MachineProgram;
@@ -29,6 +30,18 @@ pub(crate) struct Application<S> {
     pub(crate) server: Option<Box<OpenServer<S>>>,
     /// Those of the host that the simulation tests. Empty if it tests only its clients.
     pub(crate) knobs: Vec<Knob>,
+    pub(crate) options: ProcessOptions,
+}
+
+/// What holds for all processes of a run.
+#[derive(Clone, Default)]
+pub(crate) struct ProcessOptions {
+    /// Whether the members run server programs.
+    pub(crate) has_servers: bool,
+    /// Whether the run has the test program to itself.
+    pub(crate) is_isolated: bool,
+    pub(crate) allows_task_panics: bool,
+    pub(crate) log_filter: LogFilter,
 }
 
 /// The members' store, if the application has its own.
@@ -56,6 +69,7 @@ impl<S: Debug + Send + 'static> Application<S> {
             store: None,
             server: None,
             knobs: Vec::new(),
+            options: ProcessOptions::default(),
         }
     }
 
@@ -85,6 +99,7 @@ pub(crate) trait AnyApplication: Send + Sync {
 pub(crate) struct Run {
     pub(super) start: Arc<dyn Fn(Process, Handle) -> Running + Send + Sync>,
     pub(super) network: Arc<ClientNetwork>,
+    pub(super) options: Arc<ProcessOptions>,
     /// For the members that have just opened their store, if they run server programs.
     pub(super) programs: Option<Arc<Mutex<BTreeMap<MemberId, MachineProgram>>>>,
     pub(super) finish: Box<dyn Fn(&Shared)>,
@@ -126,10 +141,11 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
             programs: has_servers.then_some(programs),
             wrap_store: Arc::new(wrap_store),
             network: network.clone(),
+            options: Arc::new(self.options.clone()),
             start: Arc::new(move |process, handle| {
                 let (name, main) = &self.clients[process.client];
                 let (state, network) = (state.clone(), network.clone());
-                main(Client { name: name.clone(), process, handle, state, network, has_servers })
+                main(Client { name: name.clone(), process, handle, state, network })
             }),
             finish: Box::new(move |shared| at_end.finish(shared)),
         }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use lessor::driver::Handle;
 use tokio::io::DuplexStream;
 
+use super::addresses;
 use super::net::{ClientNetwork, Listener};
 use super::process::Process;
 use super::state::RunState;
@@ -24,7 +25,6 @@ pub struct Client<S> {
     pub(super) handle: Handle,
     pub(super) state: Arc<RunState<S>>,
     pub(super) network: Arc<ClientNetwork>,
-    pub(super) has_servers: bool,
 }
 
 impl<S: Debug + Send + 'static> Client<S> {
@@ -98,7 +98,24 @@ impl<S: Debug + Send + 'static> Client<S> {
     /// `NotFound` if there is no such client, `ConnectionRefused` if it does not listen, and `NetworkUnreachable` while
     /// either client is disconnected.
     pub async fn connect(&self, client: &str, port: u16) -> io::Result<DuplexStream> {
-        self.network.connect(&self.process, client, port).await
+        let socket = self.network.connect_to_client(&self.process, client, port, 0).await?;
+        Ok(self.network.adapt(&self.process.shared, socket))
+    }
+
+    /// The members' addresses for `lessor_raft::connect`, such as `member-1:7401`. On Linux, the sockets of the client's
+    /// own code reach them.
+    ///
+    /// # Panics
+    ///
+    /// Unless the simulation runs [`on_raft`](crate::Simulation::on_raft), or its members are etcd servers.
+    #[must_use]
+    #[track_caller]
+    pub fn member_addresses(&self) -> Vec<String> {
+        let Some(port) = self.process.member_port() else {
+            panic!("the members have no port in this run; add `.on_raft()` to the simulation");
+        };
+        let members = self.process.shared.world().servers();
+        members.into_iter().map(|it| format!("{}:{port}", addresses::member_name(it))).collect()
     }
 
     /// Reads or changes the shared state at this very instant, then checks the invariants. Use it to record what the
@@ -188,14 +205,13 @@ impl<S: Debug + Send + 'static> Client<S> {
 
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Self {
-        let Self { name, process, handle, state, network, has_servers } = self;
+        let Self { name, process, handle, state, network } = self;
         Self {
             name: name.clone(),
             process: process.clone(),
             handle: handle.clone(),
             state: state.clone(),
             network: network.clone(),
-            has_servers: *has_servers,
         }
     }
 }

@@ -37,15 +37,24 @@ struct Running {
     last_turn: Duration,
     /// Since virtual time last passed between two turns.
     busy_turns: u32,
+    has_io: bool,
 }
 
 impl EventLoop {
     /// `driver` is woken whenever a task is ready or a timer is due.
-    pub(super) fn new(shared: Shared, clock: Clock, seed: u64, driver: Arc<WakerSlot>) -> Self {
+    pub(super) fn new(
+        shared: Shared,
+        clock: Clock,
+        seed: u64,
+        driver: Arc<WakerSlot>,
+        configure: impl FnOnce(&mut Builder),
+    ) -> Self {
         let waker = driver.clone();
         let has_failed = Arc::<AtomicBool>::default();
         let failed = has_failed.clone();
-        let runtime = Builder::new_current_thread()
+        let mut builder = Builder::new_current_thread();
+        configure(&mut builder);
+        let runtime = builder
             .enable_time()
             .start_paused(true)
             .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
@@ -54,9 +63,13 @@ impl EventLoop {
             .on_task_terminate(move |_| _ = failed.fetch_or(HAS_PANICKED.get(), Ordering::Relaxed))
             .on_work_available(move || waker.wake_by_ref())
             .build_event_loop()
-            .expect("a runtime without I/O needs nothing from the system");
+            .expect("the test program has too many open files; raise `ulimit -n`");
         let (handle, reading) = (runtime.handle().clone(), clock.read(shared.now()));
         let running = Running {
+            #[cfg(unix)]
+            has_io: runtime.event_fd().is_some(),
+            #[cfg(not(unix))]
+            has_io: false,
             runtime,
             reading,
             armed: Duration::ZERO,
@@ -72,7 +85,6 @@ impl EventLoop {
         let Some(running) = &mut *running else { return Poll::Pending };
         let now = self.shared.now();
         let (output, sleep) = running.tick(self.clock.read(now), tasks, poll);
-        assert!(!self.has_failed.load(Ordering::Relaxed), "a task has panicked");
         let has_waited = now - std::mem::replace(&mut running.last_turn, now) > BUSY_GAP;
         running.busy_turns = if has_waited { 0 } else { running.busy_turns + 1 };
         // Virtual time hardly passes meanwhile, so such a loop would hang the test.
@@ -92,6 +104,11 @@ impl EventLoop {
         output
     }
 
+    /// Whether a task has ended in a panic since the last call.
+    pub(super) fn take_task_panic(&self) -> bool {
+        self.has_failed.swap(false, Ordering::Relaxed)
+    }
+
     pub(super) fn enter(&self) -> EnterGuard<'_> {
         self.handle.enter()
     }
@@ -101,7 +118,8 @@ impl EventLoop {
         let running = lock(&self.running).take();
         if let Some(running) = running {
             self.shared.teardown.notify_waiters();
-            drop(running);
+            // The blocking thread, if there is one, runs only after this.
+            running.runtime.shutdown_background();
         }
     }
 }
@@ -128,6 +146,10 @@ impl Running {
             tokio::time::resume();
             poll()
         });
+        if self.has_io {
+            // Collects the readiness that the tasks have caused, which the next tick would hide.
+            self.runtime.tick(0);
+        }
         let (sleep, unparker) = (self.runtime.next_sleep(), self.runtime.unparker());
         // The unpark prevents that skip. Outside a tick, either call would use up the notification of the next wake-up.
         self.runtime.tick_with(0, || {

@@ -1,5 +1,6 @@
 //! An application's clients, as simulated processes.
 
+mod addresses;
 mod application;
 mod client;
 #[cfg(tokio_unstable)]
@@ -15,12 +16,19 @@ mod stand_in;
 mod state;
 mod storage;
 mod supervisor;
+#[cfg(all(tokio_unstable, target_os = "linux"))]
+mod system;
+#[cfg(not(all(tokio_unstable, target_os = "linux")))]
+#[path = "system/absent.rs"]
+mod system;
 
 pub(crate) use self::application::{AnyApplication, Application, Store, WrapStore};
 pub use self::client::{Client, ClientError};
+pub(crate) use self::logging::LogFilter;
 pub use self::net::Listener;
 pub(super) use self::recipes::recipes;
 pub use self::state::RunStatus;
 pub(crate) use self::state::{Condition, When};
 pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;
+pub(super) use self::system::control_threads;

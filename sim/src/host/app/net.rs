@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Wake};
@@ -14,6 +15,7 @@ use madsim::task::JoinHandle;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
+use super::addresses;
 use super::process::Process;
 use crate::host::socket::Socket;
 use crate::host::time::WakerSlot;
@@ -58,17 +60,43 @@ pub(super) struct ClientNetwork {
     wakers: Mutex<Vec<Weak<WakerSlot>>>,
 }
 
-/// Takes a client's number and the server's end of its connection.
-type Accept = dyn Fn(usize, Socket) + Send + Sync;
+/// Takes the client, and the server's end of its connection.
+type Accept = dyn Fn(&Process, Origin, Socket) + Send + Sync;
 
+/// How a client has connected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// Through code of the simulator, which sees its calls.
+    Seam,
+    /// By its own code, so only the server sees them.
+    Socket,
+}
+
+/// The listener on a port of a client.
+pub(super) trait Acceptor: Send + Sync {
+    fn is_open(&self) -> bool;
+    fn accept(&self, network: &ClientNetwork, owner: &Process, socket: Socket, peer: SocketAddr);
+}
+
+impl Acceptor for mpsc::UnboundedSender<DuplexStream> {
+    fn is_open(&self) -> bool {
+        !self.is_closed()
+    }
+
+    fn accept(&self, network: &ClientNetwork, owner: &Process, socket: Socket, _: SocketAddr) {
+        self.send(network.adapt(&owner.shared, socket)).expect("the port is open");
+    }
+}
+
+#[derive(Clone)]
 struct Port {
     owner: Process,
-    backlog: mpsc::UnboundedSender<DuplexStream>,
+    acceptor: Arc<dyn Acceptor>,
 }
 
 impl Port {
     fn is_open(&self) -> bool {
-        self.owner.is_alive() && !self.backlog.is_closed()
+        self.owner.is_alive() && self.acceptor.is_open()
     }
 }
 
@@ -81,22 +109,32 @@ impl ClientNetwork {
     }
 
     pub(super) fn listen(&self, owner: &Process, port: u16) -> io::Result<Listener> {
+        let (backlog, accepted) = mpsc::unbounded_channel();
+        self.add_port(owner, port, Arc::new(backlog)).map(|()| Listener(accepted))
+    }
+
+    pub(super) fn add_port(
+        &self,
+        owner: &Process,
+        port: u16,
+        acceptor: Arc<dyn Acceptor>,
+    ) -> io::Result<()> {
         let mut ports = lock(&self.ports);
         if ports.get(&(owner.client, port)).is_some_and(Port::is_open) {
             let message = format!("this client already listens on port {port}; use another");
             return Err(io::Error::new(ErrorKind::AddrInUse, message));
         }
-        let (backlog, accepted) = mpsc::unbounded_channel();
-        ports.insert((owner.client, port), Port { owner: owner.clone(), backlog });
-        Ok(Listener(accepted))
+        ports.insert((owner.client, port), Port { owner: owner.clone(), acceptor });
+        Ok(())
     }
 
-    pub(super) async fn connect(
+    pub(super) async fn connect_to_client(
         &self,
         process: &Process,
         name: &str,
         port: u16,
-    ) -> io::Result<DuplexStream> {
+        from_port: u16,
+    ) -> io::Result<Socket> {
         let (shared, from) = (&process.shared, process.client);
         let error = |kind: ErrorKind, why: &str| {
             let message = format!("cannot connect to {name}:{port}: {why}");
@@ -107,14 +145,16 @@ impl ClientNetwork {
         let to = to.ok_or_else(|| error(ErrorKind::NotFound, "no client has this name"))?;
         let reached = reach(process, Endpoint::Client(to)).await;
         reached.map_err(|kind| error(kind, "the network is down"))?;
-        let port_of_peer = lock(&self.ports)
-            .get(&(to, port))
-            .filter(|it| it.is_open())
-            .map(|it| it.backlog.clone());
-        let backlog = port_of_peer
-            .ok_or_else(|| error(ErrorKind::ConnectionRefused, "it does not listen"))?;
-        let [near, far] = self.open(process, Endpoint::Client(to)).map(|it| self.adapt(shared, it));
-        backlog.send(far).expect("the port is open");
+        let open = lock(&self.ports).get(&(to, port)).filter(|it| it.is_open()).cloned();
+        let Port { owner, acceptor } =
+            open.ok_or_else(|| error(ErrorKind::ConnectionRefused, "it does not listen"))?;
+        let [near, far] = self.open(process, Endpoint::Client(to));
+        acceptor.accept(
+            self,
+            &owner,
+            far,
+            (addresses::of(Endpoint::Client(from)), from_port).into(),
+        );
         shared.world().client_note(from, "call", &format!("connects to {name}:{port}"));
         Ok(near)
     }
@@ -127,6 +167,7 @@ impl ClientNetwork {
         &self,
         process: &Process,
         member: MemberId,
+        origin: Origin,
     ) -> io::Result<Socket> {
         reach(process, Endpoint::Member(member)).await?;
         let server = lock(&self.servers).get(&member).cloned().filter(|(number, _)| {
@@ -135,7 +176,7 @@ impl ClientNetwork {
         });
         let (_, accept) = server.ok_or(ErrorKind::ConnectionRefused)?;
         let [near, far] = self.open(process, Endpoint::Member(member));
-        accept(process.client, far);
+        accept(process, origin, far);
         Ok(near)
     }
 

@@ -1,8 +1,9 @@
 //! One life of a client: tasks that pause and die together, on the client's clock.
 
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -11,8 +12,9 @@ use lessor::driver::simulation::{Milestone, Platform, Task};
 use lessor::{Instant, LeaseId};
 use tokio::sync::{Notify, Semaphore};
 
-use super::logging;
+use super::application::ProcessOptions;
 use super::sandbox::{Contained, Sandbox};
+use super::{addresses, logging};
 use crate::host::{Shared, lock};
 use crate::judge::RecipeEvent;
 use crate::scenario::client_fault::ClientWindow;
@@ -31,6 +33,7 @@ impl std::ops::Deref for Process {
 pub(super) struct ProcessState {
     pub(super) shared: Shared,
     pub(super) client: usize,
+    pub(super) options: Arc<ProcessOptions>,
     /// Only a user's process has one.
     pub(super) sandbox: Option<Arc<Sandbox>>,
     /// Ends its watches.
@@ -45,6 +48,7 @@ pub(super) struct ProcessState {
     current: Mutex<Option<Arc<CallScope>>>,
     /// Since a task last yielded.
     clock_reads: AtomicU32,
+    has_panicked: AtomicBool,
     /// Has no permits; closing it wakes all tasks.
     alive: Semaphore,
 }
@@ -61,12 +65,14 @@ impl Process {
     pub(super) fn new(
         shared: Shared,
         client: usize,
+        options: Arc<ProcessOptions>,
         sandbox: Option<Sandbox>,
         previous: Option<&Self>,
     ) -> Self {
         let process = Self(Arc::new(ProcessState {
             shared,
             client,
+            options,
             sandbox: sandbox.map(Arc::new),
             reconnected: Notify::new(),
             overtaken: previous.map(|it| it.overtaken.clone()).unwrap_or_default(),
@@ -74,6 +80,7 @@ impl Process {
             unstopped: Semaphore::new(0),
             current: Mutex::default(),
             clock_reads: AtomicU32::new(0),
+            has_panicked: AtomicBool::new(false),
             alive: Semaphore::new(0),
         }));
         if let Some(sandbox) = &process.sandbox {
@@ -94,6 +101,16 @@ impl Process {
     /// False while a kill runs the destructors of its tasks, which must then have no effect.
     pub(super) fn is_alive(&self) -> bool {
         !self.alive.is_closed()
+    }
+
+    /// Adds a line to its lane.
+    pub(super) fn note(&self, what: &'static str, text: &str) {
+        self.shared.world().client_note(self.client, what, text);
+    }
+
+    /// `None` if the members of this run have no port for clients.
+    pub(super) fn member_port(&self) -> Option<u16> {
+        self.shared.world().has_streams().then(|| addresses::member_port(self.options.has_servers))
     }
 
     /// Starts a task that is not `Send`, from outside the process.
@@ -139,8 +156,10 @@ impl Process {
                 if pause.is_zero() {
                     stalled_until = None;
                     self.clock_reads.store(0, Ordering::Relaxed);
-                    return logging::capture(&self.shared, self.client, || match &self.sandbox {
-                        Some(sandbox) => sandbox.turn(tokio_tasks, || task.as_mut().poll(cx)),
+                    return logging::capture(self, || match &self.sandbox {
+                        Some(sandbox) => self.report_panic(|| {
+                            sandbox.turn(self, tokio_tasks, || task.as_mut().poll(cx))
+                        }),
                         None => task.as_mut().poll(cx),
                     });
                 }
@@ -153,6 +172,22 @@ impl Process {
             never = self.shared.follow_teardowns(), if self.sandbox.is_some() => match never {},
             output = scheduled => Some(output),
         }
+    }
+
+    /// Ends the run at a panic of the application. madsim would print a line for it, in each run of the shrinker too.
+    fn report_panic<T>(&self, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
+        if self.has_panicked.load(Ordering::Relaxed) {
+            return Poll::Pending;
+        }
+        catch_unwind(AssertUnwindSafe(poll)).unwrap_or_else(|payload| {
+            self.has_panicked.store(true, Ordering::Relaxed);
+            let Some(panic) = crate::host::take_panic(|it| !it.is_of_testbed()) else {
+                resume_unwind(payload)
+            };
+            self.shared.world().panicked(panic);
+            self.shared.changed.notify_one();
+            Poll::Pending
+        })
     }
 
     /// How long until a task that has woken may run; `None` if it may not run again.

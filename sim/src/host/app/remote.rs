@@ -14,7 +14,7 @@ use lessor_raft::simulation::{Callback, Listener, Platform, Stream, start_client
 use lessor_raft::{ClientConfig, Security};
 use tokio::sync::oneshot;
 
-use super::net::ClientNetwork;
+use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::server::MemberProcess;
 use crate::host::operator::GROUP;
@@ -37,8 +37,9 @@ pub(super) fn serve(process: MemberProcess, network: &ClientNetwork) {
     let (following, group) = (server.clone(), process.group.clone());
     platform.spawn_detached(Box::pin(async move { following.follow(&group).await }));
     let (member, number) = (process.member, process.number);
-    let accept = move |client, socket| {
-        server.accept(Box::new(socket), Arc::new(Observed { process: process.clone(), client }));
+    let accept = move |caller: &Process, origin, socket| {
+        let observed = Observed { process: process.clone(), caller: caller.clone(), origin };
+        server.accept(Box::new(socket), Arc::new(observed));
     };
     network.serve(member, number, Arc::new(accept));
 }
@@ -46,7 +47,8 @@ pub(super) fn serve(process: MemberProcess, network: &ClientNetwork) {
 /// A member, as one client's connection uses it.
 struct Observed {
     process: MemberProcess,
-    client: usize,
+    caller: Process,
+    origin: Origin,
 }
 
 impl Engine for Observed {
@@ -55,14 +57,24 @@ impl Engine for Observed {
     }
 
     fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
-        if self.process.refuses(self.client, &request) {
+        if self.origin == Origin::Socket {
+            observe_call(&self.caller, &request);
+        }
+        if self.process.refuses(self.caller.client, &request) {
             let why = "the simulated quota is used up; retry later";
             return Box::pin(async move { Err(Rejection::new(RejectionKind::Quota, why)) });
         }
         let (responder, response) = oneshot::channel();
-        self.process.send(Some(self.client), request, responder);
+        self.process.send(Some(self.caller.client), request, responder);
         Box::pin(async { Ok(response.await.unwrap_or(Err(RequestError::Unknown))) })
     }
+}
+
+fn observe_call(caller: &Process, request: &Request) {
+    caller.shared.update(|world| {
+        world.observe_cluster(None, &ClusterEvent::Called(request));
+        world.client_reaches(caller.client, ClientWindow::of(request));
+    });
 }
 
 struct ClientPlatform {
@@ -74,7 +86,8 @@ impl Platform for ClientPlatform {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         let member = MemberId(address.parse().expect("it is an ID"));
         Box::pin(async move {
-            Ok(Box::new(self.network.connect_to_member(&self.process, member).await?) as Stream)
+            Ok(Box::new(self.network.connect_to_member(&self.process, member, Origin::Seam).await?)
+                as Stream)
         })
     }
 
@@ -90,11 +103,7 @@ impl Platform for ClientPlatform {
     }
 
     fn observe_request(&self, request: &Request) -> Option<Callback> {
-        let window = ClientWindow::of(request);
-        self.process.shared.update(|world| {
-            world.observe_cluster(None, &ClusterEvent::Called(request));
-            world.client_reaches(self.process.client, window);
-        });
+        observe_call(&self.process, request);
         None
     }
 

@@ -3,12 +3,16 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Wake as _};
 
 use madsim::runtime::{Handle, NodeHandle};
 
+use super::application::Run;
 #[cfg(tokio_unstable)]
 use super::event_loop::EventLoop;
+use super::logging;
+use super::process::Process;
+use super::system::System;
 use crate::host::Shared;
 use crate::host::time::WakerSlot;
 
@@ -18,20 +22,25 @@ pub(super) struct Sandbox {
     driver: Arc<WakerSlot>,
     #[cfg(tokio_unstable)]
     tokio: EventLoop,
+    system: System,
 }
 
 impl Sandbox {
     /// A client that does not use tokio must have the same trace with and without `tokio_unstable`. So both builds draw
     /// the seed and spawn the driver.
     #[cfg_attr(not(tokio_unstable), expect(unused_variables, reason = "there is no runtime"))]
-    pub(super) fn new(shared: &Shared, client: usize) -> Self {
+    pub(super) fn new(shared: &Shared, client: usize, run: &Run) -> Self {
         let (seed, driver) = (shared.world().clients[client].draw(), Arc::<WakerSlot>::default());
         let clock = shared.world().clients[client].clock();
+        let system = System::new(shared, client, &driver, run.network.clone());
         Self {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]
-            tokio: EventLoop::new(shared.clone(), clock, seed, driver.clone()),
+            tokio: EventLoop::new(shared.clone(), clock, seed, driver.clone(), |it| {
+                system.configure(it)
+            }),
             driver,
+            system,
         }
     }
 
@@ -45,14 +54,45 @@ impl Sandbox {
     }
 
     /// Polls one of the process's own tasks, and then up to `tasks` of tokio's.
+    pub(super) fn turn<T>(
+        &self,
+        process: &Process,
+        tasks: usize,
+        poll: impl FnOnce() -> Poll<T>,
+    ) -> Poll<T> {
+        process.shared.pulse.set_client(Some(process.client));
+        let output = self.system.within(|| self.turn_tokio(process, tasks, poll));
+        self.system.finish_turn(process);
+        process.shared.pulse.set_client(None);
+        output
+    }
+
     #[cfg(tokio_unstable)]
-    pub(super) fn turn<T>(&self, tasks: usize, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
-        self.tokio.turn(tasks, poll)
+    fn turn_tokio<T>(
+        &self,
+        process: &Process,
+        tasks: usize,
+        poll: impl FnOnce() -> Poll<T>,
+    ) -> Poll<T> {
+        let output = self.tokio.turn(tasks, poll);
+        if self.tokio.take_task_panic() {
+            assert!(process.options.allows_task_panics, "a task has panicked");
+            let text = crate::host::take_panic(|_| true)
+                .map_or("panicked".to_owned(), |it| it.to_string());
+            process.note("log", &format!("a task has {text}"));
+        }
+        output
     }
 
     #[cfg(not(tokio_unstable))]
-    pub(super) fn turn<T>(&self, _tasks: usize, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
+    fn turn_tokio<T>(&self, _: &Process, _: usize, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
         poll()
+    }
+
+    /// It reaches every process that has a handler, once this one has its turn.
+    pub(super) fn raise_sigterm(&self) {
+        self.system.raise_sigterm();
+        self.driver.wake_by_ref();
     }
 
     pub(super) fn pause(&self) {
@@ -65,15 +105,19 @@ impl Sandbox {
 
     pub(super) fn kill(&self) {
         #[cfg(tokio_unstable)]
-        self.tokio.shut_down();
+        self.run_destructors(|| self.tokio.shut_down());
+        self.system.end();
         Handle::current().kill(self.node.id());
+    }
+
+    fn run_destructors(&self, destructors: impl FnOnce()) {
+        logging::dispatch(|| self.system.within(destructors));
     }
 }
 
 /// A task that is dropped within its process's tokio runtime, because destructors often spawn their clean-up.
 pub(super) struct Contained<F: ?Sized> {
     task: Option<Pin<Box<F>>>,
-    #[cfg_attr(not(tokio_unstable), expect(dead_code, reason = "there is no runtime"))]
     sandbox: Option<Arc<Sandbox>>,
 }
 
@@ -93,8 +137,11 @@ impl<F: Future + ?Sized> Future for Contained<F> {
 
 impl<F: ?Sized> Drop for Contained<F> {
     fn drop(&mut self) {
+        let Some(sandbox) = &self.sandbox else { return };
         #[cfg(tokio_unstable)]
-        let _runtime = self.sandbox.as_ref().map(|sandbox| sandbox.tokio.enter());
-        self.task = None;
+        let _runtime = sandbox.tokio.enter();
+        sandbox.run_destructors(|| self.task = None);
+        // It may have closed a socket.
+        sandbox.driver.wake_by_ref();
     }
 }

@@ -4,6 +4,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lessor::backend::{BackendError, RedbBackend};
@@ -17,9 +18,10 @@ use madsim::runtime::NodeHandle;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, Semaphore, mpsc};
 
-use super::net::ClientNetwork;
+use super::Client;
+use super::net::{ClientNetwork, Origin};
+use super::process::Process;
 use super::supervisor::Responders;
-use super::{Client, Listener};
 use crate::host::platform::SimPlatform;
 use crate::host::seat::{Service, Services};
 use crate::host::{Shared, SimRuntime, lock};
@@ -32,6 +34,9 @@ pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;
 /// A [`Program`] that also uses its machine.
 pub type MachineProgram = Box<dyn FnOnce(ServerSeat, Machine) -> BoxFuture<'static, ()> + Send>;
 
+/// Those that a server accepts.
+pub type Connections = mpsc::UnboundedReceiver<(DuplexStream, Caller)>;
+
 /// What a server program gets.
 pub struct ServerSeat {
     /// Its member.
@@ -41,7 +46,7 @@ pub struct ServerSeat {
     /// The member's view of the group.
     pub group: Group,
     /// The connections of clients.
-    pub listener: Listener,
+    pub connections: Connections,
     /// Notified as by SIGTERM.
     pub stop: Arc<Notify>,
     /// Notified at the step `compact`.
@@ -68,6 +73,18 @@ impl Machine {
         self.process.runtime.shared.world().configured_members(self.process.member)
     }
 
+    /// Whether the scenario has switched on this [behaviour](crate::Simulation::behaviours).
+    #[must_use]
+    pub fn imitates(&self, behaviour: &str) -> bool {
+        self.process.runtime.shared.world().clients.is_imitated(behaviour)
+    }
+
+    /// How much longer an operation on its disk hangs.
+    #[must_use]
+    pub fn disk_hang(&self) -> Duration {
+        self.process.runtime.shared.world().disk_hang(self.process.member)
+    }
+
     /// Connects to a peer port.
     ///
     /// # Errors
@@ -89,7 +106,12 @@ pub enum Observation<'a> {
     Acquired(Item, LogIndex),
     /// A line for its lane.
     Call(&'a str),
+    /// Its server has imitated this behaviour of etcd. A failure lists these first.
+    Deviation(&'a str),
 }
+
+/// Begins the text of an [`Observation::Deviation`] in the trace.
+pub(crate) const DEVIATION: &str = "as in etcd, ";
 
 impl<S: Debug + Send + 'static> Client<S> {
     #[doc(hidden)]
@@ -123,25 +145,48 @@ impl<S: Debug + Send + 'static> Client<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn has_servers(&self) -> bool {
-        self.has_servers
+        self.process.options.has_servers
     }
 
     #[doc(hidden)]
     pub async fn connect_to_member(&self, member: MemberId) -> io::Result<DuplexStream> {
-        let socket = self.network.connect_to_member(&self.process, member).await?;
+        let socket = self.network.connect_to_member(&self.process, member, Origin::Seam).await?;
         Ok(self.network.adapt(&self.process.shared, socket))
     }
 
     #[doc(hidden)]
     pub fn observe(&self, observation: &Observation<'_>) {
+        Caller { process: self.process.clone(), origin: Origin::Seam }.observe(observation);
+    }
+}
+
+/// The client at the other end of a connection.
+#[derive(Clone)]
+pub struct Caller {
+    process: Process,
+    origin: Origin,
+}
+
+impl Caller {
+    /// Whether it reports its calls itself.
+    #[must_use]
+    pub fn is_observed(&self) -> bool {
+        self.origin == Origin::Seam
+    }
+
+    /// Reports one of its steps.
+    pub fn observe(&self, observation: &Observation<'_>) {
         let client = self.process.client;
         self.process.shared.update(|world| match observation {
-            // A process that is killed within a poll runs on until it yields.
-            _ if !world.clients[client].is_up() => {}
+            // A process that is killed within a poll runs on until it yields, and its requests still arrive.
+            _ if !world.clients[client].is_up() || !self.process.is_alive() => {}
             Observation::Renew => world.client_reaches(client, ClientWindow::Renew),
             Observation::Request => world.client_reaches(client, ClientWindow::Request),
             Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
             Observation::Call(text) => world.client_note(client, "call", text),
+            Observation::Deviation(text) => {
+                world.client_note(client, "call", &format!("{DEVIATION}{text}"))
+            }
         });
     }
 }
@@ -221,16 +266,19 @@ impl MemberProcess {
     }
 
     pub(super) fn start(self, program: MachineProgram, network: &Arc<ClientNetwork>) -> Control {
-        let (backlog, accepted) = mpsc::unbounded_channel();
+        let (backlog, connections) = mpsc::unbounded_channel();
         let (shared, relays) = (self.runtime.shared.clone(), network.clone());
-        let accept = move |_, socket| drop(backlog.send(relays.adapt(&shared, socket)));
+        let accept = move |process: &Process, origin, socket| {
+            let caller = Caller { process: process.clone(), origin };
+            drop(backlog.send((relays.adapt(&shared, socket), caller)));
+        };
         network.serve(self.member, self.number, Arc::new(accept));
         let (proxy, handle) = Proxy::new(Some(Arc::new(self.clone())));
         let (stop, compact) = <(Arc<Notify>, Arc<Notify>)>::default();
         let control =
             Control { process: self.number, stop: stop.clone(), compact: compact.clone() };
-        let (member, group, listener) = (self.member, self.group.clone(), Listener(accepted));
-        let seat = ServerSeat { member, handle, group, listener, stop, compact };
+        let (member, group) = (self.member, self.group.clone());
+        let seat = ServerSeat { member, handle, group, connections, stop, compact };
         self.spawn(Box::pin(self.clone().relay(proxy)));
         let machine = Machine { process: self.clone(), network: network.clone() };
         self.spawn(Box::pin(on_tokio(self.runtime.clone(), program(seat, machine))));
@@ -282,6 +330,7 @@ async fn on_tokio(SimRuntime { shared, member }: SimRuntime, program: BoxFuture<
         clock,
         madsim::rand::random(),
         driver.clone(),
+        |_| {},
     );
     let mut task = {
         let _runtime = tokio.enter();
@@ -292,7 +341,9 @@ async fn on_tokio(SimRuntime { shared, member }: SimRuntime, program: BoxFuture<
         if shared.check_cancelled() {
             return std::task::Poll::Pending;
         }
-        tokio.turn(TASKS_PER_TURN, || std::pin::Pin::new(&mut task).poll(cx))
+        let output = tokio.turn(TASKS_PER_TURN, || std::pin::Pin::new(&mut task).poll(cx));
+        assert!(!tokio.take_task_panic(), "a task has panicked");
+        output
     });
     turns.await.expect("the server program has panicked");
 }

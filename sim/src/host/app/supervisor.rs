@@ -44,12 +44,14 @@ impl Supervisor {
     ) {
         match task {
             ClientTask::Start(client) => {
-                let sandbox = self.is_of_user.then(|| Sandbox::new(shared, client));
-                let previous = self.processes.get(&client);
-                self.start(&Process::new(shared.clone(), client, sandbox, previous), services);
+                let sandbox = self.is_of_user.then(|| Sandbox::new(shared, client, &self.run));
+                let (options, previous) = (self.run.options.clone(), self.processes.get(&client));
+                let process = Process::new(shared.clone(), client, options, sandbox, previous);
+                self.start(&process, services);
             }
             ClientTask::Kill(client) => self.processes[&client].kill(),
             ClientTask::Stop(client) => self.processes[&client].unstopped.close(),
+            ClientTask::Sigterm(client) => self.sandbox(client).raise_sigterm(),
             ClientTask::Pause(client) => self.sandbox(client).pause(),
             ClientTask::Resume(client) => self.sandbox(client).resume(),
             ClientTask::Disconnect(client) => {

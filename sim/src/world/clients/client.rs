@@ -77,11 +77,13 @@ pub(crate) enum CallFault {
 
 impl Client {
     /// `links` is the client's stream for latencies.
-    pub(super) fn new(scenario: &Script, name: &str, mut links: Draw) -> Self {
+    pub(super) fn new(scenario: &Script, name: &str, mut links: Draw, is_of_user: bool) -> Self {
+        // std's `Instant` reads the true time, and a process must have one clock. The members drift instead.
+        let bound_ppm = if is_of_user { 0 } else { scenario.clocks.bound_ppm };
         let stream = |purpose| Draw::stream(scenario.seed, &format!("{purpose}/{name}"));
         let skew_ms = i64::from(stream("wall-clock").below(2 * MAX_SKEW_MS + 1));
         Self {
-            clock: Clock::new(links.span(0, 86_400), links.rate(scenario.clocks.bound_ppm)),
+            clock: Clock::new(links.span(0, 86_400), links.rate(bound_ppm)),
             member: links.member(scenario.members),
             random: (stream("client"), links),
             redirected_by: None,

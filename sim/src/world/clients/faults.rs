@@ -48,7 +48,22 @@ impl World {
         true
     }
 
+    pub(crate) fn catch_sigterm(&mut self) {
+        self.clients.catch_sigterm = true;
+    }
+
     fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
+        if fault.action == ClientAction::Stop && self.clients.catch_sigterm {
+            for client in 0..self.clients.all.len() {
+                self.clients[client].await_stop();
+                self.inject_at_client(client, fault);
+            }
+        } else {
+            self.inject_at_client(client, fault);
+        }
+    }
+
+    fn inject_at_client(&mut self, client: usize, fault: &ClientFault) {
         let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
         let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
         let state = &self.clients[client];
@@ -65,6 +80,9 @@ impl World {
             ClientAction::Kill => self.end_client(client, true, Some(lasts)),
             ClientAction::Stop => {
                 self.push_task(ClientTask::Stop(client));
+                if self.clients.catch_sigterm {
+                    self.push_task(ClientTask::Sigterm(client));
+                }
                 self.plan_client(lasts, ClientDue::Kill(client, self.clients[client].starts()));
             }
             ClientAction::Pause if self.clients.are_of_user() => {

@@ -13,7 +13,7 @@ mod io;
 mod servers;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
@@ -35,6 +35,10 @@ pub(crate) struct Clients {
     names: Vec<String>,
     /// Whether they are a user's, rather than the built-in ones.
     are_of_user: bool,
+    /// Whether one has installed a handler for SIGTERM. All have the same, and so all get each signal.
+    catch_sigterm: bool,
+    /// The behaviours of etcd that their servers have.
+    imitated: BTreeSet<String>,
     /// Empty until they are started.
     all: Vec<Client>,
     /// Faults that wait for their window.
@@ -67,6 +71,18 @@ impl Clients {
     /// How many are up.
     pub(crate) fn running(&self) -> usize {
         self.all.iter().filter(|client| client.is_up()).count()
+    }
+
+    pub(crate) fn imitate(&mut self, behaviour: &str) {
+        self.imitated.insert(behaviour.to_owned());
+    }
+
+    pub(crate) fn is_imitated(&self, behaviour: &str) -> bool {
+        self.imitated.contains(behaviour)
+    }
+
+    pub(crate) fn names(&self) -> &[String] {
+        &self.names
     }
 
     pub(crate) fn name(&self, client: usize) -> &str {
@@ -120,7 +136,7 @@ impl Clients {
         for name in &self.names {
             let mut draw = Draw::stream(scenario.seed, &format!("links/{name}"));
             delays.extend(self.recipes.is_none().then(|| draw.span_ms(1, 200)));
-            self.all.push(Client::new(scenario, name, draw));
+            self.all.push(Client::new(scenario, name, draw, self.are_of_user));
         }
         delays
     }

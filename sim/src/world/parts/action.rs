@@ -89,6 +89,8 @@ pub(crate) enum ClientTask {
     Kill(usize),
     /// Asks the process to stop.
     Stop(usize),
+    /// Calls the handler that it may have installed for that.
+    Sigterm(usize),
     Pause(usize),
     Resume(usize),
     /// Breaks the client's watches and streams.

@@ -12,10 +12,14 @@ use lessor_sim::{Client, ClientError, Failure, Simulation};
 
 mod connections;
 mod environment;
+#[cfg(target_os = "linux")]
+mod isolation;
 mod mistakes;
 mod reported;
 mod reports;
 mod runtime;
+#[cfg(target_os = "linux")]
+mod sockets;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -35,29 +35,6 @@ fn timers_are_exact() {
 }
 
 #[test]
-fn clock_drifts_with_the_process() {
-    let directory = tempfile::tempdir().unwrap();
-    Simulation::new(|| (0, 0))
-        .client("a", async |client| {
-            let executor = client.handle().executor();
-            let (start, own, real) = (Instant::now(), executor.now(), client.elapsed());
-            sleep(10 * SECOND).await;
-            let passed = start.elapsed();
-            let errors = [executor.now().saturating_since(own), client.elapsed() - real];
-            let [to_own, to_real] = errors.map(|other| passed.abs_diff(other).as_micros());
-            client.state(|state| *state = (to_own, to_real));
-            Ok(())
-        })
-        .invariant("same as the executor's", |(to_own, _)| *to_own == 0)
-        .sometimes("200 ppm off", |(_, to_real), _| *to_real > 1_900)
-        .members(1)
-        .seeds(0..10)
-        .regressions(directory.path())
-        .run();
-}
-
-/// A saved scenario runs twice, and its final state is compared.
-#[test]
 fn select_and_watch_are_seeded() {
     let simulation = Simulation::new(String::new).clients(["a", "b"], async |client| {
         let (sender, receiver) = watch::channel(());
@@ -177,15 +154,14 @@ fn caught_panic_is_no_failure() {
 #[expect(clippy::unit_arg, reason = "each client is one expression")]
 fn what_cannot_be_simulated_names_the_seam() {
     let thread = failure_of(async |_| Ok(std::thread::spawn(|| {}).join().unwrap()));
-    let blocking = failure_of(async |_| Ok(tokio::task::spawn_blocking(|| {}).await?));
-    let socket =
-        failure_of(async |_| Ok(drop(tokio::net::TcpListener::bind("127.0.0.1:0").await?)));
+    let in_place = failure_of(async |_| Ok(tokio::task::block_in_place(|| {})));
+    let runtime = failure_of(async |_| Ok(tokio::runtime::Runtime::new()?.shutdown_background()));
     let nested = failure_of(async |_| Ok(tokio::runtime::Handle::current().block_on(async {})));
     let outside = failure_of(async |client| Ok(client.call("", |_| drop(sleep(SECOND))).await));
     for (text, remedy) in [
         (thread, "Use `tokio::spawn`"),
-        (blocking, "Use `tokio::spawn`"),
-        (socket, "`Client::listen`"),
+        (in_place, "`block_in_place` cannot"),
+        (runtime, "Use `tokio::spawn`"),
         (nested, "Await your async code"),
         (outside, "Move this out of `call`"),
     ] {
@@ -202,4 +178,110 @@ fn busy_loop_fails() {
     });
     let text = replay(simulation, &[]).unwrap_err().to_string();
     assert!(text.contains("sleep in the loop"), "{text}");
+}
+
+#[test]
+fn task_panic_can_be_allowed() {
+    let simulation = |fails_later: bool| {
+        let main = async move |client: Client<u32>| {
+            while client.state(|restarts| *restarts < 3) {
+                tokio::spawn(async { panic!("handled") }).await.unwrap_err();
+                client.state(|restarts| *restarts += 1);
+            }
+            assert!(!fails_later, "unhandled");
+            Ok(())
+        };
+        Simulation::new(|| 0).client("a", main).finally("restarts", |restarts| *restarts == 3)
+    };
+    assert!(replay(simulation(false), &[]).is_err());
+    replay(simulation(false).allow_task_panics(), &[]).unwrap();
+    let text = replay(simulation(true).allow_task_panics(), &[]).unwrap_err().to_string();
+    assert!(text.lines().next().unwrap().contains("unhandled"), "{text}");
+    assert!(text.contains("a task has panicked at"), "{text}");
+}
+
+#[test]
+fn process_has_one_clock() {
+    let main = async |client: Client<Duration>| loop {
+        let (executor, start) = (client.handle().executor(), Instant::now());
+        let own = executor.now();
+        sleep(10 * SECOND).await;
+        assert_eq!(start.elapsed().abs_diff(executor.now().saturating_since(own)).as_micros(), 0);
+        let (std, tokio) = (std::time::Instant::now(), Instant::now().into_std());
+        client.state(|gap| *gap = std.max(tokio) - std.min(tokio));
+    };
+    let directory = tempfile::tempdir().unwrap();
+    Simulation::new(Duration::default)
+        .client("a", main)
+        .invariant("they agree", |gap| *gap < Duration::from_micros(10))
+        .seeds(0..4)
+        .regressions(directory.path())
+        .run();
+}
+
+#[test]
+fn report_has_spans_and_filtered_logs() {
+    use tracing::Instrument as _;
+    let main = async |client: Client<bool>| {
+        let work = async {
+            tracing::Span::current().record("attempt", 2);
+            sleep(SECOND).await;
+            tracing::warn!(key = "k", "traced");
+            tracing::debug!("too verbose");
+            log::warn!("logged");
+            log::debug!("too verbose");
+            log::debug!(target: "chatty", "selected");
+        };
+        work.instrument(tracing::warn_span!("job", id = 7, attempt = tracing::field::Empty)).await;
+        client.state(|is_done| *is_done = true);
+        Ok(())
+    };
+    let simulation = || Simulation::new(|| false).client("a", main).invariant("busy", |done| !done);
+    let text = replay(simulation().log_filter("warn,chatty=debug"), &[]).unwrap_err().to_string();
+    for line in [r#"job{id=7 attempt=2}: traced key="k""#, "a: logged", "a: selected"] {
+        assert!(text.contains(line), "{line}: {text}");
+    }
+    assert!(!text.contains("too verbose"), "{text}");
+    let text = replay(simulation().log_filter("a=loud"), &[]).unwrap_err().to_string();
+    assert!(text.contains("\"a=loud\" is invalid"), "{text}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn blocking_work_is_deterministic() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
+    std::fs::write(&file, "content").unwrap();
+    let main = async move |client: Client<usize>| loop {
+        let mut tasks = JoinSet::new();
+        for number in 0..4 {
+            tasks.spawn_blocking(move || number);
+            tasks.spawn(async move { number + 4 });
+        }
+        tracing::info!("{:?}", tasks.join_all().await);
+        let length = tokio::fs::read(&file).await?.len();
+        client.state(|read| *read = length);
+        sleep(SECOND).await;
+    };
+    let simulation =
+        Simulation::new(|| 0).clients(["a", "b"], main).finally("is read", |it| *it == 7);
+    simulation.duration(9 * SECOND).seeds(0..17).regressions(directory.path().join("saved")).run();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn rand_0_8_is_seeded() {
+    let draw = |seed| {
+        let directory = tempfile::tempdir().unwrap();
+        let main = async |client: Client<u64>| {
+            client.state(|number| *number = rand::random());
+            Ok(())
+        };
+        let simulation = Simulation::new(|| 0).client("a", main).invariant("zero", |it| *it == 0);
+        let failure =
+            simulation.seeds(seed..seed + 1).regressions(directory.path()).try_run().unwrap_err();
+        // Each failure runs twice, and would be reported as nondeterministic.
+        assert_eq!(failure.invariant(), Some("zero"), "{failure}");
+    };
+    (0..2).for_each(draw);
 }

@@ -8,7 +8,6 @@ use futures_util::future::ready;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, Request};
 use http_body_util::{BodyStream, StreamBody};
-use hyper::body::Incoming;
 use lessor_etcd::Error;
 use tokio::time::sleep;
 use tonic::Status;
@@ -42,7 +41,7 @@ impl Call {
         service: Arc<Service>,
         budget: Arc<Budget>,
         method: &'static Method,
-        request: Request<Incoming>,
+        request: Request<Body>,
     ) -> Result<(Self, Request<Body>), Status> {
         let requires_leader = ["hasleader", "grpc-metadata-hasleader"]
             .iter()
@@ -62,7 +61,7 @@ impl Call {
         let is_compressed = charged.is_some() && request.headers().contains_key("grpc-encoding");
         let request = request.map(|body| {
             Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
-                let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
+                let frame = frame?;
                 if let (Some(permit), Some(data)) = (&charged, frame.data_ref()) {
                     permit.charge(data.len())?;
                 }

@@ -6,7 +6,6 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use http::{Request, Response};
-use hyper::body::Incoming;
 use tonic::body::Body;
 use tonic::codec::{
     BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder,
@@ -24,7 +23,7 @@ use crate::status::{too_large, unimplemented};
 pub(super) async fn serve(
     service: Arc<Service>,
     budget: Arc<Budget>,
-    request: Request<Incoming>,
+    request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
     let path = request.uri().path();
     let method =

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyDataStream, Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use prost::Message as _;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
@@ -39,7 +39,7 @@ pub(crate) fn load_schema() {
 pub(super) async fn serve(
     service: Arc<Service>,
     budget: Arc<Budget>,
-    request: Request<Incoming>,
+    request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
     let method = find(request.uri().path())?;
     if request.method() != http::Method::POST {

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
-use hyper::body::Incoming;
 use lessor_etcd::Error;
 use serde_json::json;
 use tonic::Status;
@@ -28,7 +27,7 @@ mod statistics;
 pub(crate) async fn route(
     service: Arc<Service>,
     budget: Arc<Budget>,
-    request: Request<Incoming>,
+    request: Request<Body>,
     serves_rpcs: bool,
 ) -> Response<Body> {
     let content_type = request.headers().get(CONTENT_TYPE);

@@ -12,5 +12,6 @@ mod example;
 #[path = "../../examples/discovery/src/lib.rs"]
 mod library;
 mod mistakes;
+mod on_etcd;
 
 pub use self::library::*;

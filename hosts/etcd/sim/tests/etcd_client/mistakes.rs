@@ -7,15 +7,18 @@ use std::time::Duration;
 use etcd_client::{
     Compare, CompareOp, GetOptions, LockOptions, PutOptions, Txn, TxnOp, WatchOptions,
 };
-use lessor_etcd_sim::{Client, Simulation, connect, simulation};
+use lessor_etcd_sim::{Client, Simulation, connect, endpoints, etcd_simulation, simulation};
 use lessor_sim::ClientError;
 use tokio::time::{sleep, timeout};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// `program` takes whether it has the mistake. The report must contain `cause`.
 #[track_caller]
-fn assert_found<S: Debug + Send + 'static>(cause: &str, program: impl Fn(bool) -> Simulation<S>) {
+pub(crate) fn assert_found<S: Debug + Send + 'static>(
+    cause: &str,
+    program: impl Fn(bool) -> Simulation<S>,
+) {
     let directory = tempfile::tempdir().unwrap();
     let failure = program(true).regressions(directory.path()).try_run().unwrap_err();
     let text = failure.to_string();
@@ -26,10 +29,10 @@ fn assert_found<S: Debug + Send + 'static>(cause: &str, program: impl Fn(bool) -
     program(false).seeds(0..3).regressions(directory.path()).run();
 }
 
-async fn etcd<S: Debug + Send + 'static>(
+pub(crate) async fn etcd<S: Debug + Send + 'static>(
     client: &Client<S>,
 ) -> Result<etcd_client::Client, ClientError> {
-    Ok(connect(client, Some(discovery::options())).await?)
+    Ok(etcd_client::Client::connect(endpoints(client), Some(discovery::options())).await?)
 }
 
 #[test]
@@ -76,13 +79,15 @@ struct Mirror {
 enum Resume {
     FromNow,
     FromLastRevision,
+    /// As `OrList`, from the header of the last events.
+    FromHeader,
     /// As that, but after a compaction it lists all keys again.
     OrList,
 }
 
 /// One client writes a new key every two seconds, and the other must see them all.
-fn mirror(resume: Resume) -> Simulation<Mirror> {
-    simulation(Mirror::default)
+fn mirror(simulation: Simulation<Mirror>, resume: Resume) -> Simulation<Mirror> {
+    simulation
         .client("writer", async |client| {
             let mut etcd = etcd(&client).await?;
             while let second @ ..40 = client.elapsed().as_secs() {
@@ -110,12 +115,18 @@ fn mirror(resume: Resume) -> Simulation<Mirror> {
                     .await
                 {
                     while let Ok(Some(response)) = watch.message().await {
-                        if response.canceled() && resume == Resume::OrList {
+                        if response.canceled()
+                            && matches!(resume, Resume::OrList | Resume::FromHeader)
+                        {
                             return Err("compacted".into());
                         }
                         for job in response.events().iter().filter_map(etcd_client::Event::kv) {
                             see(job.value());
-                            next = job.mod_revision() + 1;
+                            next = 1 + if resume == Resume::FromHeader {
+                                response.header().unwrap().revision()
+                            } else {
+                                job.mod_revision()
+                            };
                         }
                     }
                 }
@@ -131,14 +142,25 @@ fn mirror(resume: Resume) -> Simulation<Mirror> {
 #[test]
 fn watch_is_resumed_from_now() {
     assert_found("from now", |mistake| {
-        mirror(if mistake { Resume::FromNow } else { Resume::OrList })
+        mirror(simulation(Mirror::default), if mistake { Resume::FromNow } else { Resume::OrList })
     });
 }
 
 #[test]
 fn compaction_is_not_handled() {
     assert_found("compact", |mistake| {
-        mirror(if mistake { Resume::FromLastRevision } else { Resume::OrList })
+        mirror(
+            simulation(Mirror::default),
+            if mistake { Resume::FromLastRevision } else { Resume::OrList },
+        )
+    });
+}
+
+#[test]
+fn watch_is_resumed_from_its_header() {
+    assert_found("as in etcd, a watch falls behind", |mistake| {
+        let resume = if mistake { Resume::FromHeader } else { Resume::OrList };
+        mirror(etcd_simulation(Mirror::default), resume)
     });
 }
 
@@ -148,7 +170,8 @@ fn timed_out_write_is_repeated() {
     assert_found("put payments", |mistake| {
         simulation(|| (0, 0))
             .client("payer", async move |client| {
-                let mut etcd = etcd(&client).await?;
+                // The seam, which systems other than Linux need.
+                let mut etcd = connect(&client, Some(discovery::options())).await?;
                 loop {
                     let meant = client.state(|(meant, _)| *meant);
                     let once =

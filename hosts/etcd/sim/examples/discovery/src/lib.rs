@@ -17,10 +17,12 @@ const TTL: Duration = Duration::from_secs(6);
 const INTERVAL: Duration = Duration::from_secs(2);
 const PREFIX: &str = "services/";
 
-/// Without pings a stream waits for ever on a dead connection, and without a leader at a member that is cut off.
+/// Without pings a stream waits for ever on a dead connection, and without a leader at a member that is cut off. etcd
+/// closes a connection that pings more often than every 5 s, or without a stream.
 pub fn options() -> ConnectOptions {
     ConnectOptions::new()
-        .with_keep_alive(Duration::from_secs(5), INTERVAL)
+        .with_keep_alive(Duration::from_secs(6), INTERVAL)
+        .with_keep_alive_while_idle(false)
         .with_require_leader(true)
 }
 

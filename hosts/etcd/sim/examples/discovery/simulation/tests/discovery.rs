@@ -1,7 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor_etcd_sim::{connect, simulation};
+use etcd_client::Client;
+use lessor_etcd_sim::{endpoints, etcd_simulation};
 
 #[derive(Default, Debug)]
 struct State {
@@ -13,9 +14,9 @@ struct State {
 
 #[test]
 fn routes_and_leader_recover() {
-    simulation(State::default)
+    etcd_simulation(State::default)
         .clients(["a", "b"], async |client| {
-            let etcd = connect(&client, Some(discovery::options())).await?;
+            let etcd = Client::connect(endpoints(&client), Some(discovery::options())).await?;
             let record = |revision, token| {
                 client.state(|state| {
                     state.writes.insert(revision, token);
@@ -25,7 +26,7 @@ fn routes_and_leader_recover() {
             match discovery::serve(etcd, client.name(), record).await? {}
         })
         .client("router", async |client| {
-            let etcd = connect(&client, Some(discovery::options())).await?;
+            let etcd = Client::connect(endpoints(&client), Some(discovery::options())).await?;
             let record = |all: &BTreeSet<_>| client.state(|state| state.routes.clone_from(all));
             match discovery::discover(etcd, record).await? {}
         })

@@ -1,0 +1,45 @@
+//! A leader whose disk hangs serves no renew, although the others elect a new one and expire leases.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use http::{Request, Response};
+use lessor_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use tonic::body::Body;
+use tonic::{Status, Streaming};
+
+use super::Connection;
+use crate::grpc::{Server, serve_stream};
+
+/// How long etcd tries to confirm that it leads.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// As in etcd, the renews of a stream wait for each other.
+pub(super) async fn serve(
+    connection: Connection,
+    server: Server,
+    request: Request<Body>,
+) -> Response<Body> {
+    let respond = |requests: Streaming<_>| {
+        let (connection, server) = (connection.clone(), server.clone());
+        async move { Ok(requests.and_then(move |it| renew(connection.clone(), server.clone(), it))) }
+    };
+    serve_stream(request, respond).await
+}
+
+async fn renew(
+    connection: Connection,
+    server: Server,
+    request: LeaseKeepAliveRequest,
+) -> Result<LeaseKeepAliveResponse, Status> {
+    let (etcd, hang) = (&connection.etcd, connection.etcd.machine.disk_hang());
+    if !hang.is_zero() && etcd.believes_it_leads.load(Ordering::Relaxed) {
+        connection.note("a leader whose fsync hangs holds a renew for 7 s, and then fails it");
+        tokio::time::sleep(hang.min(REQUEST_TIMEOUT)).await;
+        if hang > REQUEST_TIMEOUT {
+            return Err(Status::unknown("not a primary lessor"));
+        }
+    }
+    server.call("Lease/LeaseKeepAlive", request).await
+}

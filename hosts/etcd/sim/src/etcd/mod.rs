@@ -1,0 +1,149 @@
+//! The behaviours in which etcd 3.5 is harsher than `lessor-server`. A scenario switches each on by its name.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::{HeaderValue, Request, Response};
+use lessor_etcd::Node;
+use lessor_raft::Group;
+use lessor_server::embedded::Handler;
+use lessor_sim::server::{Caller, Machine, Observation};
+use tokio::io::DuplexStream;
+use tokio::sync::Notify;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::grpc::Server;
+
+mod keep_alive;
+mod pings;
+mod queue;
+mod watch;
+
+const FAILOVER_READS: &str = "failover-reads";
+const LOCK_ERRORS: &str = "lock-errors";
+const LOCK_QUEUES: &str = "lock-queues";
+const PING_POLICY: &str = "ping-policy";
+const STALLED_LEADER: &str = "stalled-leader";
+const WATCH_HEADERS: &str = "watch-headers";
+
+pub(crate) const BEHAVIOURS: [&str; 6] =
+    [FAILOVER_READS, LOCK_ERRORS, LOCK_QUEUES, PING_POLICY, STALLED_LEADER, WATCH_HEADERS];
+
+/// One life of a member.
+pub(crate) struct Etcd {
+    machine: Machine,
+    node: Node,
+    new_leader: Notify,
+    /// Whether it leads, or did so when its disk began to hang. etcd's leader cannot step down then.
+    believes_it_leads: AtomicBool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Connection {
+    etcd: Arc<Etcd>,
+    caller: Caller,
+}
+
+impl Etcd {
+    pub(crate) fn start(machine: Machine, node: Node, group: Group) -> Arc<Self> {
+        let (new_leader, believes_it_leads) = Default::default();
+        let etcd = Arc::new(Self { machine, node, new_leader, believes_it_leads });
+        tokio::spawn(etcd.clone().follow(group));
+        etcd
+    }
+
+    /// Returns the stream that the server reads.
+    pub(crate) fn accept(
+        self: &Arc<Self>,
+        stream: DuplexStream,
+        caller: Caller,
+    ) -> (DuplexStream, Connection) {
+        let connection = Connection { etcd: self.clone(), caller };
+        let is_policed = self.machine.imitates(PING_POLICY);
+        (if is_policed { pings::police(stream, connection.clone()) } else { stream }, connection)
+    }
+
+    async fn follow(self: Arc<Self>, group: Group) {
+        let mut last = None;
+        while let (changed, Ok(status)) = (group.role_changed(), group.status().await) {
+            if status.leader.is_some()
+                && std::mem::replace(&mut last, status.leader) != status.leader
+            {
+                self.new_leader.notify_waiters();
+            }
+            let (leads, hang) = (status.leader == Some(status.member), self.machine.disk_hang());
+            if leads || hang.is_zero() {
+                self.believes_it_leads.store(leads, Ordering::Relaxed);
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = tokio::time::sleep(hang), if !hang.is_zero() => {}
+            }
+        }
+    }
+}
+
+impl Connection {
+    pub(crate) fn route(
+        &self,
+        request: Request<Body>,
+        handler: Handler,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let (own, has) = (self.clone(), |behaviour| self.etcd.machine.imitates(behaviour));
+        let server = |request: &Request<Body>| Server::new(handler.clone(), request);
+        let path = request.uri().path();
+        let hides_code = has(LOCK_ERRORS)
+            && (path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb."));
+        let response = match path {
+            "/etcdserverpb.KV/Range" if has(FAILOVER_READS) => own.read(handler(request)).boxed(),
+            "/etcdserverpb.Watch/Watch" if has(WATCH_HEADERS) => {
+                watch::serve(own, server(&request), request).boxed()
+            }
+            "/etcdserverpb.Lease/LeaseKeepAlive" if has(STALLED_LEADER) => {
+                keep_alive::serve(own, server(&request), request).boxed()
+            }
+            "/v3lockpb.Lock/Lock" if has(LOCK_QUEUES) => {
+                queue::lock(own, server(&request), request).boxed()
+            }
+            "/v3electionpb.Election/Campaign" if has(LOCK_QUEUES) => {
+                queue::campaign(own, server(&request), request).boxed()
+            }
+            _ => handler(request),
+        };
+        if !hides_code {
+            return response;
+        }
+        let own = self.clone();
+        response.map(move |response| own.hide_code(response)).boxed()
+    }
+
+    fn note(&self, deviation: &str) {
+        self.caller.observe(&Observation::Deviation(deviation));
+    }
+
+    async fn read(self, response: BoxFuture<'static, Response<Body>>) -> Response<Body> {
+        tokio::select! {
+            biased;
+            () = self.etcd.new_leader.notified() => {
+                self.note("a read that waits during a failover fails with `leader changed`");
+                Status::unavailable("etcdserver: leader changed").into_http()
+            }
+            response = response => response,
+        }
+    }
+
+    /// etcd's Lock and Election services are clients of its other services, and pass on only the text of an error.
+    fn hide_code(&self, mut response: Response<Body>) -> Response<Body> {
+        if let Some(code) =
+            response.headers_mut().get_mut(Status::GRPC_STATUS).filter(|code| *code != "0")
+        {
+            self.note("an error of Lock or Election has the code `Unknown`");
+            *code = HeaderValue::from(tonic::Code::Unknown as i32);
+        }
+        response
+    }
+}

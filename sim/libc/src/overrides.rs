@@ -1,0 +1,269 @@
+//! The functions that take the place of libc's. Their callers keep libc's contracts, and these pass the arguments on
+//! unchanged or use them as libc would.
+
+use std::ffi::{CStr, CString};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::{Arc, Mutex};
+use std::{mem, ptr};
+
+use libc::{
+    addrinfo, c_char, c_int, c_long, c_void, sockaddr, sockaddr_in, sockaddr_in6, socklen_t,
+};
+
+use crate::process::{Call, Process, lock, may_start_thread};
+use crate::sys::Errno;
+
+/// Defines a function of libc. In its body, the name after `as` calls libc's own.
+macro_rules! overrides {
+    ($(fn $name:ident as $real:ident($($argument:ident: $type:ty),*) -> $result:ty $body:block)*) => {$(
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name($($argument: $type),*) -> $result {
+            static REAL: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
+            let address = next(&REAL, concat!(stringify!($name), "\0"));
+            // SAFETY: libc's function of this name has this signature.
+            let $real = unsafe { mem::transmute::<*mut c_void, unsafe extern "C" fn($($type),*) -> $result>(address) };
+            // SAFETY: see the header of this module.
+            unsafe { $body }
+        }
+    )*};
+}
+
+overrides! {
+    fn socket as real(domain: c_int, kind: c_int, protocol: c_int) -> c_int {
+        let Some(process) = Process::current() else { return real(domain, kind, protocol) };
+        let is_stream = kind & !(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC) == libc::SOCK_STREAM;
+        if is_stream && matches!(domain, libc::AF_INET | libc::AF_INET6) {
+            return result(process.socket(kind & libc::SOCK_NONBLOCK != 0));
+        }
+        let what = if domain == libc::AF_UNIX { "a Unix socket" } else { "a UDP or raw socket" };
+        process.push(Call::Refused(format!("cannot open {what}: only TCP is simulated; use that, or `Client::try_call`")));
+        result(Err(libc::EAFNOSUPPORT))
+    }
+
+    fn connect as real(fd: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
+        let Some(process) = Process::current() else { return real(fd, address, length) };
+        let Some(inode) = process.find(fd) else {
+            process.push(Call::Refused("cannot connect a socket that was opened outside the client".into()));
+            return result(Err(libc::ENETUNREACH));
+        };
+        let started = read_address(address, length).and_then(|peer| process.connect((fd, inode), peer));
+        result(started.and(Err(libc::EINPROGRESS)))
+    }
+
+    fn bind as real(fd: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
+        let Some((process, inode)) = simulated(fd) else { return real(fd, address, length) };
+        result(read_address(address, length).and_then(|own| process.bind(inode, own)).map(|()| 0))
+    }
+
+    fn listen as real(fd: c_int, backlog: c_int) -> c_int {
+        let Some((process, inode)) = simulated(fd) else { return real(fd, backlog) };
+        result(process.listen(inode).map(|()| 0))
+    }
+
+    fn accept4 as real(fd: c_int, address: *mut sockaddr, length: *mut socklen_t, flags: c_int) -> c_int {
+        let Some((process, inode)) = simulated(fd) else { return real(fd, address, length, flags) };
+        let accepted = process.accept((fd, inode), flags & libc::SOCK_NONBLOCK != 0);
+        result(accepted.and_then(|(fd, peer)| write_address(Some(peer), address, length).map(|_| fd)))
+    }
+
+    fn getsockname as real(fd: c_int, address: *mut sockaddr, length: *mut socklen_t) -> c_int {
+        let Some((process, inode)) = simulated(fd) else { return real(fd, address, length) };
+        result(write_address(process.addresses(inode).0, address, length))
+    }
+
+    fn getpeername as real(fd: c_int, address: *mut sockaddr, length: *mut socklen_t) -> c_int {
+        let Some((process, inode)) = simulated(fd) else { return real(fd, address, length) };
+        result(write_address(process.addresses(inode).1, address, length))
+    }
+
+    fn getsockopt as real(fd: c_int, level: c_int, name: c_int, value: *mut c_void, length: *mut socklen_t) -> c_int {
+        match simulated(fd) {
+            Some((process, inode)) if (level, name) == (libc::SOL_SOCKET, libc::SO_ERROR) => {
+                write_value(process.take_error(inode), value.cast(), length)
+            }
+            Some(_) if level != libc::SOL_SOCKET => write_value::<c_int>(0, value.cast(), length),
+            _ => real(fd, level, name, value, length),
+        }
+    }
+
+    fn setsockopt as real(fd: c_int, level: c_int, name: c_int, value: *const c_void, length: socklen_t) -> c_int {
+        if simulated(fd).is_some() { 0 } else { real(fd, level, name, value, length) }
+    }
+
+    fn close as real(fd: c_int) -> c_int {
+        if Process::current().is_some_and(|process| process.close(fd)) {
+            // A child that another thread is starting may hold a copy of the descriptor, and so delay its close.
+            libc::shutdown(fd, libc::SHUT_RDWR);
+        }
+        real(fd)
+    }
+
+    fn fcntl as real(fd: c_int, command: c_int, argument: c_long) -> c_int {
+        let result = real(fd, command, argument);
+        if matches!(command, libc::F_DUPFD | libc::F_DUPFD_CLOEXEC)
+            && result >= 0
+            && let Some((process, inode)) = simulated(fd)
+        {
+            process.duplicate(inode);
+        }
+        result
+    }
+
+    fn getaddrinfo as real(name: *const c_char, service: *const c_char, hints: *const addrinfo, found: *mut *mut addrinfo) -> c_int {
+        let Some(process) = Process::current().filter(|_| !name.is_null()) else {
+            return real(name, service, hints, found);
+        };
+        let Some(address) = process.resolve(&CStr::from_ptr(name).to_string_lossy()) else {
+            return libc::EAI_NONAME;
+        };
+        // libc allocates the result, so that it can free it. For a number it looks nothing up.
+        let hints = addrinfo { ai_flags: libc::AI_NUMERICHOST, ..hints.as_ref().copied().unwrap_or(mem::zeroed()) };
+        real(CString::new(address.to_string()).unwrap_or_default().as_ptr(), service, &raw const hints, found)
+    }
+
+    // Linux passes variadic integers as it does fixed ones. getrandom 0.2, and so rand 0.8, come this way.
+    fn syscall as real(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
+        if number == libc::SYS_getrandom && Process::current().is_some() {
+            return libc::getrandom(a as _, b as _, c as _) as _;
+        }
+        real(number, a, b, c, d, e, f)
+    }
+
+    fn sigaction as real(signal: c_int, new: *const libc::sigaction, old: *mut libc::sigaction) -> c_int {
+        let (Some(process), Some(action)) = (Process::current(), new.as_ref()) else {
+            return real(signal, new, old);
+        };
+        // A crash must still end the test program.
+        if [libc::SIG_DFL, libc::SIG_IGN].contains(&action.sa_sigaction) {
+            return real(signal, new, old);
+        }
+        if signal == libc::SIGTERM {
+            *lock(&SIGTERM_HANDLER) = Some(action.sa_sigaction);
+            process.push(Call::CatchSigterm);
+        }
+        real(signal, ptr::null(), old)
+    }
+
+    fn pthread_create as real(thread: *mut c_void, attributes: *const c_void, start: *const c_void, argument: *mut c_void) -> c_int {
+        if may_start_thread() { real(thread, attributes, start, argument) } else { libc::EPERM }
+    }
+
+    // std has begun to shut down, and would block a second exit for ever. So the tests cannot go on.
+    fn exit as real(code: c_int) -> ! {
+        let Some(process) = Process::current() else { real(code) };
+        (process.settings.on_exit)(code);
+        libc::_exit(TEST_FAILED)
+    }
+}
+
+/// The exit code of libtest.
+const TEST_FAILED: c_int = 101;
+
+static SIGTERM_HANDLER: Mutex<Option<libc::sighandler_t>> = Mutex::new(None);
+
+/// Calls the handler that a process has installed for SIGTERM, if any. The whole test program has only one.
+pub fn raise_sigterm() {
+    type Handler = unsafe extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
+    let Some(handler) = *lock(&SIGTERM_HANDLER) else { return };
+    // SAFETY: a signal handler may run at any time, and the kernel passes three arguments also to one that takes fewer.
+    unsafe {
+        let mut info: libc::siginfo_t = mem::zeroed();
+        info.si_signo = libc::SIGTERM;
+        mem::transmute::<libc::sighandler_t, Handler>(handler)(
+            libc::SIGTERM,
+            &raw mut info,
+            ptr::null_mut(),
+        );
+    }
+}
+
+/// libc's own function. A `OnceLock` could wait on a futex, and so come back to `syscall`.
+fn next(cache: &AtomicPtr<c_void>, name: &str) -> *mut c_void {
+    if cache.load(Ordering::Relaxed).is_null() {
+        // SAFETY: the name ends in a zero.
+        cache.store(
+            unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr().cast()) },
+            Ordering::Relaxed,
+        );
+    }
+    let address = cache.load(Ordering::Relaxed);
+    assert!(!address.is_null(), "the simulator needs a dynamically linked libc, with {name}");
+    address
+}
+
+fn simulated(fd: c_int) -> Option<(Arc<Process>, u64)> {
+    let process = Process::current()?;
+    process.find(fd).map(|inode| (process, inode))
+}
+
+fn result(result: Result<c_int, Errno>) -> c_int {
+    result.unwrap_or_else(|errno| {
+        // SAFETY: it points to this thread's `errno`.
+        unsafe { *libc::__errno_location() = errno };
+        -1
+    })
+}
+
+/// `address` must point to `length` bytes.
+unsafe fn read_address(address: *const sockaddr, length: socklen_t) -> Result<SocketAddr, Errno> {
+    let has = |size| !address.is_null() && length as usize >= size;
+    // SAFETY: each read is within the length.
+    unsafe {
+        let family = has(size_of::<sockaddr>()).then(|| address.read_unaligned().sa_family.into());
+        let (ip, port) = match family {
+            Some(libc::AF_INET) => {
+                let it = address.cast::<sockaddr_in>().read_unaligned();
+                (IpAddr::from(it.sin_addr.s_addr.to_ne_bytes()), it.sin_port)
+            }
+            Some(libc::AF_INET6) if has(size_of::<sockaddr_in6>()) => {
+                let it = address.cast::<sockaddr_in6>().read_unaligned();
+                (IpAddr::from(it.sin6_addr.s6_addr).to_canonical(), it.sin6_port)
+            }
+            _ => return Err(libc::EAFNOSUPPORT),
+        };
+        Ok(SocketAddr::new(ip, u16::from_be(port)))
+    }
+}
+
+/// As [`write_value`].
+unsafe fn write_address(
+    address: Option<SocketAddr>,
+    to: *mut sockaddr,
+    length: *mut socklen_t,
+) -> Result<c_int, Errno> {
+    let address = address.ok_or(libc::ENOTCONN)?;
+    // SAFETY: the pointers are the caller's, and zeros are a valid address.
+    Ok(unsafe {
+        match address.ip() {
+            IpAddr::V4(ip) => {
+                let mut it: sockaddr_in = mem::zeroed();
+                (it.sin_family, it.sin_port) = (libc::AF_INET as _, address.port().to_be());
+                it.sin_addr.s_addr = u32::from_ne_bytes(ip.octets());
+                write_value(it, to.cast(), length)
+            }
+            IpAddr::V6(ip) => {
+                let mut it: sockaddr_in6 = mem::zeroed();
+                (it.sin6_family, it.sin6_port) = (libc::AF_INET6 as _, address.port().to_be());
+                it.sin6_addr.s6_addr = ip.octets();
+                write_value(it, to.cast(), length)
+            }
+        }
+    })
+}
+
+/// Writes as much as fits, and the full length. Returns 0. Unless it is null, `to` must point to `*length` bytes.
+unsafe fn write_value<T>(value: T, to: *mut u8, length: *mut socklen_t) -> c_int {
+    if !to.is_null() && !length.is_null() {
+        // SAFETY: the copy is within both sizes.
+        unsafe {
+            ptr::copy_nonoverlapping(
+                (&raw const value).cast(),
+                to,
+                size_of::<T>().min(*length as usize),
+            );
+            *length = size_of::<T>() as socklen_t;
+        }
+    }
+    0
+}

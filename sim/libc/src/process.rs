@@ -1,0 +1,132 @@
+//! A simulated process, and which one a thread is in.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::marker::PhantomData;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+use crate::socket::{Attempt, Backlog, Sockets};
+use crate::wire::Wires;
+
+thread_local! {
+    static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
+    static FORBIDS_THREADS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// What a process knows of its surroundings.
+pub struct Settings {
+    /// Its own address.
+    pub address: Ipv4Addr,
+    /// The hosts that it can look up, by their names in lower case.
+    pub hosts: BTreeMap<String, Ipv4Addr>,
+    /// Woken when one of its sockets may have become ready.
+    pub waker: Waker,
+    /// Called with the code, before the test program exits.
+    pub on_exit: Box<dyn Fn(i32) + Send + Sync>,
+}
+
+/// What a process needs from the simulator.
+pub enum Call {
+    /// It connects to this address.
+    Connect(SocketAddr, Attempt),
+    /// It listens on this port.
+    Listen(u16, Backlog),
+    /// It has installed a handler for SIGTERM.
+    CatchSigterm,
+    /// A call has failed, for this reason.
+    Refused(String),
+}
+
+/// The state of one process that a kernel would keep.
+pub struct Process {
+    pub(crate) settings: Settings,
+    pub(crate) sockets: Mutex<Sockets>,
+    pub(crate) wires: Arc<Wires>,
+    calls: Mutex<VecDeque<Call>>,
+    admits_thread: AtomicBool,
+}
+
+/// Leaves the process when it is dropped.
+pub struct Entered(Option<Arc<Process>>, PhantomData<*const ()>);
+
+impl Process {
+    /// A process without sockets.
+    #[must_use]
+    pub fn new(settings: Settings) -> Arc<Self> {
+        let (sockets, calls, admits_thread) = Default::default();
+        let wires = Arc::new(Wires::new(settings.waker.clone()));
+        Arc::new(Self { settings, sockets, wires, calls, admits_thread })
+    }
+
+    /// Makes this thread's calls those of the process.
+    #[must_use]
+    pub fn enter(self: &Arc<Self>) -> Entered {
+        Entered(CURRENT.replace(Some(self.clone())), PhantomData)
+    }
+
+    /// Lets its next `pthread_create` succeed. The caller must keep that thread from running beside the simulation.
+    pub fn admit_thread(&self) {
+        self.admits_thread.store(true, Ordering::Relaxed);
+    }
+
+    /// Its oldest call that the simulator has not seen.
+    pub fn poll_call(&self) -> Option<Call> {
+        lock(&self.calls).pop_front()
+    }
+
+    /// Wakes the tasks whose [`Wire`](crate::Wire) has become ready. Call it whenever the process has run.
+    pub fn wake_wires(&self) {
+        self.wires.wake_ready();
+    }
+
+    /// Closes its sockets, whether it has dropped them or not. What it has written can still be read.
+    pub fn end(&self) {
+        self.wires.end();
+    }
+
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(|current| current.try_borrow().ok()?.clone()).ok()?
+    }
+
+    pub(crate) fn push(&self, call: Call) {
+        lock(&self.calls).push_back(call);
+    }
+
+    pub(crate) fn resolve(&self, name: &str) -> Option<IpAddr> {
+        let lower = name.trim_end_matches('.').to_ascii_lowercase();
+        let local = (lower == "localhost").then_some(Ipv4Addr::LOCALHOST);
+        let host = self.settings.hosts.get(&lower).copied().or(local);
+        let address = host.map(IpAddr::V4).or_else(|| name.parse().ok());
+        if address.is_none() {
+            let hosts = Vec::from_iter(self.settings.hosts.keys().map(String::as_str)).join(", ");
+            self.push(Call::Refused(format!("cannot resolve {name:?}: the hosts are {hosts}")));
+        }
+        address
+    }
+}
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        // The thread may be exiting.
+        let _ = CURRENT.try_with(|current| current.replace(self.0.take()));
+    }
+}
+
+/// From now on this thread starts only those threads that a process [admits](Process::admit_thread).
+pub fn forbid_threads() {
+    FORBIDS_THREADS.set(true);
+}
+
+pub(crate) fn may_start_thread() -> bool {
+    match Process::current() {
+        Some(process) => process.admits_thread.swap(false, Ordering::Relaxed),
+        None => !FORBIDS_THREADS.get(),
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

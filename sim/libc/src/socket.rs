@@ -1,0 +1,269 @@
+//! The TCP sockets of a process.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr};
+use std::os::fd::{AsRawFd as _, IntoRawFd as _, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::process::{Call, Process, lock};
+use crate::sys::{self, BUFFER_BYTES, Errno};
+use crate::wire::{Wire, Wires};
+
+const EPHEMERAL_PORTS: std::ops::Range<u16> = 49_152..u16::MAX;
+/// A Unix socket is not writable while a quarter of its buffer is in use. So these bytes make it look like one that waits
+/// for its handshake.
+static FILLER: [u8; BUFFER_BYTES / 4 + 1] = [0; _];
+
+#[derive(Default)]
+pub(crate) struct Sockets {
+    /// By inode, which stays the same if the process duplicates a descriptor, and differs if it reuses the number.
+    open: BTreeMap<u64, Socket>,
+    /// By inode, how many further descriptors a socket has.
+    duplicates: BTreeMap<u64, usize>,
+    listeners: BTreeMap<u16, Weak<Queue>>,
+    ports_used: usize,
+}
+
+struct Socket {
+    local: SocketAddr,
+    state: State,
+}
+
+enum State {
+    New(Wire),
+    Listening(Arc<Queue>),
+    /// Or connecting. The error is that of a failed attempt.
+    Connected {
+        peer: SocketAddr,
+        error: Arc<Mutex<Errno>>,
+    },
+}
+
+struct Queue {
+    /// Holds one byte for each connection, which makes the listener readable.
+    signal: Wire,
+    connections: Mutex<VecDeque<(UnixStream, SocketAddr)>>,
+}
+
+/// A connection that waits for its handshake.
+pub struct Attempt {
+    /// The port of the connecting socket.
+    pub port: u16,
+    wire: Wire,
+    error: Arc<Mutex<Errno>>,
+}
+
+/// The connections that a listener has not accepted yet.
+#[derive(Clone)]
+pub struct Backlog(Arc<Queue>, Arc<Wires>);
+
+impl Attempt {
+    /// Completes the handshake.
+    #[must_use]
+    pub fn succeed(self) -> Wire {
+        (&self.wire.stream).read_exact(&mut vec![0; FILLER.len()]).expect("it was written");
+        self.wire.wake_process();
+        self.wire
+    }
+
+    /// Fails it as refused, or else as unreachable.
+    pub fn fail(self, kind: ErrorKind) {
+        let is_refused = kind == ErrorKind::ConnectionRefused;
+        *lock(&self.error) = if is_refused { libc::ECONNREFUSED } else { libc::ENETUNREACH };
+    }
+}
+
+impl Backlog {
+    /// Whether the process still listens.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.0.is_open()
+    }
+
+    /// Adds a connection.
+    ///
+    /// # Errors
+    ///
+    /// If the backlog is full or closed, or the test program has too many open files.
+    pub fn push(&self, peer: SocketAddr) -> io::Result<Wire> {
+        let (wire, near) = self.1.open()?;
+        (&self.0.signal.stream).write_all(&[0])?;
+        lock(&self.0.connections).push_back((near, peer));
+        wire.wake_process();
+        Ok(wire)
+    }
+}
+
+impl Queue {
+    fn is_open(&self) -> bool {
+        let read = (&self.signal.stream).read(&mut [0]);
+        !self.signal.has_ended() && read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    }
+}
+
+impl Sockets {
+    fn is_listening(&self, port: u16) -> bool {
+        self.listeners.get(&port).and_then(Weak::upgrade).is_some_and(|queue| queue.is_open())
+    }
+
+    fn ephemeral_port(&mut self) -> u16 {
+        self.ports_used += 1;
+        EPHEMERAL_PORTS.cycle().nth(self.ports_used - 1).expect("it is endless")
+    }
+}
+
+/// The calls take a descriptor's inode, if the process [has](Self::find) it.
+impl Process {
+    pub(crate) fn find(&self, fd: RawFd) -> Option<u64> {
+        sys::inode(fd).filter(|inode| lock(&self.sockets).open.contains_key(inode))
+    }
+
+    pub(crate) fn socket(&self, is_nonblocking: bool) -> Result<RawFd, Errno> {
+        let (wire, near) = self.wires.open().map_err(errno)?;
+        let local = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        self.add(near, is_nonblocking, Socket { local, state: State::New(wire) })
+    }
+
+    pub(crate) fn bind(&self, inode: u64, mut address: SocketAddr) -> Result<(), Errno> {
+        let (mut sockets, ip) = (lock(&self.sockets), address.ip());
+        if !ip.is_unspecified() && !ip.is_loopback() && ip != self.settings.address {
+            return Err(libc::EADDRNOTAVAIL);
+        } else if sockets.is_listening(address.port()) {
+            return Err(libc::EADDRINUSE);
+        } else if address.port() == 0 {
+            address.set_port(sockets.ephemeral_port());
+        }
+        sockets.open.get_mut(&inode).ok_or(libc::EBADF)?.local = address;
+        Ok(())
+    }
+
+    pub(crate) fn listen(&self, inode: u64) -> Result<(), Errno> {
+        let sockets = &mut *lock(&self.sockets);
+        let (local, signal) = Self::take_new(sockets, inode, libc::EINVAL)?;
+        let queue = Arc::new(Queue { signal, connections: Mutex::default() });
+        sockets.listeners.insert(local.port(), Arc::downgrade(&queue));
+        sockets.open.insert(inode, Socket { local, state: State::Listening(queue.clone()) });
+        self.push(Call::Listen(local.port(), Backlog(queue, self.wires.clone())));
+        Ok(())
+    }
+
+    pub(crate) fn accept(
+        &self,
+        (fd, inode): (RawFd, u64),
+        is_nonblocking: bool,
+    ) -> Result<(RawFd, SocketAddr), Errno> {
+        self.require_nonblocking(fd, "accept")?;
+        let (port, next) = match lock(&self.sockets).open.get(&inode) {
+            Some(Socket { local, state: State::Listening(queue) }) => {
+                (local.port(), lock(&queue.connections).pop_front())
+            }
+            _ => return Err(libc::EINVAL),
+        };
+        let (near, peer) = next.ok_or(libc::EAGAIN)?;
+        sys::discard_byte(fd);
+        let (local, error) = (self.local_address(peer, port), Arc::default());
+        let socket = Socket { local, state: State::Connected { peer, error } };
+        Ok((self.add(near, is_nonblocking, socket)?, peer))
+    }
+
+    /// Success means that the attempt is in progress.
+    pub(crate) fn connect(&self, (fd, inode): (RawFd, u64), peer: SocketAddr) -> Result<(), Errno> {
+        self.require_nonblocking(fd, &format!("connect to {peer}"))?;
+        let sockets = &mut *lock(&self.sockets);
+        let (local, wire) = Self::take_new(sockets, inode, libc::EISCONN)?;
+        sys::write(fd, &FILLER)?;
+        let (port, error) = (local.port(), Arc::<Mutex<Errno>>::default());
+        self.push(Call::Connect(peer, Attempt { port, wire, error: error.clone() }));
+        let local = self.local_address(peer, port);
+        sockets.open.insert(inode, Socket { local, state: State::Connected { peer, error } });
+        Ok(())
+    }
+
+    pub(crate) fn duplicate(&self, inode: u64) {
+        *lock(&self.sockets).duplicates.entry(inode).or_default() += 1;
+    }
+
+    /// Returns whether this is the last descriptor of one of its sockets.
+    pub(crate) fn close(&self, fd: RawFd) -> bool {
+        // If it is locked, this module closes a descriptor of its own.
+        let (Some(inode), Ok(mut sockets)) = (sys::inode(fd), self.sockets.try_lock()) else {
+            return false;
+        };
+        if let Some(count @ 1..) = sockets.duplicates.get_mut(&inode) {
+            *count -= 1;
+            return false;
+        }
+        let socket = sockets.open.remove(&inode);
+        if let Some(Socket { state: State::Listening(queue), .. }) = &socket {
+            lock(&queue.connections)
+                .drain(..)
+                .for_each(|(near, _)| _ = near.shutdown(Shutdown::Both));
+        }
+        socket.is_some()
+    }
+
+    /// Its own, and that of its peer.
+    pub(crate) fn addresses(&self, inode: u64) -> (Option<SocketAddr>, Option<SocketAddr>) {
+        match lock(&self.sockets).open.get(&inode) {
+            Some(Socket { local, state: State::Connected { peer, .. } }) => {
+                (Some(*local), Some(*peer))
+            }
+            socket => (socket.map(|it| it.local), None),
+        }
+    }
+
+    /// Zero if there is none.
+    pub(crate) fn take_error(&self, inode: u64) -> Errno {
+        match lock(&self.sockets).open.get(&inode).map(|it| &it.state) {
+            Some(State::Connected { error, .. }) => std::mem::take(&mut lock(error)),
+            _ => 0,
+        }
+    }
+
+    fn add(&self, near: UnixStream, is_nonblocking: bool, socket: Socket) -> Result<RawFd, Errno> {
+        near.set_nonblocking(is_nonblocking).map_err(errno)?;
+        lock(&self.sockets).open.insert(sys::inode(near.as_raw_fd()).ok_or(libc::EBADF)?, socket);
+        Ok(near.into_raw_fd())
+    }
+
+    /// Removes a socket that is neither connected nor listening, and binds it if the process has not.
+    fn take_new(
+        sockets: &mut Sockets,
+        inode: u64,
+        error: Errno,
+    ) -> Result<(SocketAddr, Wire), Errno> {
+        match sockets.open.remove(&inode).ok_or(libc::EBADF)? {
+            Socket { mut local, state: State::New(wire) } => {
+                if local.port() == 0 {
+                    local.set_port(sockets.ephemeral_port());
+                }
+                Ok((local, wire))
+            }
+            socket => {
+                sockets.open.insert(inode, socket);
+                Err(error)
+            }
+        }
+    }
+
+    fn local_address(&self, peer: SocketAddr, port: u16) -> SocketAddr {
+        let is_local = peer.ip().is_loopback();
+        SocketAddr::new(if is_local { peer.ip() } else { self.settings.address.into() }, port)
+    }
+
+    /// Nothing else runs while a process waits in a call.
+    fn require_nonblocking(&self, fd: RawFd, what: &str) -> Result<(), Errno> {
+        if sys::is_nonblocking(fd) {
+            return Ok(());
+        }
+        let why = "a blocking socket cannot be simulated; use `tokio::net` instead of `std::net`";
+        self.push(Call::Refused(format!("cannot {what}: {why}")));
+        Err(libc::EOPNOTSUPP)
+    }
+}
+
+fn errno(error: io::Error) -> Errno {
+    error.raw_os_error().unwrap_or(libc::EIO)
+}

@@ -1,0 +1,77 @@
+//! Safe wrappers of the system calls that std does not offer for a raw descriptor.
+
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use libc::c_int;
+
+pub(crate) type Errno = c_int;
+
+/// For each direction of a socket. It is below the default limit of Linux, so that all machines grant it.
+pub(crate) const BUFFER_BYTES: usize = 128 << 10;
+
+pub(crate) fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
+    let (one, other) = UnixStream::pair()?;
+    // Linux doubles it.
+    let size = (BUFFER_BYTES / 2) as c_int;
+    for end in [&one, &other] {
+        let (fd, value) = (end.as_raw_fd(), (&raw const size).cast());
+        // SAFETY: the value has that length. The override forwards, since no process has this socket yet.
+        if unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_SNDBUF, value, 4) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok((one, other))
+}
+
+/// Turns off the randomisation of a child's addresses, with which ahash and others seed their hashes. A container may
+/// forbid that, and then nothing changes.
+pub fn fix_addresses(command: &mut Command) {
+    // SAFETY: the closure makes one system call, which takes no pointer.
+    unsafe {
+        command.pre_exec(|| {
+            libc::personality(libc::ADDR_NO_RANDOMIZE as _);
+            Ok(())
+        });
+    }
+}
+
+/// `None` unless it is a socket.
+pub(crate) fn inode(fd: RawFd) -> Option<u64> {
+    let mut status = MaybeUninit::<libc::stat64>::uninit();
+    // SAFETY: `fstat64` fills the buffer if it returns 0.
+    let status =
+        unsafe { (libc::fstat64(fd, status.as_mut_ptr()) == 0).then(|| status.assume_init()) }?;
+    (status.st_mode & libc::S_IFMT == libc::S_IFSOCK).then_some(status.st_ino)
+}
+
+pub(crate) fn is_nonblocking(fd: RawFd) -> bool {
+    // SAFETY: this command takes no pointer.
+    unsafe { libc::fcntl(fd, libc::F_GETFL) & libc::O_NONBLOCK != 0 }
+}
+
+pub(crate) fn write(fd: RawFd, bytes: &[u8]) -> Result<(), Errno> {
+    // SAFETY: the pointer and the length are those of a slice.
+    let written = unsafe { libc::write(fd, bytes.as_ptr().cast(), bytes.len()) };
+    if usize::try_from(written) == Ok(bytes.len()) { Ok(()) } else { Err(libc::ENOBUFS) }
+}
+
+pub(crate) fn discard_byte(fd: RawFd) {
+    // SAFETY: the buffer has one byte.
+    unsafe { libc::read(fd, [0_u8].as_mut_ptr().cast(), 1) };
+}
+
+/// Whether each descriptor is ready for its event, or closed. It does not wait.
+pub(crate) fn poll(events: impl Iterator<Item = (RawFd, i16)>) -> std::vec::IntoIter<bool> {
+    let mut fds =
+        Vec::from_iter(events.map(|(fd, events)| libc::pollfd { fd, events, revents: 0 }));
+    // SAFETY: the pointer and the length are those of the vector.
+    while unsafe { libc::poll(fds.as_mut_ptr(), fds.len() as _, 0) } < 0
+        && io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
+    {}
+    Vec::from_iter(fds.iter().map(|fd| fd.revents != 0)).into_iter()
+}

@@ -1,0 +1,137 @@
+//! The simulator's end of a socket.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::unix::net::UnixStream;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+use libc::{POLLIN, POLLOUT};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::process::lock;
+use crate::sys;
+
+/// Reads what a process has written to a socket, and writes what it will read. It needs no runtime.
+pub struct Wire {
+    number: u64,
+    pub(crate) stream: UnixStream,
+    wires: Arc<Wires>,
+}
+
+/// Those of one process.
+pub(crate) struct Wires {
+    process: Waker,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    count: u64,
+    /// By wire and event. The numbers of descriptors depend on other threads, so they must not decide the order.
+    waiting: BTreeMap<(u64, i16), (RawFd, Waker)>,
+    has_ended: bool,
+}
+
+impl Wires {
+    pub(crate) fn new(process: Waker) -> Self {
+        Self { process, state: Mutex::default() }
+    }
+
+    /// Also returns the process's end, which blocks.
+    pub(crate) fn open(self: &Arc<Self>) -> io::Result<(Wire, UnixStream)> {
+        let (stream, near) = sys::socket_pair()?;
+        stream.set_nonblocking(true)?;
+        let mut state = lock(&self.state);
+        state.count += 1;
+        Ok((Wire { number: state.count, stream, wires: self.clone() }, near))
+    }
+
+    pub(crate) fn wake_ready(&self) {
+        let waiting = &mut lock(&self.state).waiting;
+        if !waiting.is_empty() {
+            let mut ready = sys::poll(waiting.iter().map(|((_, event), (fd, _))| (*fd, *event)));
+            let woken = waiting.extract_if(.., |_, _| ready.next() == Some(true));
+            woken.for_each(|(_, (_, waker))| waker.wake());
+        }
+    }
+
+    pub(crate) fn end(&self) {
+        let mut state = lock(&self.state);
+        state.has_ended = true;
+        std::mem::take(&mut state.waiting).into_values().for_each(|(_, waker)| waker.wake());
+    }
+}
+
+impl Wire {
+    pub(crate) fn wake_process(&self) {
+        self.wires.process.wake_by_ref();
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        lock(&self.wires.state).has_ended
+    }
+
+    fn complete<T>(
+        &self,
+        cx: &Context<'_>,
+        event: i16,
+        result: io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            let waiter = (self.stream.as_raw_fd(), cx.waker().clone());
+            lock(&self.wires.state).waiting.insert((self.number, event), waiter);
+            return Poll::Pending;
+        }
+        self.wake_process();
+        Poll::Ready(result)
+    }
+}
+
+impl AsyncRead for Wire {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let result = match (&self.stream).read(buffer.initialize_unfilled()) {
+            // Whether its tasks have been dropped yet makes no difference.
+            Err(_) if self.has_ended() => Ok(0),
+            result => result,
+        };
+        self.complete(cx, POLLIN, result).map_ok(|count| buffer.advance(count))
+    }
+}
+
+impl AsyncWrite for Wire {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.has_ended() {
+            return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
+        }
+        self.complete(cx, POLLOUT, (&self.stream).write(bytes))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.complete(cx, POLLOUT, self.stream.shutdown(Shutdown::Write))
+    }
+}
+
+impl Drop for Wire {
+    fn drop(&mut self) {
+        // As the override of `close` does.
+        let _ = self.stream.shutdown(Shutdown::Both);
+        lock(&self.wires.state).waiting.retain(|(number, _), _| *number != self.number);
+        self.wake_process();
+    }
+}

@@ -1,0 +1,50 @@
+//! The host names, IP addresses and ports of the simulated machines.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use lessor::MemberId;
+
+use crate::world::{Endpoint, World};
+
+/// The port of a server program, as etcd's.
+const SERVER_PORT: u16 = 2379;
+/// The port for `lessor_raft::connect`.
+const NATIVE_PORT: u16 = 7401;
+
+/// In the block that RFC 2544 reserves for tests, so that no program's own setting names one by chance.
+const MEMBERS: u32 = Ipv4Addr::new(198, 18, 0, 0).to_bits();
+const CLIENTS: u32 = Ipv4Addr::new(198, 19, 0, 1).to_bits();
+
+pub(super) fn member_port(has_servers: bool) -> u16 {
+    if has_servers { SERVER_PORT } else { NATIVE_PORT }
+}
+
+pub(super) fn member_name(member: MemberId) -> String {
+    format!("member-{member}")
+}
+
+pub(super) fn of(endpoint: Endpoint) -> Ipv4Addr {
+    let offset = |number: u64| u32::try_from(number).expect("there are few machines");
+    Ipv4Addr::from_bits(match endpoint {
+        Endpoint::Client(client) => CLIENTS + offset(client as u64),
+        Endpoint::Member(member) => MEMBERS + offset(member.0),
+    })
+}
+
+/// By their names in lower case.
+pub(super) fn hosts(world: &World) -> BTreeMap<String, Ipv4Addr> {
+    machines(world).map(|(name, endpoint)| (name.to_ascii_lowercase(), of(endpoint))).collect()
+}
+
+/// The machine that `client` reaches at this address, and its name.
+pub(super) fn find(world: &World, client: usize, address: IpAddr) -> Option<(String, Endpoint)> {
+    let is_local = address.is_loopback() || address.is_unspecified();
+    let address = if is_local { of(Endpoint::Client(client)).into() } else { address };
+    machines(world).find(|(_, endpoint)| of(*endpoint) == address)
+}
+
+fn machines(world: &World) -> impl Iterator<Item = (String, Endpoint)> {
+    let clients = world.clients.names().iter().cloned().zip((0..).map(Endpoint::Client));
+    clients.chain(world.servers().into_iter().map(|it| (member_name(it), Endpoint::Member(it))))
+}

@@ -1,0 +1,31 @@
+//! Takes the place of `mod.rs` where libc is not overridden. A process then has no sockets, signals or threads.
+
+use std::sync::Arc;
+
+use super::net::ClientNetwork;
+use super::process::Process;
+use crate::host::Shared;
+use crate::host::time::WakerSlot;
+
+pub(super) struct System;
+
+pub(in crate::host) fn control_threads(_: &mut madsim::runtime::Runtime) {}
+
+impl System {
+    pub(super) fn new(_: &Shared, _: usize, _: &Arc<WakerSlot>, _: Arc<ClientNetwork>) -> Self {
+        Self
+    }
+
+    #[cfg(tokio_unstable)]
+    pub(super) fn configure(&self, _: &mut tokio::runtime::Builder) {}
+
+    pub(super) fn within<T>(&self, work: impl FnOnce() -> T) -> T {
+        work()
+    }
+
+    pub(super) fn finish_turn(&self, _: &Process) {}
+
+    pub(super) fn raise_sigterm(&self) {}
+
+    pub(super) fn end(&self) {}
+}

@@ -1,0 +1,103 @@
+//! One run of a scenario, as values that can cross a process boundary.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lessor::{LeaseId, MemberId};
+use serde::{Deserialize, Serialize};
+
+use super::failure::describe;
+use crate::campaign::fingerprint;
+use crate::host::{Options, Testbed};
+use crate::record::events::Detail;
+use crate::record::evidence::evidence;
+use crate::record::picture::picture;
+use crate::record::report::{Report, Verdict};
+use crate::record::trace::shortened;
+use crate::scenario::Script;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Job {
+    /// Ends at this time, if any.
+    Check { until: Option<Duration> },
+    /// Also renders a report and a timeline, which show the changes of the state.
+    Explain(Focus),
+}
+
+/// A [`Detail`], which is public and has no serialisation.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Focus(bool, BTreeSet<LeaseId>, BTreeSet<MemberId>);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Outcome {
+    pub(super) seed: u64,
+    /// Empty if it has passed.
+    pub(super) fingerprint: String,
+    pub(super) finding: String,
+    pub(super) hash: String,
+    /// When a safety property was violated.
+    pub(super) violated_at: Option<Duration>,
+    /// The time, kind and text of each line of the trace.
+    pub(super) lines: Vec<(Duration, String, String)>,
+    pub(super) focus: Focus,
+    pub(super) explanation: Option<Explanation>,
+    /// The values of [`Executor::flags`].
+    pub(super) flags: Vec<bool>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Explanation {
+    pub(super) text: String,
+    pub(super) evidence: String,
+    pub(super) invariant: Option<String>,
+    pub(super) timeline: String,
+}
+
+/// Runs jobs in this process.
+pub(super) struct Executor {
+    pub(super) testbed: Testbed,
+    /// What any run may set: that a client has used the state, or has reached a situation.
+    pub(super) flags: Vec<Arc<AtomicBool>>,
+}
+
+impl Executor {
+    /// The error says why the run was aborted.
+    pub(super) fn run(
+        &self,
+        scenario: &Script,
+        job: &Job,
+        give_up: Option<Arc<AtomicBool>>,
+    ) -> Result<Outcome, String> {
+        let options = match job.clone() {
+            Job::Check { until } => Options { until, give_up, ..Options::default() },
+            Job::Explain(Focus(all, leases, members)) => {
+                Options { events: Some(Detail { all, leases, members }), ..Options::default() }
+            }
+        };
+        let report = self.testbed.try_replay(scenario, &options)?;
+        let Detail { all, leases, members } = Detail::of(&report, &[]);
+        let lines = report.trace.lines().iter();
+        Ok(Outcome {
+            seed: report.seed,
+            fingerprint: fingerprint(&report),
+            finding: report.findings().next().unwrap_or_default(),
+            hash: report.trace.hash(),
+            violated_at: (report.verdict() == Verdict::Safety).then(|| report.failed_at()),
+            lines: lines.map(|it| (it.at, it.kind.to_owned(), shortened(&it.words, 400))).collect(),
+            focus: Focus(all, leases, members),
+            explanation: report.events.as_deref().map(|events| explain(&report, events)),
+            flags: self.flags.iter().map(|flag| flag.load(Ordering::Relaxed)).collect(),
+        })
+    }
+}
+
+fn explain(report: &Report, events: &str) -> Explanation {
+    Explanation {
+        text: describe(report),
+        evidence: evidence(report, "", ""),
+        invariant: report.violations.first().map(|violation| violation.title().to_owned()),
+        timeline: picture(events),
+    }
+}

@@ -1,0 +1,95 @@
+//! What a client shares with the whole test program: statics, signals, its thread and its exit.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use lessor_sim::{Client, ClientError, Failure, Simulation};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
+
+use super::SECOND;
+
+fn run(
+    configure: impl FnOnce(Simulation<u64>) -> Simulation<u64>,
+    main: impl AsyncFn(Client<u64>) -> Result<(), ClientError> + Send + Sync + 'static,
+) -> Result<(), Failure> {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation =
+        Simulation::new(|| 0).members(1).client("a", main).duration(9 * SECOND).seeds(3..4);
+    configure(simulation.regressions(directory.path())).try_run()
+}
+
+async fn count(client: Client<u64>) -> Result<(), ClientError> {
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    let calls = CALLS.fetch_add(1, Ordering::Relaxed) + 1;
+    tracing::info!(calls);
+    client.state(|state| *state = calls);
+    Ok(())
+}
+
+#[test]
+fn static_needs_a_process_per_seed() {
+    let isolated =
+        |it: Simulation<u64>| it.process_per_seed().sometimes("is first", |calls, _| *calls == 1);
+    run(isolated, count).unwrap();
+    run(isolated, count).unwrap();
+    let text = run(|it| it, count).unwrap_err().to_string();
+    assert!(text.contains("not deterministic") && text.contains("`.process_per_seed()`"), "{text}");
+}
+
+#[test]
+fn isolated_failure_is_shrunk_and_explained() {
+    let failure =
+        run(|it| it.process_per_seed().invariant("zero", |it| *it == 0), count).unwrap_err();
+    let text = failure.to_string();
+    assert_eq!(failure.invariant(), Some("zero"));
+    assert!(text.contains("a: calls=1") && text.contains("faults:   0"), "{text}");
+    assert!(failure.timeline().is_some_and(std::path::Path::exists));
+}
+
+#[test]
+fn sigterm_reaches_its_handler() {
+    let main = async |client: Client<u64>| {
+        let mut terminated = signal(SignalKind::terminate())?;
+        client.state(|stops| *stops += 2);
+        tokio::select! {
+            biased;
+            _ = terminated.recv() => client.state(|stops| *stops += 1_000),
+            _ = tokio::signal::ctrl_c() => unreachable!(),
+        }
+        Ok(())
+    };
+    let restarts = |it: Simulation<u64>| {
+        it.process_per_seed()
+            .seeds(0..8)
+            .sometimes("restarts after a stop", |stops, _| *stops > 1_002)
+    };
+    run(restarts, main).unwrap();
+    let text = run(|it| it, main).unwrap_err().to_string();
+    assert!(text.contains("handles SIGTERM") && text.contains("`.process_per_seed()`"), "{text}");
+}
+
+#[test]
+fn exit_names_seed_and_client() {
+    let main = async |_| {
+        tracing::info!("last words");
+        std::process::exit(0)
+    };
+    let text = run(Simulation::process_per_seed, main).unwrap_err().to_string();
+    assert!(text.contains("seed 3: client \"a\" calls `process::exit(0)`"), "{text}");
+    assert!(text.contains("a: last words") && text.contains("LESSOR_SIM_SEEDS=3..4"), "{text}");
+}
+
+/// It waits instead of spinning, which the watchdog treats alike.
+#[test]
+fn hang_names_seed_and_client() {
+    let main = async |_| {
+        sleep(SECOND).await;
+        tracing::info!("last words");
+        loop {
+            std::thread::park();
+        }
+    };
+    let text = run(|it| it, main).unwrap_err().to_string();
+    assert!(text.contains("seed 3: client \"a\" has run for 20 s"), "{text}");
+    assert!(text.contains("a: last words"), "{text}");
+}

@@ -1,0 +1,176 @@
+//! A client's own sockets and name lookups.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use lessor::concurrency::{Mutex, Session};
+use lessor_sim::{Client, ClientError, Simulation};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixStream};
+use tokio::time::{sleep, timeout};
+
+use super::{SECOND, failure_of, replay};
+
+async fn echo<S>(_: Client<S>) -> Result<(), ClientError> {
+    let listener = TcpListener::bind("0.0.0.0:80").await?;
+    loop {
+        let (mut stream, peer) = listener.accept().await?;
+        assert_eq!(stream.peer_addr()?, peer);
+        tokio::spawn(async move {
+            let (mut reader, mut writer) = stream.split();
+            tokio::io::copy(&mut reader, &mut writer).await
+        });
+    }
+}
+
+#[test]
+fn echo_survives_faults() {
+    let caller = async |client: Client<BTreeMap<String, Duration>>| loop {
+        // More than the buffers of a socket hold.
+        let sent = Vec::from_iter((0..300_000).map(|it: u32| it.to_le_bytes()[1]));
+        let exchange = async {
+            let mut stream = TcpStream::connect("Server:80").await?;
+            stream.set_nodelay(true)?;
+            let ((mut reader, mut writer), mut received) = (stream.split(), Vec::new());
+            let write = async { writer.write_all(&sent).await.and(writer.shutdown().await) };
+            tokio::try_join!(write, reader.read_to_end(&mut received)).map(|_| received)
+        };
+        let received = timeout(3 * SECOND, exchange).await??;
+        assert!(sent.starts_with(&received));
+        if received == sent {
+            client.state(|echoed| echoed.insert(client.name().to_owned(), client.elapsed()));
+        }
+        sleep(SECOND).await;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    Simulation::new(BTreeMap::new)
+        .client("server", echo)
+        .clients(["a", "b"], caller)
+        .finally_with("both are served", |echoed, run| {
+            echoed.values().filter(|at| **at > run.faults_end()).count() == 2
+        })
+        .duration(21 * SECOND)
+        .seeds(0..17)
+        .regressions(directory.path())
+        .run();
+}
+
+#[test]
+fn sockets_meet_the_seam() {
+    let caller = async |client: Client<u8>| {
+        sleep(SECOND).await;
+        let mut listener = client.listen(81)?;
+        let mut own = TcpStream::connect("localhost:81").await?;
+        own.write_u8(7).await?;
+        let mut stream = client.connect("server", 80).await?;
+        stream.write_u8(listener.accept().await?.read_u8().await?).await?;
+        let byte = stream.read_u8().await?;
+        client.state(|echoed| *echoed = byte);
+        Ok(())
+    };
+    let simulation = Simulation::new(|| 0).client("server", echo).client("a", caller);
+    replay(simulation.finally("is echoed", |byte| *byte == 7), &[]).unwrap();
+}
+
+#[test]
+fn ports_follow_their_listener() {
+    let main = async |client: Client<bool>| {
+        let kind = |error: std::io::Error| error.kind();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        let (address, copy) = (listener.local_addr()?, listener.try_clone()?);
+        drop(listener);
+        assert_eq!(
+            TcpListener::bind(address).await.map_err(kind).unwrap_err(),
+            ErrorKind::AddrInUse
+        );
+        let mut unaccepted = TcpStream::connect(address).await?;
+        drop(copy);
+        assert_eq!(unaccepted.read(&mut [0]).await?, 0);
+        let refused = TcpStream::connect(address).await.map_err(kind).unwrap_err();
+        assert_eq!(refused, ErrorKind::ConnectionRefused);
+        TcpListener::bind(address).await?;
+        client.state(|is_done| *is_done = true);
+        Ok(())
+    };
+    replay(Simulation::new(|| false).client("a", main).finally("is done", |it| *it), &[]).unwrap();
+}
+
+#[test]
+fn real_machine_is_out_of_reach() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("socket");
+    let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let unix = std::os::unix::net::UnixListener::bind(&path).unwrap();
+    let address = tcp.local_addr().unwrap();
+    let text = failure_of(async move |client| {
+        TcpStream::connect(address).await.unwrap_err();
+        std::net::TcpStream::connect(address).unwrap_err();
+        tokio::task::spawn_blocking(move || std::net::TcpStream::connect(address))
+            .await?
+            .unwrap_err();
+        UnixStream::connect(&path).await.unwrap_err();
+        UdpSocket::bind("127.0.0.1:0").await.unwrap_err();
+        assert!(tokio::net::lookup_host("etcd.invalid:2379").await.is_err());
+        client.state(|count| *count = 1_000);
+        Ok(())
+    });
+    for line in [
+        "small",
+        "it does not listen",
+        "a blocking socket",
+        "a Unix socket",
+        "a UDP",
+        "the hosts are a, member-1",
+    ] {
+        assert!(text.contains(line), "{line}: {text}");
+    }
+    tcp.set_nonblocking(true).and(unix.set_nonblocking(true)).unwrap();
+    assert_eq!(
+        [tcp.accept().unwrap_err().kind(), unix.accept().unwrap_err().kind()],
+        [ErrorKind::WouldBlock; 2]
+    );
+    // Outside a client, the same call is real.
+    std::net::TcpStream::connect(address).unwrap();
+}
+
+#[test]
+fn own_connect_reaches_the_members() {
+    let main = async |client: Client<(Vec<u64>, Duration)>| {
+        let leases = lessor_raft::connect(client.member_addresses()).await?;
+        let session = Session::new(&leases, lessor::Ttl::from_secs(3)).await?;
+        loop {
+            let guard = Mutex::new(&session, "ledger")?.lock().await?;
+            let token = guard.token().0;
+            client.state(|(tokens, last)| (tokens.push(token), *last = client.elapsed()));
+            sleep(SECOND).await;
+            guard.unlock().await?;
+        }
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = || {
+        Simulation::new(Default::default)
+            .clients(["a", "b"], main)
+            .finally_with("progress", |(_, last), run| *last > run.faults_end())
+            .duration(45 * SECOND)
+            .seeds(0..4)
+            .regressions(directory.path())
+    };
+    simulation().on_raft().run();
+    let text = simulation().try_run().unwrap_err().to_string();
+    assert!(text.contains("add `.on_raft()`"), "{text}");
+}
+
+#[test]
+fn tls_to_a_member_names_the_remedy() {
+    let main = async |client: Client<()>| {
+        let mut stream = TcpStream::connect(&client.member_addresses()[0]).await?;
+        stream.write_all(&[22, 3, 1, 0, 0]).await?;
+        Ok(sleep(SECOND).await)
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let simulation =
+        Simulation::new(|| ()).client("a", main).on_raft().regressions(directory.path());
+    let text = simulation.try_run().unwrap_err().to_string();
+    assert!(text.contains("client \"a\" starts TLS") && text.contains("Turn TLS off"), "{text}");
+}
