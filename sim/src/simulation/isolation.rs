@@ -91,6 +91,8 @@ impl Isolation {
         };
         #[cfg(all(tokio_unstable, target_os = "linux"))]
         lessor_sim_libc::fix_addresses(&mut command);
+        // The child exits without running the test's destructors.
+        command.env("TMPDIR", directory.path());
         let output = command.env(DIRECTORY, directory.path()).output()?;
         let Ok(response) = fs::read(directory.path().join(RESPONSE)) else {
             let errors = String::from_utf8_lossy(&output.stderr);

@@ -49,13 +49,13 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
 fn interceptor(member: String, caller: Caller, connection: Connection) -> Interceptor {
     Arc::new(move |request, handler| {
         if caller.is_observed() {
-            return route(&connection, request, handler);
+            return route(&connection, request, &handler);
         }
         let (member, caller, connection) = (member.clone(), caller.clone(), connection.clone());
         Box::pin(async move {
             let observer =
                 Arc::new(move |it: &lessor_sim::server::Observation<'_>| caller.observe(it));
-            let serve = |request| route(&connection, request, handler).map(Ok::<_, Infallible>);
+            let serve = |request| route(&connection, request, &handler).map(Ok::<_, Infallible>);
             let Ok(response) = observed(observer, &member, Side::Server, request, serve).await;
             response
         })
@@ -65,7 +65,7 @@ fn interceptor(member: String, caller: Caller, connection: Connection) -> Interc
 fn route(
     connection: &Connection,
     request: Request<Body>,
-    handler: Handler,
+    handler: &Handler,
 ) -> BoxFuture<'static, Response<Body>> {
     if request.uri().path() != "/etcdserverpb.Auth/Authenticate" {
         return connection.route(request, handler);

@@ -4,6 +4,7 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
+use redb::ReadableDatabase as _;
 use redb::backends::InMemoryBackend;
 
 use super::*;

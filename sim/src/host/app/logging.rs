@@ -10,7 +10,7 @@ use tracing::subscriber::Interest;
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
-use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::registry::{LookupSpan, Scope};
 
 use super::process::Process;
 
@@ -125,7 +125,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for ToTrace {
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let (mut text, mut fields) = (String::new(), Fields::default());
-        for span in context.event_scope(event).into_iter().flat_map(|scope| scope.from_root()) {
+        for span in context.event_scope(event).into_iter().flat_map(Scope::from_root) {
             let _ = match span.extensions().get::<Fields>().filter(|it| !it.0.is_empty()) {
                 Some(Fields(fields)) => write!(text, "{}{{{fields}}}: ", span.name()),
                 None => write!(text, "{}: ", span.name()),

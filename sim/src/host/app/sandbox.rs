@@ -37,7 +37,7 @@ impl Sandbox {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]
             tokio: EventLoop::new(shared.clone(), clock, seed, driver.clone(), |it| {
-                system.configure(it)
+                system.configure(it);
             }),
             driver,
             system,

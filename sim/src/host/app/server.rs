@@ -185,7 +185,7 @@ impl Caller {
             Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
             Observation::Call(text) => world.client_note(client, "call", text),
             Observation::Deviation(text) => {
-                world.client_note(client, "call", &format!("{DEVIATION}{text}"))
+                world.client_note(client, "call", &format!("{DEVIATION}{text}"));
             }
         });
     }

@@ -1,4 +1,8 @@
 //! A client's own sockets and name lookups.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "applications use what the simulator's own code must not"
+)]
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -166,7 +170,8 @@ fn tls_to_a_member_names_the_remedy() {
     let main = async |client: Client<()>| {
         let mut stream = TcpStream::connect(&client.member_addresses()[0]).await?;
         stream.write_all(&[22, 3, 1, 0, 0]).await?;
-        Ok(sleep(SECOND).await)
+        sleep(SECOND).await;
+        Ok(())
     };
     let directory = tempfile::tempdir().unwrap();
     let simulation =

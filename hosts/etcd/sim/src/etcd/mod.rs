@@ -91,7 +91,7 @@ impl Connection {
     pub(crate) fn route(
         &self,
         request: Request<Body>,
-        handler: Handler,
+        handler: &Handler,
     ) -> BoxFuture<'static, Response<Body>> {
         let (own, has) = (self.clone(), |behaviour| self.etcd.machine.imitates(behaviour));
         let server = |request: &Request<Body>| Server::new(handler.clone(), request);

@@ -168,7 +168,7 @@ fn stalled_leader_loses_a_renewed_lease() {
                 loop {
                     let renewed = etcd.lease_keep_alive(lease).await;
                     client.state(|lives| {
-                        *lives = !matches!(renewed, Err(Error::LeaseKeepAliveError(_)))
+                        *lives = !matches!(renewed, Err(Error::LeaseKeepAliveError(_)));
                     });
                     sleep(SECOND).await;
                 }

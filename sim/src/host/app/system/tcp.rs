@@ -72,7 +72,7 @@ async fn dial(
         {
             let connected = network.connect_to_member(process, member, Origin::Socket).await;
             let note = |error: &io::Error| {
-                process.note("call", &format!("cannot connect to {name}: {error}"))
+                process.note("call", &format!("cannot connect to {name}: {error}"));
             };
             return Ok((connected.inspect_err(note)?, endpoint));
         }
