@@ -179,3 +179,19 @@ fn tls_to_a_member_names_the_remedy() {
     let text = simulation.try_run().unwrap_err().to_string();
     assert!(text.contains("client \"a\" starts TLS") && text.contains("Turn TLS off"), "{text}");
 }
+
+/// That client reads the boot clock through rustix, which by default bypasses libc.
+#[test]
+fn own_connect_reads_no_real_clock() {
+    let main = async |client: Client<Option<Duration>>| {
+        let leases = lessor_raft::connect(client.member_addresses()).await?;
+        let start = leases.executor().now();
+        std::thread::sleep(Duration::from_millis(300));
+        client.state(|passed| *passed = Some(leases.executor().now().saturating_since(start)));
+        Ok(())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = Simulation::new(|| None).client("a", main).on_raft().duration(9 * SECOND);
+    let simulation = simulation.finally("no time passes", |passed| *passed == Some(Duration::ZERO));
+    simulation.seeds(0..1).regressions(directory.path()).run();
+}
