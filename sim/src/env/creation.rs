@@ -106,8 +106,11 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     }
     if directory.entries().now.contains_key(Path::new(STORE)) {
         race_with_rival(&directory, &mut leases, &mut random, &mut granted, &mut creation.errors);
-        let mistake = replace_open_file(&directory, &mut leases, &mut random, &mut granted);
-        creation.errors.extend(mistake);
+        let mut replace = |how| replace_open_file(&directory, &mut leases, how, &mut granted);
+        creation.errors.extend(replace(REPLACEMENTS[(random.next_u64() % 4) as usize]));
+        // A small cache makes redb read and write pages before it touches the header.
+        directory.entries().cache_bytes = Some((random.next_u64() % 10) as usize * 4_096);
+        creation.errors.extend(replace(Replacement::Overwrite));
         creation.errors.extend(open_invalid_file(&directory, &mut random));
     }
     match finish(RedbBackend::open_in(&directory, Path::new(STORE), || 0))
@@ -160,13 +163,24 @@ fn race_with_rival(
     }
 }
 
-/// While an engine has the store open, another process renames a copy over it, removes it,
-/// overwrites it with old state, or denies access to its directory. Returns the violation, if any:
-/// the engine may commit only to its own file, and must not modify a replacement.
+/// What another process does to a store that an engine has open.
+#[derive(Clone, Copy)]
+enum Replacement {
+    RenameCopy,
+    Remove,
+    /// With old state.
+    Overwrite,
+    DenyAccess,
+}
+
+const REPLACEMENTS: [Replacement; 4] =
+    [Replacement::RenameCopy, Replacement::Remove, Replacement::Overwrite, Replacement::DenyAccess];
+
+/// Returns the violation, if any: the engine may commit only to its own file, and must not modify a replacement.
 fn replace_open_file(
     directory: &Directory,
     leases: &mut impl Iterator<Item = LeaseId>,
-    random: &mut ChaCha8Rng,
+    how: Replacement,
     granted: &mut Vec<LeaseId>,
 ) -> Option<String> {
     let (path, mut next) = (Path::new(STORE), || leases.next().expect("there are more ids"));
@@ -181,12 +195,11 @@ fn replace_open_file(
     };
     granted.push(lease);
     let intact = own.disk.copy();
-    let what = random.next_u64() % 4;
-    match what {
-        0 => directory.entries().move_copy_over(path),
-        1 => drop(directory.entries().now.remove(path)),
-        2 => own.disk.mount().write(0, &old).expect("the disk is sound"),
-        _ => directory.entries().is_denied = true,
+    match how {
+        Replacement::RenameCopy => directory.entries().move_copy_over(path),
+        Replacement::Remove => drop(directory.entries().now.remove(path)),
+        Replacement::Overwrite => own.disk.mount().write(0, &old).expect("the disk is sound"),
+        Replacement::DenyAccess => directory.entries().is_denied = true,
     }
     let there = || directory.entries().now.get(path).map(|inode| inode.disk.copy());
     let before = there();
@@ -337,6 +350,8 @@ struct Directory(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
 struct Entries {
+    /// For the next opens, instead of the default.
+    cache_bytes: Option<usize>,
     now: BTreeMap<PathBuf, Inode>,
     /// The entries that survive a power loss.
     durable: BTreeMap<PathBuf, Inode>,
@@ -436,6 +451,10 @@ impl Directory {
 }
 
 impl Files for Directory {
+    fn cache_bytes(&self) -> usize {
+        self.entries().cache_bytes.unwrap_or_else(|| lessor::knobs::CACHE_BYTES.get())
+    }
+
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {
         let file = {
             let entries = self.yield_now().await;

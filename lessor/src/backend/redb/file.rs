@@ -157,12 +157,12 @@ impl StorageBackend for StoreFile {
         self.record_error(result)
     }
 
-    /// Checks the header before writing to it, since that would erase the sign of an outside write.
+    /// Checks the header first. redb writes the pages that it evicts at any time, and they would corrupt another state.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut header = self.header();
         let within = usize::try_from(offset).unwrap_or(HEADER_LEN).min(HEADER_LEN);
         let part = data.len().min(HEADER_LEN - within);
-        if part > 0 && self.differs_from(header.as_ref())?.is_some() {
+        if self.differs_from(header.as_ref())?.is_some() {
             return Err(io::Error::other(OVERWRITTEN));
         }
         self.record_error(self.0.file.content.write(offset, data))?;
