@@ -33,10 +33,10 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Gets each request of a simulated connection, and the server's own handler for it.
+/// Gets each request of a simulated connection, and the server's own handler for it. Not a stable API.
 pub type Interceptor =
     Arc<dyn Fn(Request<Body>, Handler) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
-/// Serves a request.
+/// Serves a request. Not a stable API.
 pub type Handler = Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
 pub(crate) async fn serve(

@@ -13,7 +13,7 @@ use lessor_etcd::{Node, Replica, Settings};
 use lessor_raft::Group;
 use lessor_raft::machine::BackupSource;
 use lessor_raft::simulation::{self, Platform};
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 
 use crate::config::Config;
@@ -42,8 +42,17 @@ pub struct Member {
 /// Serves with the program's default flags until the member ends or `terminated` completes, and then stops as the program
 /// does.
 pub async fn serve(
+    member: Member,
+    connections: impl Stream<Item: AsyncRead + AsyncWrite + Send + Unpin + 'static>,
+    terminated: impl Future<Output = ()>,
+) {
+    serve_intercepted(member, connections.map(|stream| (stream, None)), terminated).await;
+}
+
+/// As [`serve`], and a connection's requests go through its interceptor. Not a stable API.
+pub async fn serve_intercepted<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     Member { id, client_url, handle, group, replica }: Member,
-    connections: impl Stream<Item = (DuplexStream, Interceptor)>,
+    connections: impl Stream<Item = (S, Option<Interceptor>)>,
     terminated: impl Future<Output = ()>,
 ) {
     let config = Config::embedded(id, client_url);
@@ -51,7 +60,7 @@ pub async fn serve(
     let accept = async |service: Arc<Service>| {
         let mut connections = pin!(connections);
         while let Some((stream, interceptor)) = connections.next().await {
-            let (stream, interceptor) = (Box::new(stream), Some(interceptor));
+            let stream = Box::new(stream);
             tokio::spawn(connection::serve(stream, "a client", service.clone(), true, interceptor));
         }
     };

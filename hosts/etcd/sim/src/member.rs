@@ -11,7 +11,7 @@ use lessor_etcd::proto::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, CompactionRequest,
 };
 use lessor_etcd::{KeyStore, Node, Replica, Settings};
-use lessor_server::embedded::{Handler, Interceptor, Member, serve};
+use lessor_server::embedded::{Handler, Interceptor, Member, serve_intercepted};
 use lessor_sim::server::{Caller, Machine, MachineProgram, ServerSeat};
 use tonic::body::Body;
 
@@ -39,10 +39,10 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
     });
     let connections = stream::poll_fn(|cx| connections.poll_recv(cx)).map(|(stream, caller)| {
         let (stream, connection) = etcd.accept(stream, caller.clone());
-        (stream, interceptor(format!("member-{id}"), caller, connection))
+        (stream, Some(interceptor(format!("member-{id}"), caller, connection)))
     });
     let member = Member { id, client_url: channel::url(id), handle, group, replica };
-    serve(member, connections, stop.notified()).await;
+    serve_intercepted(member, connections, stop.notified()).await;
 }
 
 /// Reports the calls of a client that cannot do so itself.
