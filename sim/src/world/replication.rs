@@ -10,6 +10,7 @@ use super::parts::agenda::Due;
 use super::parts::observers::Unseen;
 use super::recorded::bridge;
 use super::{HostAction, World};
+use crate::env::consensus::Consensus;
 use crate::env::packet::Content;
 use crate::env::raft::{Note, Raft};
 use crate::judge::Kind;
@@ -185,7 +186,14 @@ impl World {
 
     /// Whether a member leads a majority that it reaches.
     fn is_led(&self) -> bool {
-        self.log.leader().is_some_and(|leader| self.can_lead(leader))
+        self.log.leader().is_some_and(|leader| self.can_lead(leader) && !self.is_outdated(leader))
+    }
+
+    /// Whether a heartbeat would tell a leader of a later term. The modelled log sends none, so an idle leader never learns.
+    fn is_outdated(&self, leader: MemberId) -> bool {
+        let Consensus::Modelled(raft) = self.log.consensus() else { return false };
+        let is_ahead = |peer| raft.term_of(peer) > raft.term_of(leader);
+        self.machines.members().any(|peer| is_ahead(peer) && self.are_connected(leader, peer))
     }
 
     /// Whether a member runs and reaches a majority of those that run.
@@ -205,6 +213,9 @@ impl World {
         self.log.clear_election();
         if self.is_led() {
             return;
+        }
+        if self.log.leader().is_some_and(|leader| self.is_outdated(leader)) {
+            self.with_modelled_log(Raft::depose);
         }
         let able = self.members().filter(|member| self.can_lead(*member)).collect();
         if let Some(candidate) = self.log.draw_candidate(able, !self.allows_faults()) {

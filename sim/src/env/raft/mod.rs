@@ -294,6 +294,10 @@ impl Raft {
         LogIndex(self.committed.len() as u64)
     }
 
+    pub(crate) fn term_of(&self, member: MemberId) -> Term {
+        self.peer(member).term
+    }
+
     /// The term and index of a member's last entry. It rejects a candidate with less.
     pub(crate) fn last_of(&self, member: MemberId) -> (Term, LogIndex) {
         let peer = self.peer(member);
