@@ -75,7 +75,8 @@ pub(crate) fn revoke(
     let fits = |at: &usize| match revision.cmp(&states[*at].revision()) {
         Ordering::Less => is_current && may_lag,
         Ordering::Equal => true,
-        Ordering::Greater => is_current && may_forget,
+        // A member that lags learns later revisions from the responses to its other writes.
+        Ordering::Greater => is_current && (may_lag || may_forget),
     };
     Leases.require(own.clone().any(fits), || {
         let revisions = Vec::from_iter(own.map(|at| states[*at].revision()));
@@ -151,4 +152,16 @@ fn canary_wrong_keep_alives() {
     };
     assert_eq!([check(2, 3, 2), check(2, 3, 0)], [None; 2]);
     assert_eq!([check(3, 3, 2), check(2, 4, 2), check(2, 3, 9)], [Some(Leases); 3]);
+}
+
+#[test]
+fn canary_wrong_revision_of_a_revoke() {
+    let check = |is_calm, revision| {
+        let mut model = sample();
+        (model.is_calm, model.process_mut(0).loaded) = (is_calm, Some(0));
+        let response = LeaseRevokeResponse { header: spec::header(revision) };
+        violated(revoke(&model, &Call::at(2), 7, &Ok(response)))
+    };
+    assert_eq!([3, 4, 5].map(|it| check(true, it)), [Some(Leases), None, Some(Leases)]);
+    assert_eq!([3, 5, 6].map(|it| check(false, it)), [None, None, Some(Leases)]);
 }
