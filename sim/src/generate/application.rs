@@ -1,196 +1,144 @@
-//! Scenarios for a user's application.
+//! Scenarios for a user's application. Their faults end after two thirds of the run.
 
 use std::time::Duration;
 
 use lessor::MemberId;
 
-use super::clients::{client_faults, client_step, longest_fault_ms, single_cut_offs};
+use super::clients::{client_faults, client_step, correlated, longest_fault_ms, single_cut_offs};
 use super::draw::Draw;
 use super::faults::Limits;
-use super::servers::add_server_faults;
-use super::step;
+use super::servers::{add_behaviours, add_member_changes, add_server_faults};
+use super::survey::Survey;
+use super::targeted::{Targeted, member_faults};
+use super::{add_stress, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::deployment::Settings;
 use crate::scenario::operation::{Activity, Workload};
-use crate::scenario::{Ending, FaultKind, MemberClock, PartName, Script, ScriptStep, Span};
+use crate::scenario::{Ending, MemberClock, PartName, Script, ScriptStep, Span};
 
-/// Adds faults to the first two thirds of an empty scenario. All are within what the engine tolerates: no lost disk,
-/// no restore, no clock step. Most seeds use the modelled log, which is several times cheaper.
-pub(crate) fn for_application(
-    empty: &Script,
-    seed: u64,
-    clients: &[String],
-    has_servers: bool,
-    is_on_raft: bool,
-) -> Script {
-    use FaultKind::{Block, Crash, Delay, Isolate, Kill, Noise, Partition, Pause, SlowDisk, Stop};
-    let draw = &mut Draw::stream(seed, "application");
-    let until = Duration::from_secs(empty.duration.as_secs() * 2 / 3);
-    let mut scenario = Script {
-        name: format!("seed-{seed}"),
-        seed,
-        deployment: Settings::of_seed(seed),
-        may_miss: true,
-        forwards: empty.members > 1,
-        ending: Some(Ending { at: until, core: Vec::new() }),
-        steps: client_faults(draw, clients, until),
-        ..empty.clone()
-    };
-    scenario.clocks.bound_ppm = 200;
-    let clocks = &mut Draw::stream(seed, "application/clocks");
-    let drift = |number| MemberClock {
-        member: MemberId(number),
-        offset: Duration::ZERO,
-        drift_ppm: clocks.rate(200),
-    };
-    scenario.clocks.members = (1..=empty.members.into()).map(drift).collect();
-    scenario.network.latency = draw.span_ms(1, 10);
-    scenario.upkeep.election_timeout = Some(Duration::from_secs(1));
-    scenario.upkeep.compact_every = draw.chance(30).then_some(5);
-    let limits = Limits { members: empty.members, until, operations: 3 };
-    for _ in 0..draw.below(5) {
-        let kind = draw
-            .pick(&[Crash, Kill, Stop, Pause, SlowDisk, Isolate, Partition, Block, Delay, Noise]);
-        if empty.members > 1 || !kind.is_link_fault() {
-            kind.inject(draw, &limits, &mut scenario.steps);
-        }
-    }
-    scenario.steps.extend(single_cut_offs(draw, clients, empty.members, until));
-    let draw = Draw::stream(seed, "application/environment");
-    Environment { draw, clients, until, steps: &mut scenario.steps }.add_faults();
-    if has_servers {
-        add_server_faults(
-            &mut Draw::stream(seed, "application/servers"),
-            clients,
-            &limits,
-            &mut scenario.steps,
-        );
-    }
-    scenario.steps.sort_by_key(|step| step.at);
-    match empty.members {
-        _ if is_on_raft => scenario.on_log(PartName::RAFT),
-        1 if !has_servers => scenario.on_log(PartName::LOCAL),
-        // The modelled log cannot make a snapshot of an application's tables.
-        _ if seed % 10 == 9 || empty.store == PartName::APPLICATION => {
-            scenario.on_log(PartName::RAFT)
-        }
-        _ => scenario,
-    }
+/// What a test has said of its application and its cluster.
+pub(crate) struct Deployed {
+    /// The cluster's shape, without faults.
+    pub(crate) empty: Script,
+    pub(crate) clients: Vec<String>,
+    /// Whether the members run a server program.
+    pub(crate) has_servers: bool,
+    pub(crate) is_on_raft: bool,
+    /// What the servers can imitate of etcd.
+    pub(crate) behaviours: &'static [&'static str],
 }
 
-/// Draws the faults of what surrounds a process. Most wait for the use of an API, and so cost other applications nothing.
-struct Environment<'a> {
-    draw: Draw,
-    clients: &'a [String],
-    until: Duration,
-    steps: &'a mut Vec<ScriptStep>,
-}
+impl Deployed {
+    /// An empty survey, and the run that fills it.
+    pub(crate) fn survey(&self) -> (Survey, Script) {
+        let survey = Survey::new(self.limits().until);
+        let mut steps = vec![await_leader()];
+        steps.extend(survey.steps(&self.clients));
+        (survey, self.scenario(0, steps))
+    }
 
-impl Environment<'_> {
-    fn add_faults(&mut self) {
-        use ClientAction::{
-            Delay, Disconnect, FailCalls, HangCalls, Kill, LoseResponses, Partition, Pause, Stop,
+    /// A seed that tests the application.
+    pub(crate) fn targeted(&self, seed: u64, survey: &Survey) -> Script {
+        let mut draw = Draw::stream(seed, "application/faults");
+        let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
+        let (clients, limits, has_servers) = (&self.clients, self.limits(), self.has_servers);
+        let has_connections = self.needs_raft();
+        Targeted { draw, survey, clients, limits, has_servers, has_connections, steps: &mut steps }
+            .add_faults(seed);
+        let mut scenario = self.scenario(seed, steps);
+        add_behaviours(&mut scenario, self.behaviours);
+        scenario
+    }
+
+    /// A seed that tests the members. It may have any fault, and lowers these knobs.
+    pub(crate) fn swarm(&self, seed: u64, knobs: &[lessor::knobs::Knob]) -> Script {
+        let draw = &mut Draw::stream(seed, "application/faults");
+        let (clients, limits) = (&self.clients, self.limits());
+        let Limits { members, until, .. } = limits;
+        let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
+        steps.extend(client_faults(draw, clients, until));
+        for _ in 0..draw.below(5) {
+            let kind = draw.pick(&Vec::from_iter(member_faults()));
+            if members > 1 || !kind.is_link_fault() {
+                kind.inject(draw, &limits, &mut steps);
+            }
+        }
+        steps.extend(single_cut_offs(draw, clients, members, until));
+        if draw.chance(50) {
+            let common = draw.pick(&[None, None, Some(ClientAction::Kill)]);
+            steps.extend(correlated(draw, clients, until, common));
+        }
+        if draw.chance(40) {
+            steps.push(start_up_fault(draw, clients, until));
+        }
+        if self.has_servers {
+            add_server_faults(draw, clients, &limits, &mut steps);
+        }
+        let mut scenario = self.scenario(seed, steps);
+        if self.has_servers {
+            add_member_changes(&mut scenario);
+        }
+        add_stress(&mut scenario, knobs);
+        scenario
+    }
+
+    fn limits(&self) -> Limits {
+        let until = Duration::from_secs(self.empty.duration.as_secs() * 2 / 3);
+        Limits { members: self.empty.members, until, operations: 3 }
+    }
+
+    /// The modelled log cannot make a snapshot of an application's tables.
+    fn needs_raft(&self) -> bool {
+        let has_tables = self.empty.store == PartName::APPLICATION;
+        self.is_on_raft || self.has_servers || has_tables && self.empty.members > 1
+    }
+
+    /// Most seeds use the modelled log, which is several times cheaper.
+    fn scenario(&self, seed: u64, mut steps: Vec<ScriptStep>) -> Script {
+        let (draw, members) = (&mut Draw::stream(seed, "application"), self.empty.members);
+        steps.sort_by_key(|step| step.at);
+        let mut scenario = Script {
+            name: format!("seed-{seed}"),
+            seed,
+            deployment: Settings::of_seed(seed),
+            may_miss: true,
+            forwards: members > 1,
+            ending: Some(Ending { at: self.limits().until, core: Vec::new() }),
+            steps,
+            ..self.empty.clone()
         };
-        if self.draw.chance(90) {
-            let action = Activity::Client(Workload::AwaitLeader {}).once();
-            self.steps.insert(0, step(Duration::ZERO, action));
-        }
-        self.some(None, &[Stop]);
-        self.some(Some(ClientWindow::TryCall), &[FailCalls, LoseResponses, HangCalls]);
-        self.some(Some(ClientWindow::Write), &[Kill]);
-        self.some(Some(ClientWindow::Send), &[Delay, Partition, Disconnect, Kill, Pause]);
-        for _ in 0..self.count() {
-            self.clock_step();
-        }
-        if self.draw.chance(50) {
-            self.correlated();
-        }
-        if self.draw.chance(40) {
-            self.start_up();
-        }
-    }
-
-    fn some(&mut self, on: Option<ClientWindow>, actions: &[ClientAction]) {
-        for _ in 0..self.count() {
-            let (at, action) = (self.draw.moment(self.until), self.draw.pick(actions));
-            let (client, lasts) = (self.target(), self.span());
-            let skip = on.and(self.draw.pick(&[None, None, Some(1), Some(2)]));
-            self.steps.push(client_step(
-                at,
-                &ClientFault { on, skip, ..ClientFault::new(action, lasts, client) },
-            ));
+        scenario.network.latency = draw.span_ms(1, 10);
+        scenario.upkeep.election_timeout = Some(Duration::from_secs(1));
+        scenario.upkeep.compact_every = draw.chance(30).then_some(5);
+        scenario.clocks.bound_ppm = 200;
+        let drift = |number| MemberClock {
+            member: MemberId(number),
+            offset: Duration::ZERO,
+            drift_ppm: draw.rate(200),
+        };
+        scenario.clocks.members = (1..=members.into()).map(drift).collect();
+        match members {
+            _ if self.needs_raft() => scenario.on_log(PartName::RAFT),
+            1 => scenario.on_log(PartName::LOCAL),
+            _ if seed % 10 == 9 => scenario.on_log(PartName::RAFT),
+            _ => scenario,
         }
     }
+}
 
-    /// Some code runs only once, with a client's first requests.
-    fn start_up(&mut self) {
-        use ClientAction::{CutOff, Kill, Pause};
-        let action = self.draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
-        let (client, skip) = (Some(self.draw.pick(self.clients)), Some(self.draw.below(3)));
-        let (lasts, on) = (self.span(), Some(ClientWindow::Request));
-        let fault = ClientFault { on, skip, ..ClientFault::new(action, lasts, client) };
-        self.steps.push(client_step(Duration::ZERO, &fault));
-    }
+fn await_leader() -> ScriptStep {
+    step(Duration::ZERO, Activity::Client(Workload::AwaitLeader {}).once())
+}
 
-    /// A step misleads a client most while it cannot renew.
-    fn clock_step(&mut self) {
-        use ClientAction::{ClockBack, ClockForward, CutOff};
-        let (at, client) = (self.draw.moment(self.until), self.target());
-        let action = self.draw.pick(&[ClockBack, ClockBack, ClockForward]);
-        let fault = ClientFault::new(action, self.long_span(), client);
-        if self.draw.chance(60) {
-            let holder = fault.client.is_none().then_some(true);
-            let cut_off = ClientFault {
-                action: CutOff,
-                on: Some(ClientWindow::Clock),
-                holder,
-                ..fault.clone()
-            };
-            self.steps.push(client_step(at.saturating_sub(self.draw.span_ms(1, 2_000)), &cut_off));
-        }
-        self.steps.push(client_step(at, &fault));
-    }
-
-    /// Two or three clients fail at about the same time, whether they hold a lock or not.
-    fn correlated(&mut self) {
-        use ClientAction::{CutOff, Disconnect, Kill, Pause};
-        let actions = [(3, Kill), (3, Disconnect), (2, Pause), (1, CutOff)];
-        // A common cause, such as a power cut, hits them alike.
-        let common = self.draw.chance(30).then(|| self.draw.weighted(&actions));
-        let (start, mut left) = (self.draw.moment(self.until), self.clients.to_vec());
-        for _ in 0..left.len().min(self.draw.pick(&[2, 2, 3])) {
-            let client = self.draw.pick(&left);
-            left.retain(|other| *other != client);
-            let (action, delay) = match common {
-                Some(action) => (action, Duration::ZERO),
-                None => (self.draw.weighted(&actions), self.draw.span_ms(1, 2_000)),
-            };
-            let (lasts, client) = (self.long_span(), Some(client));
-            let fault = ClientFault::new(action, lasts, client);
-            self.steps.push(client_step((start + delay).min(self.until), &fault));
-        }
-    }
-
-    fn count(&mut self) -> u32 {
-        self.draw.pick(&[0, 0, 1, 1, 2, 3])
-    }
-
-    /// `None` leaves the choice to the window, or else to the last acquire.
-    fn target(&mut self) -> Option<String> {
-        self.draw.chance(40).then(|| self.draw.pick(self.clients))
-    }
-
-    fn span(&mut self) -> Span {
-        if self.draw.chance(50) {
-            self.long_span()
-        } else {
-            Span(self.draw.span_ms(100, longest_fault_ms(self.until)))
-        }
-    }
-
-    /// Long enough to outlast a TTL.
-    fn long_span(&mut self) -> Span {
-        let longest = longest_fault_ms(self.until);
-        Span(self.draw.span_ms(longest / 2, longest))
-    }
+/// Some code runs only once, with a client's first requests.
+fn start_up_fault(draw: &mut Draw, clients: &[String], until: Duration) -> ScriptStep {
+    use ClientAction::{CutOff, Kill, Pause};
+    let action = draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
+    let (client, skip) = (Some(draw.pick(clients)), Some(draw.below(3)));
+    let (lasts, on) =
+        (Span(draw.span_ms(100, longest_fault_ms(until))), Some(ClientWindow::Request));
+    client_step(
+        Duration::ZERO,
+        &ClientFault { on, skip, ..ClientFault::new(action, lasts, client) },
+    )
 }

@@ -79,7 +79,10 @@ pub(super) fn client_faults(
         let holder = (on.is_some() && client.is_none() && draw.chance(60)).then_some(true);
         let skip = on.and(draw.pick(&[None, None, None, Some(1), Some(1), Some(2), Some(3)]));
         let at = if draw.chance(15) { Duration::ZERO } else { draw.moment(until) };
-        client_step(at, &ClientFault { action, lasts, client, on, holder, skip, from: None })
+        client_step(
+            at,
+            &ClientFault { on, holder, skip, ..ClientFault::new(action, lasts, client) },
+        )
     };
     (0..count).map(fault).collect()
 }
@@ -98,6 +101,29 @@ pub(super) fn single_cut_offs(
         let client = draw.chance(50).then(|| draw.pick(clients));
         let fault = ClientFault { from, ..ClientFault::new(action, lasts, client) };
         client_step(draw.moment(until), &fault)
+    };
+    (0..count).map(fault).collect()
+}
+
+/// Two or three clients fail at about the same time, whether they hold a lock or not. A `common` cause hits them alike.
+pub(super) fn correlated(
+    draw: &mut Draw,
+    clients: &[String],
+    until: Duration,
+    common: Option<ClientAction>,
+) -> Vec<ScriptStep> {
+    use ClientAction::{CutOff, Disconnect, Kill, Pause};
+    let (start, mut left, longest) =
+        (draw.moment(until), clients.to_vec(), longest_fault_ms(until));
+    let count = left.len().min(draw.pick(&[2, 2, 3]));
+    let fault = |_| {
+        let client = draw.pick(&left);
+        left.retain(|other| *other != client);
+        let own = draw.weighted(&[(3, Kill), (3, Disconnect), (2, Pause), (1, CutOff)]);
+        let delay = if common.is_some() { Duration::ZERO } else { draw.span_ms(1, 2_000) };
+        let lasts = Span(draw.span_ms(longest / 2, longest));
+        let fault = ClientFault::new(common.unwrap_or(own), lasts, Some(client));
+        client_step((start + delay).min(until), &fault)
     };
     (0..count).map(fault).collect()
 }

@@ -27,23 +27,26 @@ mod focus;
 mod interrupted_writes;
 mod operations;
 mod recipes;
+mod rotation;
 mod servers;
 mod staged;
 mod standalone;
 mod stress;
 mod succession;
+mod survey;
+mod targeted;
 mod triggers;
 mod workload;
 
-pub(crate) use self::application::for_application;
+pub(crate) use self::application::Deployed;
 pub(crate) use self::clients::add_recipes;
 pub(crate) use self::focus::focused;
 pub(crate) use self::interrupted_writes::add_interrupted_writes;
 pub(crate) use self::operations::{maybe_on_raft, on_raft};
 pub(crate) use self::recipes::{draw_recipes, recipe_steps};
-pub(crate) use self::servers::{add_behaviours, add_member_changes};
 pub(crate) use self::staged::{add_staged, place};
 pub(crate) use self::stress::add_stress;
+pub(crate) use self::survey::Survey;
 pub(crate) use self::triggers::add_triggers;
 
 /// Generates a seed's scenario, named `seed-` and the number.

@@ -13,50 +13,85 @@ use crate::scenario::client_fault::{ClientAction, ClientFault};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::{Fault, FaultKind, Instruction, Script, ScriptStep, Span};
 
+/// A fault of the cluster that only the clients of a server meet.
+#[derive(Clone, Copy)]
+pub(super) enum ServerFault {
+    RollingRestart,
+    /// A write times out, and has applied or not.
+    LoseAnswers,
+    LoseRequests,
+    Reset,
+    Throttle,
+    StalledLeader,
+}
+
+impl ServerFault {
+    pub(super) const ALL: [Self; 6] = [
+        Self::RollingRestart,
+        Self::LoseAnswers,
+        Self::LoseRequests,
+        Self::Reset,
+        Self::Throttle,
+        Self::StalledLeader,
+    ];
+
+    pub(super) fn inject(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+        let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
+        match self {
+            Self::RollingRestart => rolling_restart(draw, limits, steps),
+            Self::LoseAnswers => FaultKind::LoseAnswers.inject(draw, limits, steps),
+            Self::LoseRequests => FaultKind::LoseRequests.inject(draw, limits, steps),
+            Self::Reset => {
+                steps.push(step(at, Activity::Fault(Disruption::Reset {}).at(member, None)))
+            }
+            Self::Throttle => {
+                let throttle = Disruption::Throttle { bytes_per_second: rate(4_000) };
+                let span = Some(Span(draw.span_ms(200, 8_000)));
+                steps.push(step(at, Activity::Fault(throttle).at(member, span)));
+            }
+            Self::StalledLeader => stall_leader(draw, member, limits.until, steps),
+        }
+    }
+}
+
+/// Adds a random number of each.
 pub(super) fn add_server_faults(
     draw: &mut Draw,
     clients: &[String],
     limits: &Limits,
     steps: &mut Vec<ScriptStep>,
 ) {
+    use ServerFault::{LoseAnswers, LoseRequests, Reset, RollingRestart, Throttle};
     if draw.chance(25) {
-        rolling_restart(draw, limits, steps);
+        RollingRestart.inject(draw, limits, steps);
     }
-    // A write that times out, and has applied or not.
-    for _ in 0..draw.pick(&[0, 0, 1, 2]) {
-        let kind = draw.weighted(&[(3, FaultKind::LoseAnswers), (1, FaultKind::LoseRequests)]);
-        kind.inject(draw, limits, steps);
+    for faults in [[(3, LoseAnswers), (1, LoseRequests)], [(1, Reset), (1, Throttle)]] {
+        for _ in 0..draw.pick(&[0, 0, 1, 2]) {
+            draw.weighted(&faults).inject(draw, limits, steps);
+        }
     }
     for _ in 0..draw.pick(&[0, 1, 1, 2]) {
-        broken_streams(draw, clients, limits.until, steps);
-    }
-    for _ in 0..draw.pick(&[0, 0, 1, 2]) {
-        let (member, span) = (draw.member(limits.members), Span(draw.span_ms(200, 8_000)));
-        let throttle = Disruption::Throttle { bytes_per_second: rate(4_000) };
-        let (fault, span) = draw.pick(&[(Disruption::Reset {}, None), (throttle, Some(span))]);
-        steps.push(step(draw.moment(limits.until), Activity::Fault(fault).at(member, span)));
+        let until = limits.until;
+        let (at, lasts) = (draw.moment(until), Span(draw.span_ms(100, longest_fault_ms(until))));
+        let action = draw.weighted(&[(2, ClientAction::Disconnect), (1, ClientAction::HalfOpen)]);
+        let fault = ClientFault::new(action, lasts, Some(draw.pick(clients)));
+        break_streams(draw, at, &fault, until, steps);
     }
 }
 
 /// Switches on most of these. Each is a step, so that shrinking keeps only those that matter.
-pub(crate) fn add_behaviours(scenario: &mut Script, behaviours: &[&str]) {
+pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[&str]) {
     let draw = &mut Draw::stream(scenario.seed, "application/behaviours");
     let imitate = |name: &&str| {
         let procedure = Procedure::Imitate { behaviour: (*name).to_owned() };
         draw.chance(75).then(|| step(Duration::ZERO, Activity::Admin(procedure).once()))
     };
     scenario.steps.splice(..0, Vec::from_iter(behaviours.iter().filter_map(imitate)));
-    if let Some(ending) =
-        scenario.ending.as_ref().filter(|_| !behaviours.is_empty() && draw.chance(25))
-    {
-        stall_leader(draw, scenario.members, ending.at, &mut scenario.steps);
-    }
-    scenario.steps.sort_by_key(|step| step.at);
 }
 
 /// An fsync of the leader outlasts etcd's request timeout.
-fn stall_leader(draw: &mut Draw, members: u8, until: Duration, steps: &mut Vec<ScriptStep>) {
-    let (member, stall, span) = (draw.member(members), draw.span(9, 14), Duration::from_secs(3));
+fn stall_leader(draw: &mut Draw, member: MemberId, until: Duration, steps: &mut Vec<ScriptStep>) {
+    let (stall, span) = (draw.span(9, 14), Duration::from_secs(3));
     let Some(latest) = until.checked_sub(stall + 3 * span) else { return };
     let at = span + draw.moment(latest);
     steps.push(step(at, Instruction::request(Some(member), Request::Promote)));
@@ -65,7 +100,7 @@ fn stall_leader(draw: &mut Draw, members: u8, until: Duration, steps: &mut Vec<S
 }
 
 /// An operator adds a member, removes one, or replaces one by another.
-pub(crate) fn add_member_changes(scenario: &mut Script) {
+pub(super) fn add_member_changes(scenario: &mut Script) {
     let draw = &mut Draw::stream(scenario.seed, "application/members");
     let Some(until) = scenario.ending.as_ref().map(|ending| ending.at) else { return };
     let (joins, leaves) = draw.weighted(&[
@@ -102,18 +137,16 @@ fn rolling_restart(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>
 }
 
 /// While the client is away, the history is often compacted.
-fn broken_streams(
+pub(super) fn break_streams(
     draw: &mut Draw,
-    clients: &[String],
+    at: Duration,
+    fault: &ClientFault,
     until: Duration,
     steps: &mut Vec<ScriptStep>,
 ) {
-    let (at, lasts) = (draw.moment(until), draw.span_ms(100, longest_fault_ms(until)));
-    let action = draw.weighted(&[(2, ClientAction::Disconnect), (1, ClientAction::HalfOpen)]);
-    let client = Some(draw.pick(clients));
-    steps.push(client_step(at, &ClientFault::new(action, Span(lasts), client)));
+    steps.push(client_step(at, fault));
     if draw.chance(60) {
-        let at = (at + lasts).min(until).saturating_sub(Duration::from_millis(100));
+        let at = (at + fault.lasts.0).min(until).saturating_sub(Duration::from_millis(100));
         steps.push(step(at, Activity::Admin(Procedure::Compact {}).once()));
     }
 }

@@ -141,25 +141,13 @@ impl Testbed {
         self.run(world, scenario, options)
     }
 
-    /// For an application, which can end a run in a way that no second run could confirm. The error describes that.
-    pub(crate) fn try_replay(
-        &self,
-        scenario: &Script,
-        options: &Options,
-    ) -> Result<Report, String> {
-        let mut world = World::new(scenario);
-        if options.events.is_none() {
-            world.hash_only();
-        }
-        self.try_run(world, scenario, options)
-    }
-
     fn run(&self, world: World, scenario: &Script, options: &Options) -> Report {
         self.try_run(world, scenario, options).unwrap_or_else(|text| panic!("{text}"))
     }
 
+    /// An application can end a run in a way that no second run could confirm. The error describes that.
     #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
-    fn try_run(
+    pub(crate) fn try_run(
         &self,
         mut world: World,
         scenario: &Script,

@@ -56,6 +56,8 @@ pub struct Oracle {
     committed_at: Vec<Duration>,
     /// Whether a custom checker may need [`Fact::After`] for every input.
     inspects_always: bool,
+    /// Whether it only keeps the models, which the world reads, and reports panics.
+    trusts_engine: bool,
     /// Whether committed entries cannot be observed.
     is_log_opaque: bool,
     /// Whether members run on a custom host that has not used the tap, the log or the store so far.
@@ -98,6 +100,7 @@ impl Oracle {
             log: Vec::new(),
             committed_at: Vec::new(),
             inspects_always: false,
+            trusts_engine: false,
             is_log_opaque: false,
             is_tap_unused: false,
             is_log_unused: false,
@@ -125,6 +128,11 @@ impl Oracle {
         }
         if let Some(broken) = self.violation_of(event, member) {
             self.report_violation(now, member, broken);
+        }
+        if self.trusts_engine {
+            // The audit reads the history.
+            self.history.handle_event(event);
+            return;
         }
         for finding in self.checkers.check(Input::Event(event), &mut self.checks) {
             self.report_violation(now, member, finding);
@@ -316,6 +324,9 @@ impl Oracle {
         member: Option<MemberId>,
         event: &ClusterEvent<'_>,
     ) {
+        if self.trusts_engine {
+            return;
+        }
         if let ClusterEvent::Failed { error, remedy, has_lost_its_log: false } = *event
             && remedy != Remedy::Restart
         {
@@ -342,6 +353,15 @@ impl Oracle {
     pub(crate) fn set_checkers(&mut self, registry: &Registry, scenario: &Script) {
         self.inspects_always = registry.has_custom;
         self.checkers = registry.build(scenario, &mut self.checks);
+    }
+
+    /// Call it before the first member opens its store.
+    pub(crate) fn trust_engine(&mut self) {
+        self.trusts_engine = true;
+    }
+
+    pub(crate) fn trusts_engine(&self) -> bool {
+        self.trusts_engine
     }
 
     /// The IDs of the checkers that do not apply to this run.
@@ -493,7 +513,8 @@ impl Oracle {
     }
 
     fn check_fact(&mut self, now: Duration, member: MemberId, clock: Instant, fact: &Fact<'_>) {
-        if self.is_log_opaque && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
+        let is_unchecked = self.is_log_opaque || self.trusts_engine;
+        if is_unchecked && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
             return;
         }
         // These are checked against requests, expired batches and promotions, which only the tap shows.

@@ -14,6 +14,8 @@ pub(crate) struct ClientFault {
     /// By default the first client that reaches the window, or without a window the holder.
     pub(crate) client: Option<String>,
     pub(crate) on: Option<ClientWindow>,
+    /// Only windows of the request, RPC or resource call with this name count.
+    pub(crate) call: Option<String>,
     /// Only windows of the client that acquired last count.
     pub(crate) holder: Option<bool>,
     /// How many windows to skip. After an idle period, the next would always be the first of a
@@ -26,7 +28,7 @@ pub(crate) struct ClientFault {
 impl ClientFault {
     /// One that waits for no window.
     pub(crate) fn new(action: ClientAction, lasts: Span, client: Option<String>) -> Self {
-        Self { action, lasts, client, on: None, holder: None, skip: None, from: None }
+        Self { action, lasts, client, on: None, call: None, holder: None, skip: None, from: None }
     }
 }
 
@@ -38,7 +40,7 @@ pub(crate) enum ClientAction {
     Kill,
     /// Partitions the client from the members, but not from the resource.
     CutOff,
-    /// Delays its next request or resource call in flight.
+    /// Delays its next request or resource call in flight, or in the window `Response` that response.
     Delay,
     /// Cuts it off, and holds its next resource call until just after the first one of its successor.
     Overtake,
@@ -67,7 +69,7 @@ pub(crate) enum ClientAction {
 }
 
 /// A point after which a client acts on possibly stale information.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientWindow {
     /// It got a lock, won an election or claimed an item.
@@ -80,6 +82,8 @@ pub(crate) enum ClientWindow {
     Renew,
     /// It sends any other request.
     Request,
+    /// A response or a watch's event is on its way to it.
+    Response,
     /// One of its tasks is about to continue from an `await`.
     Await,
     /// It is about to make a fallible call of the resource.

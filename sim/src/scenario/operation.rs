@@ -224,6 +224,9 @@ impl Activity {
             Self::Fault(Disruption::Descriptors { limit }) if *limit < least => {
                 Some(format!("`limit` is {limit}, but the members need {least}; raise it"))
             }
+            Self::Fault(Disruption::Client(ClientFault { on: None, call: Some(_), .. })) => {
+                Some("`call` narrows a window; add `on`, or remove it".to_owned())
+            }
             Self::Fault(Disruption::Client(ClientFault { from: Some(from), action, .. })) => {
                 match action {
                     ClientAction::CutOff if (1..=members.into()).contains(&from.0) => None,

@@ -1,8 +1,8 @@
 //! One run of a scenario, as values that can cross a process boundary.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::failure::describe;
 use crate::campaign::fingerprint;
+use crate::generate::Survey;
 use crate::host::{Options, Testbed};
 use crate::record::events::Detail;
 use crate::record::evidence::evidence;
@@ -17,13 +18,25 @@ use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
 use crate::record::trace::shortened;
 use crate::scenario::Script;
+use crate::world::World;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Job {
     /// Ends at this time, if any.
-    Check { until: Option<Duration> },
+    Check { until: Option<Duration>, checks: Checks },
+    /// Fills the survey.
+    Survey(Survey),
     /// Also renders a report and a timeline, which show the changes of the state.
     Explain(Focus),
+}
+
+/// What a run checks. The trace does not depend on it, up to a violation.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Checks {
+    /// The application's invariants, and that nothing panics.
+    Application,
+    /// The engine's properties too.
+    All,
 }
 
 /// A [`Detail`], which is public and has no serialisation.
@@ -42,6 +55,8 @@ pub(super) struct Outcome {
     /// The time, kind and text of each line of the trace.
     pub(super) lines: Vec<(Duration, String, String)>,
     pub(super) focus: Focus,
+    pub(super) checks: Checks,
+    pub(super) survey: Option<Survey>,
     pub(super) explanation: Option<Explanation>,
     /// The values of [`Executor::flags`].
     pub(super) flags: Vec<bool>,
@@ -70,13 +85,30 @@ impl Executor {
         job: &Job,
         give_up: Option<Arc<AtomicBool>>,
     ) -> Result<Outcome, String> {
-        let options = match job.clone() {
-            Job::Check { until } => Options { until, give_up, ..Options::default() },
+        let (mut options, mut survey) = (Options { give_up, ..Options::default() }, None);
+        let checks = match job.clone() {
+            Job::Check { until, checks } => {
+                options.until = until;
+                checks
+            }
+            Job::Survey(empty) => {
+                survey = Some(Arc::new(Mutex::new(empty)));
+                Checks::Application
+            }
             Job::Explain(Focus(all, leases, members)) => {
-                Options { events: Some(Detail { all, leases, members }), ..Options::default() }
+                options.events = Some(Detail { all, leases, members });
+                Checks::All
             }
         };
-        let report = self.testbed.try_replay(scenario, &options)?;
+        let mut world = World::new(scenario);
+        if options.events.is_none() {
+            world.hash_only();
+        }
+        if checks == Checks::Application {
+            world.trust_engine();
+        }
+        survey.iter().for_each(|survey| world.clients.set_survey(survey.clone()));
+        let report = self.testbed.try_run(world, scenario, &options)?;
         let Detail { all, leases, members } = Detail::of(&report, &[]);
         let lines = report.trace.lines().iter();
         Ok(Outcome {
@@ -87,6 +119,8 @@ impl Executor {
             violated_at: (report.verdict() == Verdict::Safety).then(|| report.failed_at()),
             lines: lines.map(|it| (it.at, it.kind.to_owned(), shortened(&it.words, 400))).collect(),
             focus: Focus(all, leases, members),
+            checks,
+            survey: survey.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).clone()),
             explanation: report.events.as_deref().map(|events| explain(&report, events)),
             flags: self.flags.iter().map(|flag| flag.load(Ordering::Relaxed)).collect(),
         })

@@ -14,6 +14,7 @@ use self::invocation::Invocation;
 use self::isolation::Isolation;
 use self::job::Executor;
 use self::runner::Runner;
+use crate::generate::Deployed;
 use crate::host::Testbed;
 use crate::host::app::server::{MachineProgram, Program};
 use crate::host::app::{
@@ -322,11 +323,13 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             executor,
             isolation: application.options.is_isolated.then_some(isolation),
             knobs: application.knobs.clone(),
-            is_on_raft: self.is_on_raft,
-            behaviours: self.behaviours,
-            clients: application.names(),
-            has_servers: application.options.has_servers,
-            empty,
+            deployed: Deployed {
+                empty,
+                clients: application.names(),
+                has_servers: application.options.has_servers,
+                is_on_raft: self.is_on_raft,
+                behaviours: self.behaviours,
+            },
             overtime: self.overtime,
             invocation,
             is_exercised,

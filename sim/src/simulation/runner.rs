@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::failure::Failure;
 use super::invocation::Invocation;
 use super::isolation::Isolation;
-use super::job::{Executor, Explanation, Job, Outcome};
+use super::job::{Checks, Executor, Explanation, Job, Outcome};
 use crate::campaign::pool;
 use crate::campaign::shrink::{Budget, shrink_script};
-use crate::generate::{add_behaviours, add_member_changes, add_stress, for_application};
+use crate::generate::{Deployed, Survey};
 use crate::scenario::operation::Workload;
 use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
@@ -22,15 +22,10 @@ pub(super) struct Runner {
     pub(super) executor: Executor,
     /// Set if each run has a process of its own.
     pub(super) isolation: Option<Isolation>,
-    pub(super) clients: Vec<String>,
-    /// Whether the members run a server program.
-    pub(super) has_servers: bool,
-    pub(super) is_on_raft: bool,
-    pub(super) behaviours: &'static [&'static str],
+    pub(super) deployed: Deployed,
+    /// Empty unless the test is one of the members.
     pub(super) knobs: Vec<lessor::knobs::Knob>,
-    /// The cluster's shape, without faults.
-    pub(super) empty: Script,
-    /// Added to its duration once the faults are drawn.
+    /// Added to each duration once the faults are drawn.
     pub(super) overtime: Duration,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
@@ -68,11 +63,13 @@ impl Runner {
                 return Err(self.explain(&scenario, &outcome, Ok(file.clone()))?);
             }
         }
-        if let Some(outcome) = self.search()? {
+        let survey = self.survey()?;
+        let scenario_of = |seed| self.scenario(seed, survey.as_ref());
+        if let Some(outcome) = self.search(&scenario_of)? {
             println!("seed {}: {}", outcome.seed, outcome.finding);
-            let (scenario, is_minimal) = self.shrink(&outcome);
+            let (scenario, is_minimal) = self.shrink(&scenario_of(outcome.seed), &outcome);
             let Some(shrunk) = self.replay(&scenario, true)? else {
-                let again = self.execute(&self.scenario(outcome.seed), &CHECK, None)?;
+                let again = self.execute(&scenario_of(outcome.seed), &CHECK, None)?;
                 return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
             };
             let name = format!("{}-{}.toml", scenario.name, &shrunk.hash[..6]);
@@ -86,7 +83,7 @@ impl Runner {
         let is_vacuous =
             self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed));
         if is_vacuous && !self.invocation.seeds.is_empty() {
-            let first = self.scenario(self.invocation.seeds.start);
+            let first = scenario_of(self.invocation.seeds.start);
             let events = self.explanation(&first, &self.execute(&first, &CHECK, None)?)?.evidence;
             return Err(Failure::other(format!(
                 "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
@@ -108,16 +105,24 @@ impl Runner {
         Ok(())
     }
 
-    fn scenario(&self, seed: u64) -> Script {
-        let mut scenario =
-            for_application(&self.empty, seed, &self.clients, self.has_servers, self.is_on_raft);
-        if !self.knobs.is_empty() {
-            if self.has_servers {
-                add_member_changes(&mut scenario);
-            }
-            add_stress(&mut scenario, &self.knobs);
+    /// Finds out which windows the application reaches. The verdict of that run does not count.
+    fn survey(&self) -> Result<Option<Survey>, Failure> {
+        if !self.knobs.is_empty() || self.invocation.seeds.is_empty() {
+            return Ok(None);
         }
-        add_behaviours(&mut scenario, self.behaviours);
+        let (survey, scenario) = self.deployed.survey();
+        let flags = &self.executor.flags;
+        let before = Vec::from_iter(flags.iter().map(|flag| flag.load(Ordering::Relaxed)));
+        let survey = self.execute(&scenario, &Job::Survey(survey), None)?.survey;
+        flags.iter().zip(before).for_each(|(flag, was)| flag.store(was, Ordering::Relaxed));
+        Ok(survey)
+    }
+
+    fn scenario(&self, seed: u64, survey: Option<&Survey>) -> Script {
+        let mut scenario = match survey {
+            Some(survey) => self.deployed.targeted(seed, survey),
+            None => self.deployed.swarm(seed, &self.knobs),
+        };
         scenario.duration += self.overtime;
         scenario
     }
@@ -130,8 +135,8 @@ impl Runner {
             .map_err(|error| format!("{}: {error}", file.display()))?;
         for name in scenario.steps.iter().filter_map(|step| step.action.operation()?.what.client())
         {
-            if !self.clients.contains(name) {
-                let (file, clients) = (file.display(), &self.clients);
+            if !self.deployed.clients.contains(name) {
+                let (file, clients) = (file.display(), &self.deployed.clients);
                 return Err(format!(
                     "{file} names the client {name:?}, but the test has {clients:?}; edit or delete it"
                 ));
@@ -141,7 +146,10 @@ impl Runner {
     }
 
     /// The outcome of the lowest seed that fails.
-    fn search(&self) -> Result<Option<Outcome>, Failure> {
+    fn search(
+        &self,
+        scenario_of: &(impl Fn(u64) -> Script + Sync),
+    ) -> Result<Option<Outcome>, Failure> {
         let seeds = &self.invocation.seeds;
         let (end, outcome) = (AtomicU64::new(seeds.end), Mutex::new(Ok(None)));
         pool::each(self.invocation.threads, |number| {
@@ -149,7 +157,7 @@ impl Runner {
             if seed >= end.load(Ordering::Relaxed) {
                 return false;
             }
-            let result = self.replay(&self.scenario(seed), number % VERIFIED == 0);
+            let result = self.replay(&scenario_of(seed), number % VERIFIED == 0);
             let mut outcome = outcome.lock().expect("no holder panics");
             if !matches!(result, Ok(None)) && seed < end.fetch_min(seed, Ordering::Relaxed) {
                 *outcome = result;
@@ -159,18 +167,27 @@ impl Runner {
         outcome.into_inner().expect("no holder panics")
     }
 
-    /// The outcome, if the scenario fails. A failure is always run twice, to tell it from nondeterminism.
+    /// The outcome, if the scenario fails. A failure always runs again, to tell it from nondeterminism. In a test of an
+    /// application only that second run checks the engine.
     fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Outcome>, Failure> {
-        let outcome = self.execute(scenario, &CHECK, None)?;
+        let check = |checks| self.execute(scenario, &Job::Check { until: None, checks }, None);
+        let first = if self.knobs.is_empty() { Checks::Application } else { Checks::All };
+        let mut outcome = check(first)?;
         self.totals.lock().expect("no holder panics").add(&outcome);
-        let fails = !outcome.fingerprint.is_empty();
-        if fails || verifies {
-            let again = self.execute(scenario, &CHECK, None)?;
+        if verifies || !outcome.fingerprint.is_empty() {
+            let mut again = check(Checks::All)?;
+            if first != Checks::All && again.fingerprint != outcome.fingerprint {
+                // The engine has failed, unless the runs differ anyway.
+                let third = check(Checks::All)?;
+                if !third.fingerprint.is_empty() {
+                    outcome = std::mem::replace(&mut again, third);
+                }
+            }
             if again.hash != outcome.hash {
                 return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
             }
         }
-        Ok(fails.then_some(outcome))
+        Ok((!outcome.fingerprint.is_empty()).then_some(outcome))
     }
 
     /// Fails if the run is aborted.
@@ -198,15 +215,15 @@ impl Runner {
 
     /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the calm end, without which a
     /// `finally` condition would fail even after the fix. Also returns whether it finished in time.
-    fn shrink(&self, outcome: &Outcome) -> (Script, bool) {
-        let original = self.scenario(outcome.seed);
-        let job = Job::Check { until: outcome.violated_at.map(|at| at + self.empty.duration / 6) };
+    fn shrink(&self, original: &Script, outcome: &Outcome) -> (Script, bool) {
+        let until = outcome.violated_at.map(|at| at + self.deployed.empty.duration / 6);
+        let job = Job::Check { until, checks: outcome.checks };
         let fails = |candidate: &Script, cancelled: &Arc<AtomicBool>| {
             let mut rest =
                 Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() };
             rest.deployment.knobs.clone_from(&original.deployment.knobs);
-            rest == original
-                && start(candidate) == start(&original)
+            rest == *original
+                && start(candidate) == start(original)
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
                 && self.executor.testbed.validate_script(candidate).is_ok()
                 && (self.execute(candidate, &job, Some(cancelled.clone())))
@@ -215,7 +232,7 @@ impl Runner {
         };
         let shrunk = stopwatch::within(self.invocation.shrink_time, |interrupted| {
             let budget = Budget { time: Duration::MAX, jobs: self.invocation.threads, interrupted };
-            shrink_script(&original, &budget, &fails, &|_| {})
+            shrink_script(original, &budget, &fails, &|_| {})
         });
         let story = format!(
             "Shrunk from seed {}. Commit this file: its test replays it first.",
@@ -272,7 +289,7 @@ fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
     written.map_err(|error| format!("cannot write {}: {error}", path.display())).map(|()| path)
 }
 
-const CHECK: Job = Job::Check { until: None };
+const CHECK: Job = Job::Check { until: None, checks: Checks::All };
 /// One in this many passing seeds runs twice.
 const VERIFIED: u64 = 16;
 /// Faults that wait for a window depend little on the seed, so a candidate gets few others.

@@ -54,7 +54,7 @@ impl World {
 
     /// A member's host has drained its outputs. `shown` has its metrics, if it exports any.
     pub(crate) fn idle(&mut self, member: MemberId, shown: Option<&Metrics>) {
-        if !self.is_dead(member) {
+        if !self.is_dead(member) && !self.observers.oracle().trusts_engine() {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().idle(self.run.now(), member, clock);
             self.check_metrics(member, shown, false);

@@ -157,6 +157,11 @@ impl World {
         self.observers.recorder_mut().hash_only = true;
     }
 
+    /// Skips the checks of the engine's properties, and the coverage.
+    pub(crate) fn trust_engine(&mut self) {
+        self.observers.oracle_mut().trust_engine();
+    }
+
     /// Builds the registered checkers. Call it before the first event.
     pub(crate) fn set_checkers(&mut self, registry: &Registry) {
         self.observers.oracle_mut().set_checkers(registry, &self.scenario);

@@ -68,16 +68,16 @@ impl Call {
                 Side::Server => "received",
             });
         }
-        (self.observer)(if self.method == "LeaseKeepAlive" {
-            &Observation::Renew
-        } else {
-            &Observation::Request
+        (self.observer)(&match self.method.as_str() {
+            method @ "LeaseKeepAlive" => Observation::Renew(method),
+            method => Observation::Request(method),
         });
     }
 
     fn handle_response(&self, message: &[u8]) {
         let (text, token) = describe::response(&self.method, message);
         self.note(&text);
+        (self.observer)(&Observation::Response(&self.method));
         if let Some(token) = token {
             let name = self.subject.lock().expect("no holder panics").name.clone();
             (self.observer)(&Observation::Acquired(name.into(), LogIndex(token.unsigned_abs())));

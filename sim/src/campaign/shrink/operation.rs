@@ -25,7 +25,7 @@ pub(super) fn simpler(operation: &Operation) -> Vec<Operation> {
             hold in it.hold.and_then(half).map(Some), cancel in it.cancel.and_then(half).map(Some)
         ),
         Activity::Fault(Disruption::Client(it)) => {
-            vary!(Fault, Disruption::Client, it: client from holder on skip; lasts in half(it.lasts));
+            vary!(Fault, Disruption::Client, it: call client from holder on skip; lasts in half(it.lasts));
         }
         Activity::Fault(Disruption::Trigger(it)) => vary!(
             Fault, Disruption::Trigger,

@@ -68,7 +68,7 @@ impl<S: Debug + Send + 'static> Client<S> {
     pub fn stop_requested(&self) -> impl Future<Output = ()> + Send + use<S> {
         let process = self.process.clone();
         if process.is_alive() {
-            process.shared.world().clients[process.client].await_stop();
+            process.shared.world().client_awaits_stop(process.client);
         }
         async move { drop(process.unstopped.acquire().await) }
     }
@@ -139,9 +139,9 @@ impl<S: Debug + Send + 'static> Client<S> {
         operation: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> T {
         let (shared, client) = (self.process.shared.clone(), self.process.client);
-        let (called, [there, hold, back]) =
-            (shared.now(), shared.update(|world| world.client_calls(client)));
         let (label, process, state) = (label.into(), self.process.clone(), self.state.clone());
+        let (called, [there, hold, back]) =
+            (shared.now(), shared.update(|world| world.client_calls(client, &label)));
         // A task, because a process can pause between two instructions: no check at an `await` can hold the call back.
         let call = self.network.spawn(async move {
             process.run(async {}).await?;
@@ -182,14 +182,14 @@ impl<S: Debug + Send + 'static> Client<S> {
         let (shared, client, label) = (&self.process.shared, self.process.client, label.into());
         let note =
             |outcome| shared.world().client_note(client, "call", &format!("{label} {outcome}"));
-        match shared.update(|world| world.client_tries(client)) {
+        match shared.update(|world| world.client_tries(client, &label)) {
             None => return Ok(self.call(label, operation).await),
             Some(CallFault::Hangs) => {
                 note("hangs");
                 return std::future::pending().await;
             }
             Some(CallFault::FailsBefore) => {
-                let [there, _, back] = shared.update(|world| world.client_calls(client));
+                let [there, _, back] = shared.update(|world| world.client_calls(client, &label));
                 shared.time.sleep(there + back).await;
                 note("fails, and has not applied");
             }

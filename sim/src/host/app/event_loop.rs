@@ -5,13 +5,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, Wake as _};
+use std::task::{Context, Poll, Wake as _, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use lessor::Instant;
 use tokio::runtime::{Builder, EnterGuard, Handle, RngSeed, event_loop};
+use tokio::task::coop;
 
+use crate::generate::draw::Draw;
 use crate::host::time::WakerSlot;
 use crate::host::{HAS_PANICKED, Shared, lock};
 use crate::model::clock::Clock;
@@ -25,6 +27,15 @@ pub(super) struct EventLoop {
     has_failed: Arc<AtomicBool>,
     /// `None` once it is shut down.
     running: Mutex<Option<Running>>,
+}
+
+/// In which order a runtime polls its ready tasks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TaskOrder {
+    /// As they were woken.
+    Fifo,
+    /// Any may be overtaken, as on a runtime with several threads.
+    Varied,
 }
 
 struct Running {
@@ -46,12 +57,20 @@ impl EventLoop {
         shared: Shared,
         clock: Clock,
         seed: u64,
+        order: TaskOrder,
         driver: Arc<WakerSlot>,
         configure: impl FnOnce(&mut Builder),
     ) -> Self {
         let waker = driver.clone();
         let has_failed = Arc::<AtomicBool>::default();
         let failed = has_failed.clone();
+        let draw = (order == TaskOrder::Varied).then(|| Mutex::new(Draw::stream(seed, "order")));
+        let before_poll = move || {
+            HAS_PANICKED.set(false);
+            if draw.as_ref().is_some_and(|draw| lock(draw).chance(YIELD_PERCENT)) {
+                exhaust_budget();
+            }
+        };
         let mut builder = Builder::new_current_thread();
         configure(&mut builder);
         let runtime = builder
@@ -59,7 +78,7 @@ impl EventLoop {
             .start_paused(true)
             .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
             // `UnhandledPanic::ShutdownRuntime` would abort the test if the other tasks' destructors wake each other.
-            .on_before_task_poll(|_| HAS_PANICKED.set(false))
+            .on_before_task_poll(move |_| before_poll())
             .on_task_terminate(move |_| _ = failed.fetch_or(HAS_PANICKED.get(), Ordering::Relaxed))
             .on_work_available(move || waker.wake_by_ref())
             .build_event_loop()
@@ -160,5 +179,15 @@ impl Running {
     }
 }
 
+/// Makes the task that is about to be polled yield at its first use of tokio, which moves it behind the other ready tasks.
+fn exhaust_budget() {
+    while coop::has_budget_remaining()
+        && let Poll::Ready(unit) = coop::poll_proceed(&mut Context::from_waker(Waker::noop()))
+    {
+        unit.made_progress();
+    }
+}
+
+const YIELD_PERCENT: u32 = 20;
 /// madsim's clock moves by up to 100 ns for each poll, also of other processes.
 const BUSY_GAP: Duration = Duration::from_micros(10);

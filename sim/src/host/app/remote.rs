@@ -19,6 +19,7 @@ use super::process::Process;
 use super::server::MemberProcess;
 use crate::host::operator::GROUP;
 use crate::judge::ClusterEvent;
+use crate::model::text::name_of_request;
 use crate::scenario::client_fault::ClientWindow;
 
 /// A member's address is its ID.
@@ -64,16 +65,23 @@ impl Engine for Observed {
             let why = "the simulated quota is used up; retry later";
             return Box::pin(async move { Err(Rejection::new(RejectionKind::Quota, why)) });
         }
-        let (responder, response) = oneshot::channel();
+        let ((responder, response), call) = (oneshot::channel(), name_of_request(&request));
         self.process.send(Some(self.caller.client), request, responder);
-        Box::pin(async { Ok(response.await.unwrap_or(Err(RequestError::Unknown))) })
+        Box::pin(async move {
+            let outcome = response.await.unwrap_or(Err(RequestError::Unknown));
+            let client = self.caller.client;
+            self.caller.shared.update(|world| {
+                world.client_reaches_in(client, ClientWindow::Response, Some(call));
+            });
+            Ok(outcome)
+        })
     }
 }
 
 fn observe_call(caller: &Process, request: &Request) {
     caller.shared.update(|world| {
         world.observe_cluster(None, &ClusterEvent::Called(request));
-        world.client_reaches(caller.client, ClientWindow::of(request));
+        world.client_requests(caller.client, request);
     });
 }
 

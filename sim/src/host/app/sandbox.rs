@@ -9,7 +9,7 @@ use madsim::runtime::{Handle, NodeHandle};
 
 use super::application::Run;
 #[cfg(tokio_unstable)]
-use super::event_loop::EventLoop;
+use super::event_loop::{EventLoop, TaskOrder};
 use super::logging;
 use super::process::Process;
 use super::system::System;
@@ -33,10 +33,12 @@ impl Sandbox {
         let (seed, driver) = (shared.world().clients[client].draw(), Arc::<WakerSlot>::default());
         let clock = shared.world().clients[client].clock();
         let system = System::new(shared, client, &driver, run.network.clone());
+        #[cfg(tokio_unstable)]
+        let order = if seed % 2 == 0 { TaskOrder::Fifo } else { TaskOrder::Varied };
         Self {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]
-            tokio: EventLoop::new(shared.clone(), clock, seed, driver.clone(), |it| {
+            tokio: EventLoop::new(shared.clone(), clock, seed, order, driver.clone(), |it| {
                 system.configure(it);
             }),
             driver,

@@ -98,10 +98,12 @@ impl Machine {
 
 /// A step of a client that only its server's protocol can tell.
 pub enum Observation<'a> {
-    /// It is about to send a renew.
-    Renew,
-    /// It is about to send another request.
-    Request,
+    /// It sends a renew, by the RPC of this name.
+    Renew(&'a str),
+    /// It sends another request.
+    Request(&'a str),
+    /// A message of this RPC is on its way to it.
+    Response(&'a str),
     /// It has got this lock or leadership, with this token.
     Acquired(Item, LogIndex),
     /// A line for its lane.
@@ -176,12 +178,14 @@ impl Caller {
 
     /// Reports one of its steps.
     pub fn observe(&self, observation: &Observation<'_>) {
+        use ClientWindow::{Renew, Request, Response};
         let client = self.process.client;
         self.process.shared.update(|world| match observation {
             // A process that is killed within a poll runs on until it yields, and its requests still arrive.
             _ if !world.clients[client].is_up() || !self.process.is_alive() => {}
-            Observation::Renew => world.client_reaches(client, ClientWindow::Renew),
-            Observation::Request => world.client_reaches(client, ClientWindow::Request),
+            Observation::Renew(rpc) => world.client_reaches_in(client, Renew, Some(rpc)),
+            Observation::Request(rpc) => world.client_reaches_in(client, Request, Some(rpc)),
+            Observation::Response(rpc) => world.client_reaches_in(client, Response, Some(rpc)),
             Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
             Observation::Call(text) => world.client_note(client, "call", text),
             Observation::Deviation(text) => {
@@ -329,6 +333,7 @@ async fn on_tokio(SimRuntime { shared, member }: SimRuntime, program: BoxFuture<
         shared.clone(),
         clock,
         madsim::rand::random(),
+        super::event_loop::TaskOrder::Fifo,
         driver.clone(),
         |_| {},
     );

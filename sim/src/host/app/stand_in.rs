@@ -12,6 +12,7 @@ use super::supervisor::Responders;
 use crate::host::seat::{Service, Services};
 use crate::host::{RETRY_DELAY, lock};
 use crate::judge::RecipeEvent;
+use crate::scenario::client_fault::ClientWindow;
 
 /// The world carries the handle's requests to one member, and moves it to another when they fail.
 pub(super) fn connect(process: &Process, services: Services, responders: Responders) -> Handle {
@@ -43,9 +44,13 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
     let mut has_begun = false;
     loop {
         let from_member = async {
-            let disconnected = shared.world().clients[*client].disconnect_left(shared.now());
-            if !disconnected.is_zero() {
-                shared.time.sleep(disconnected).await;
+            let held = shared.update(|world| {
+                world.client_reaches_in(*client, ClientWindow::Request, Some(WATCH));
+                let client = &mut world.clients[*client];
+                client.disconnect_left(shared.now()).max(client.take_delay())
+            });
+            if !held.is_zero() {
+                shared.time.sleep(held).await;
             }
             let member = shared.update(|world| world.client_member(*client))?;
             let Service::Handle(handle) = lock(&services).get(&member).cloned()? else {
@@ -60,9 +65,12 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
             while let Some(event) = events.recv().await {
                 first.get_or_insert(event.0);
                 count += 1;
-                let cut_off = shared.world().clients[*client].cut_off_left(shared.now(), member);
-                if !cut_off.is_zero() {
-                    shared.time.sleep(cut_off).await;
+                let held = shared.update(|world| {
+                    let delay = world.response_delay(*client, WATCH);
+                    delay.max(world.clients[*client].cut_off_left(shared.now(), member))
+                });
+                if !held.is_zero() {
+                    shared.time.sleep(held).await;
                 }
                 has_begun = true;
                 watcher.sender.try_send(event).ok()?;
@@ -99,5 +107,7 @@ async fn report_lag(process: Process, engine: WeakHandle, member: MemberId, sinc
     }
 }
 
+/// The name of the call, for faults.
+const WATCH: &str = "watch";
 /// So small that a paused client lags.
 const CAPACITY: usize = 16;

@@ -54,7 +54,8 @@ impl Oracle {
         let other = other.with_id_salt(config.id_salt.unwrap_or(stored.id_salt));
         let twin = self.twins.then(|| Member::new(&other, &begins).ok()).flatten();
         let recording = twin.as_ref().map(|twin| MemberRecording::begin(clock, &other, twin));
-        let specification = specification_for(config, &begins);
+        let specification =
+            (!self.trusts_engine).then(|| specification_for(config, &begins)).flatten();
         let persisted = stored.applied;
         let durable = state.clone();
         *model = MemberModel {
@@ -203,9 +204,10 @@ impl Oracle {
             self.model(id).specification = None;
         }
         self.check_specification(now, id, clock, |specification| specification.handled(member));
+        let trusts_engine = self.trusts_engine;
         let model = self.model(id);
         model.unchecked += CHECKED_LEASES;
-        if model.unchecked >= member.lessor().len() + model.item_cost {
+        if !trusts_engine && model.unchecked >= member.lessor().len() + model.item_cost {
             let keys = model.state.holders.keys().map(|item| item.key().len());
             (model.unchecked, model.item_cost) = (0, keys.sum::<usize>() / BYTES_PER_LEASE);
             member.check();

@@ -47,7 +47,7 @@ impl World {
 
     /// Returns the number under which the response comes.
     pub(crate) fn client_sends(&mut self, client: usize, request: Request) -> u64 {
-        self.client_reaches(client, ClientWindow::of(&request));
+        self.client_requests(client, &request);
         let (id, latency) = self.clients.send(self.now(), client, &request);
         self.plan_client(latency, ClientDue::Arrive { client, id, request });
         self.plan_client(self.client_timeout(), ClientDue::Respond(id, Err(RequestError::Unknown)));
@@ -80,8 +80,16 @@ impl World {
         id: u64,
         answer: Result<Response, RequestError>,
     ) {
+        let name = self.clients.pending.get(&id).map(|pending| pending.name);
+        let delay = name.map_or(Duration::ZERO, |name| self.response_delay(client, name));
         let latency = self.clients[client].latency(self.run.now());
-        self.plan_client(latency, ClientDue::Respond(id, answer));
+        self.plan_client(delay + latency, ClientDue::Respond(id, answer));
+    }
+
+    /// A response sets out for a client that has no connection. Returns how long a fault holds it.
+    pub(crate) fn response_delay(&mut self, client: usize, call: &str) -> Duration {
+        self.client_reaches_in(client, ClientWindow::Response, Some(call));
+        self.clients[client].take_response_delay()
     }
 
     /// After this time a request returns `Unknown`, although it may still arrive.
@@ -135,7 +143,7 @@ impl World {
     }
 
     fn respond(&mut self, id: u64, answer: Result<Response, RequestError>) {
-        let Some(Pending { client, member, write }) = self.clients.pending.remove(&id) else {
+        let Some(Pending { client, member, write, .. }) = self.clients.pending.remove(&id) else {
             return;
         };
         if let Some(write) = write {

@@ -8,7 +8,7 @@ use super::storage::ClientStorage;
 use crate::generate::draw::Draw;
 use crate::model::clock::Clock;
 use crate::scenario::Script;
-use crate::scenario::client_fault::{ClientAction, ClientFault};
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::world::parts::machines::Machines;
 
 pub(crate) struct Client {
@@ -49,6 +49,8 @@ pub(super) struct Effects {
     call_fault: Option<(CallFault, Duration)>,
     /// Of its next request, resource call or bytes.
     delay: Duration,
+    /// The same for the next response from a member.
+    response_delay: Duration,
     /// The same for a resource call that its successor can release.
     hold: Duration,
     /// Has taken a lock from it since that call.
@@ -208,6 +210,10 @@ impl Client {
         std::mem::take(&mut self.faults.delay)
     }
 
+    pub(crate) fn take_response_delay(&mut self) -> Duration {
+        std::mem::take(&mut self.faults.response_delay)
+    }
+
     /// For a call of the resource: the time there, the longest time that it is then held, and the time back.
     pub(crate) fn call_latencies(&mut self) -> [Duration; 3] {
         let Self { random: (_, draw), faults: Effects { delay, hold, .. }, .. } = self;
@@ -255,6 +261,9 @@ impl Client {
                 faults.cut_offs.push((None, until));
                 extend(&mut faults.disconnected_until);
                 faults.disconnected_at = now;
+            }
+            ClientAction::Delay if fault.on == Some(ClientWindow::Response) => {
+                faults.response_delay = lasts;
             }
             ClientAction::Delay => faults.delay = lasts,
             ClientAction::Overtake => {

@@ -5,16 +5,41 @@ use std::time::Duration;
 use lessor::Request;
 
 use super::client::Process;
+use crate::generate::Survey;
 use crate::judge::RecipeEvent;
+use crate::model::text::name_of_request;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::world::parts::agenda::ClientDue;
 use crate::world::{ClientTask, World};
 
 impl World {
     pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
-        if let Some(fault) = self.clients.trigger(client, window) {
+        self.client_reaches_in(client, window, None);
+    }
+
+    /// The same for a window that may belong to a named call.
+    pub(crate) fn client_reaches_in(
+        &mut self,
+        client: usize,
+        window: ClientWindow,
+        call: Option<&str>,
+    ) {
+        let (now, name) = (self.now(), self.clients.name(client));
+        self.clients.survey(|survey| survey.record(now, name, window, call));
+        if let Some(fault) = self.clients.trigger(client, window, call) {
             self.inject_client_fault(client, &fault);
         }
+    }
+
+    /// A client sends a request of lessor's own protocol.
+    pub(crate) fn client_requests(&mut self, client: usize, request: &Request) {
+        self.client_reaches_in(client, ClientWindow::of(request), Some(name_of_request(request)));
+    }
+
+    /// A client has a handler for a graceful stop.
+    pub(crate) fn client_awaits_stop(&mut self, client: usize) {
+        self.clients[client].await_stop();
+        self.clients.survey(Survey::record_stop_handler);
     }
 
     /// A task is about to continue from an `await`. Returns the time until which it must not.
@@ -50,6 +75,7 @@ impl World {
 
     pub(crate) fn catch_sigterm(&mut self) {
         self.clients.catch_sigterm = true;
+        self.clients.survey(Survey::record_stop_handler);
     }
 
     fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
@@ -92,7 +118,11 @@ impl World {
             ClientAction::Disconnect => self.push_task(ClientTask::Disconnect(client)),
             _ => {}
         }
-        self.note_until(client, "fault", &describe(fault, lasts), Some(until));
+        let mut text = describe(fault, lasts);
+        if let (Some(ClientWindow::Response), Some(call)) = (fault.on, &fault.call) {
+            text += &format!(", with a response to {call} in flight");
+        }
+        self.note_until(client, "fault", &text, Some(until));
     }
 }
 

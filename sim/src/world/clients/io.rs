@@ -8,8 +8,8 @@ use crate::world::{ClientTask, Endpoint, HostAction, World};
 
 impl World {
     /// A client calls the resource. Returns the time there, the longest time that it is then held, and the time back.
-    pub(crate) fn client_calls(&mut self, client: usize) -> [Duration; 3] {
-        self.client_reaches(client, ClientWindow::Call);
+    pub(crate) fn client_calls(&mut self, client: usize, label: &str) -> [Duration; 3] {
+        self.client_reaches_in(client, ClientWindow::Call, name_of_call(label));
         self.clients[client].call_latencies()
     }
 
@@ -27,8 +27,8 @@ impl World {
     }
 
     /// A client is about to make a fallible call.
-    pub(crate) fn client_tries(&mut self, client: usize) -> Option<CallFault> {
-        self.client_reaches(client, ClientWindow::TryCall);
+    pub(crate) fn client_tries(&mut self, client: usize, label: &str) -> Option<CallFault> {
+        self.client_reaches_in(client, ClientWindow::TryCall, name_of_call(label));
         self.clients[client].call_fault(self.now())
     }
 
@@ -59,7 +59,14 @@ impl World {
                 self.client_reaches(sender, ClientWindow::Send);
             }
             delay = self.clients[sender].take_delay();
+        } else if let Endpoint::Client(receiver) = to {
+            delay = self.clients[receiver].take_response_delay();
         }
         delay + self.clients.latency(self.run.now(), from, to)
     }
+}
+
+/// The first word of a label, because the rest may differ from call to call.
+fn name_of_call(label: &str) -> Option<&str> {
+    label.split(|it: char| !it.is_alphabetic()).find(|word| !word.is_empty())
 }

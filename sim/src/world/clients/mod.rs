@@ -15,6 +15,7 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lessor::driver::simulation::QUEUES;
@@ -24,7 +25,9 @@ pub(crate) use self::client::CallFault;
 use self::client::Client;
 use self::locks::Locks;
 pub(super) use self::recipes::Recipes;
+use crate::generate::Survey;
 use crate::generate::draw::Draw;
+use crate::model::text::name_of_request;
 use crate::scenario::Script;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
 use crate::scenario::recipe::CLIENTS;
@@ -43,6 +46,8 @@ pub(crate) struct Clients {
     all: Vec<Client>,
     /// Faults that wait for their window.
     armed: Vec<ClientFault>,
+    /// Set in the run that finds out which windows they reach.
+    survey: Option<Arc<Mutex<Survey>>>,
     /// Whether their first start waits for a leader.
     await_leader: bool,
     pending: BTreeMap<u64, Pending>,
@@ -59,6 +64,7 @@ pub(crate) struct Pending {
     pub(crate) client: usize,
     /// The client's member when it sent the request.
     pub(crate) member: MemberId,
+    pub(crate) name: &'static str,
     /// The request, if it [is shown](is_shown).
     pub(crate) write: Option<Request>,
 }
@@ -66,6 +72,16 @@ pub(crate) struct Pending {
 impl Clients {
     pub(crate) fn set_names(&mut self, names: Vec<String>) {
         self.names = names;
+    }
+
+    pub(crate) fn set_survey(&mut self, survey: Arc<Mutex<Survey>>) {
+        self.survey = Some(survey);
+    }
+
+    fn survey(&self, record: impl FnOnce(&mut Survey)) {
+        if let Some(survey) = &self.survey {
+            record(&mut survey.lock().unwrap_or_else(PoisonError::into_inner));
+        }
     }
 
     /// How many are up.
@@ -150,7 +166,8 @@ impl Clients {
     ) -> (u64, Duration) {
         let id = self.next_request();
         let (state, write) = (&mut self.all[client], is_shown(request).then(|| request.clone()));
-        self.pending.insert(id, Pending { client, member: state.member(), write });
+        let name = name_of_request(request);
+        self.pending.insert(id, Pending { client, member: state.member(), name, write });
         (id, state.latency(now) + state.take_delay())
     }
 
@@ -215,9 +232,15 @@ impl Clients {
     }
 
     /// A client enters a window. Returns the fault that has waited for this.
-    pub(crate) fn trigger(&mut self, client: usize, window: ClientWindow) -> Option<ClientFault> {
+    pub(crate) fn trigger(
+        &mut self,
+        client: usize,
+        window: ClientWindow,
+        call: Option<&str>,
+    ) -> Option<ClientFault> {
         let position = self.armed.iter().position(|fault| {
             fault.on == Some(window)
+                && (fault.call.is_none() || fault.call.as_deref() == call)
                 && fault.client.as_ref().is_none_or(|name| *name == self.names[client])
                 && (fault.holder != Some(true) || self.holder == client)
         })?;
@@ -231,6 +254,7 @@ impl Clients {
     /// Whether a fault waits for one of its tasks to wake.
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
         self.all[client].is_stalled(now)
+            || self.survey.is_some()
             || self.armed.iter().any(|fault| fault.on == Some(ClientWindow::Await))
     }
 }

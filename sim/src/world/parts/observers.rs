@@ -102,7 +102,9 @@ impl Observers {
     /// Checks an event, and counts its coverage.
     pub(crate) fn judge(&mut self, event: &Event<'_>) {
         self.progress += u64::from(!matches!(event.kind, Kind::Input(_) | Kind::Handled { .. }));
-        self.coverage.observe(event, &self.oracle);
+        if !self.oracle.trusts_engine() {
+            self.coverage.observe(event, &self.oracle);
+        }
         self.oracle.observe(event);
     }
 

@@ -144,8 +144,10 @@ impl Front {
             request =
                 request.header("grpc-timeout", client.pick(&["", "1", "1x", "xm", "1M", "1H"]));
         }
-        let is_renew = path.ends_with("LeaseKeepAlive");
-        client.process.observe(if is_renew { &Observation::Renew } else { &Observation::Request });
+        client.process.observe(&match path.rsplit('/').next().unwrap_or_default() {
+            rpc @ "LeaseKeepAlive" => Observation::Renew(rpc),
+            rpc => Observation::Request(rpc),
+        });
         let cut = usize::try_from(1 + client.below(200)).unwrap();
         let chunks = messages.flat_map(move |mut first| {
             let rest = (cut < first.len()).then(|| first.split_off(cut));
