@@ -10,7 +10,7 @@
 //! | `bind`, `accept4`, `getsockname`, `getpeername`, `getsockopt`, `setsockopt` | Use the simulated addresses and errors. |
 //! | `close`, `fcntl` | Count a socket's descriptors, and shut it down with the last. |
 //! | `getaddrinfo` | Knows only the simulated hosts. |
-//! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds. |
+//! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds; also between the turns of a [simulation](enter_simulation). |
 //! | `sigaction` | Installs nothing, and keeps the handler of SIGTERM for [`raise_sigterm`]. |
 //! | `pthread_create` | Fails unless the thread is [admitted](Process::admit_thread). |
 //! | `exit` | Reports the call, and fails the test program. |
@@ -26,7 +26,7 @@ mod sys;
 mod wire;
 
 pub use self::overrides::raise_sigterm;
-pub use self::process::{Call, Entered, Process, Settings, forbid_threads};
+pub use self::process::{Call, Entered, Process, Settings, enter_simulation};
 pub use self::socket::{Attempt, Backlog};
 pub use self::sys::fix_addresses;
 pub use self::wire::Wire;

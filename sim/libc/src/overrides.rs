@@ -11,7 +11,7 @@ use libc::{
     addrinfo, c_char, c_int, c_long, c_void, sockaddr, sockaddr_in, sockaddr_in6, socklen_t,
 };
 
-use crate::process::{Call, Process, lock, may_start_thread};
+use crate::process::{Call, Process, is_seeded, lock, may_start_thread};
 use crate::sys::Errno;
 
 /// Defines a function of libc. In its body, the name after `as` calls libc's own.
@@ -124,7 +124,7 @@ overrides! {
 
     // Linux passes variadic integers as it does fixed ones. getrandom 0.2, and so rand 0.8, come this way.
     fn syscall as real(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
-        if number == libc::SYS_getrandom && Process::current().is_some() {
+        if number == libc::SYS_getrandom && is_seeded() {
             return libc::getrandom(a as _, b as _, c as _) as _;
         }
         real(number, a, b, c, d, e, f)

@@ -13,7 +13,7 @@ use crate::wire::Wires;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
-    static FORBIDS_THREADS: Cell<bool> = const { Cell::new(false) };
+    static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
 }
 
 /// What a process knows of its surroundings.
@@ -115,15 +115,21 @@ impl Drop for Entered {
     }
 }
 
-/// From now on this thread starts only those threads that a process [admits](Process::admit_thread).
-pub fn forbid_threads() {
-    FORBIDS_THREADS.set(true);
+/// Marks this thread as that of a simulation. From now on it starts only those threads that a process
+/// [admits](Process::admit_thread), and its random numbers are seeded between the processes' turns too.
+pub fn enter_simulation() {
+    IS_SIMULATION.set(true);
+}
+
+/// Members and clients share the thread, and with it rand's `thread_rng`, which whoever uses it first initialises.
+pub(crate) fn is_seeded() -> bool {
+    IS_SIMULATION.get() || Process::current().is_some()
 }
 
 pub(crate) fn may_start_thread() -> bool {
     match Process::current() {
         Some(process) => process.admits_thread.swap(false, Ordering::Relaxed),
-        None => !FORBIDS_THREADS.get(),
+        None => !IS_SIMULATION.get(),
     }
 }
 

@@ -46,6 +46,8 @@ impl Deployed {
         Targeted { draw, survey, clients, limits, has_servers, has_connections, steps: &mut steps }
             .add_faults(seed);
         let mut scenario = self.scenario(seed, steps);
+        // Elections take as long as in production, with a third of the heartbeats.
+        scenario.deployment.election_ticks = 3;
         add_behaviours(&mut scenario, self.behaviours);
         scenario
     }

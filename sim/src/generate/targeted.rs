@@ -42,6 +42,8 @@ enum Episode {
     LoseMember,
     ClockStep(ClientAction),
     BrokenWatch(ClientAction),
+    /// Comes after the other faults, which would end a process that is stuck.
+    Last(ClientAction),
 }
 
 #[derive(Clone, Copy)]
@@ -137,6 +139,9 @@ impl Targeted<'_> {
         if self.survey.reaches(ClientWindow::Clock) {
             all.extend([ClockBack, ClockForward].map(Episode::ClockStep));
         }
+        if self.survey.reaches(ClientWindow::TryCall) {
+            all.push(Episode::Last(ClientAction::HangCalls));
+        }
         if !self.survey.callers(&WATCHES).is_empty() {
             all.extend([Disconnect, HalfOpen].map(Episode::BrokenWatch));
         }
@@ -151,6 +156,11 @@ impl Targeted<'_> {
         let lasts = self.span();
         match episode {
             Episode::Any(action) => self.push(at, &ClientFault::new(action, lasts, client)),
+            Episode::Last(action) => {
+                let lasts = self.limits.until / 10;
+                let at = self.limits.until.saturating_sub(lasts);
+                self.push(at, &ClientFault::new(action, Span(lasts), client));
+            }
             Episode::Together(common) => {
                 let (draw, until) = (&mut self.draw, self.limits.until);
                 self.steps.extend(super::clients::correlated(draw, self.clients, until, common));

@@ -1,7 +1,6 @@
 //! `lessor-raft` on a simulated machine.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
@@ -36,6 +35,8 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     config.leases = shared.world().config(member).clone();
     config.forwards = shared.world().scenario().forwards;
     config.max_log_bytes = tuning.max_log_bytes;
+    config.tick = config.tick * config.election_ticks / tuning.election_ticks;
+    config.election_ticks = tuning.election_ticks;
     let (tick, request_timeout) = (config.tick, config.leases.request_timeout);
     let mut startup = Startup::new(config, SimPlatform::of_member(&shared, member), seat.random())?;
     startup.settings.keep = tuning.keep;
@@ -76,7 +77,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
             let open = MAX_CONNECTIONS - connections.available_permits();
             shared.world().sample_levels(member, stats.snapshots, open);
             shared.update(|world| world.observe_cluster(Some(member), &sample));
-            shared.time.sleep(SAMPLE_INTERVAL).await;
+            shared.time.sleep(tick * SAMPLE_TICKS).await;
         }
     });
     Ok(log)
@@ -127,4 +128,4 @@ impl Transport for Network {
 }
 
 const MAX_CONNECTIONS: usize = 512;
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+const SAMPLE_TICKS: u32 = 5;

@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     pub(crate) linger: bool,
     pub(crate) max_log_bytes: u64,
     pub(crate) keep: u64,
+    /// The heartbeats in an election timeout of 1 s. They are most of what an idle member costs.
+    pub(crate) election_ticks: u32,
     /// Uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
     pub(crate) datagrams: bool,
     /// This member sends and reads only what protocol 4 has. It implies `datagrams`.
@@ -36,10 +38,26 @@ pub(crate) struct Keys {
     linger: Option<bool>,
     max_log_bytes: Option<u64>,
     keep: Option<u64>,
+    election_ticks: Option<ElectionTicks>,
     datagrams: Option<bool>,
     legacy: Option<MemberId>,
     #[serde(default, skip_serializing_if = "knobs::Values::is_empty")]
     knobs: knobs::Values,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "u32")]
+struct ElectionTicks(u32);
+
+impl TryFrom<u32> for ElectionTicks {
+    type Error = String;
+
+    fn try_from(ticks: u32) -> Result<Self, String> {
+        match ticks {
+            3..=100 => Ok(Self(ticks)),
+            _ => Err(format!("election_ticks is {ticks}; use 3 to 100")),
+        }
+    }
 }
 
 impl Settings {
@@ -55,6 +73,7 @@ impl Settings {
             // So low that small runs split messages, fill windows and need snapshots.
             keep: keys.keep.unwrap_or(20 + random.next_u64() % 200),
             max_log_bytes: keys.max_log_bytes.unwrap_or((256 << 10) << (random.next_u64() % 8)),
+            election_ticks: keys.election_ticks.map_or(ELECTION_TICKS, |ticks| ticks.0),
             datagrams: keys.datagrams.unwrap_or(false),
             legacy: keys.legacy,
             knobs: keys.knobs,
@@ -89,9 +108,14 @@ impl Settings {
             linger: self.linger.then_some(true),
             max_log_bytes: is_raft.then_some(self.max_log_bytes),
             keep: is_raft.then_some(self.keep),
+            election_ticks: (self.election_ticks != ELECTION_TICKS)
+                .then_some(ElectionTicks(self.election_ticks)),
             datagrams: self.datagrams.then_some(true),
             legacy: self.legacy,
             knobs: self.knobs.clone(),
         }
     }
 }
+
+/// As in production.
+const ELECTION_TICKS: u32 = 10;

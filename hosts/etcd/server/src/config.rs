@@ -50,6 +50,8 @@ pub(crate) struct Config {
     pub(crate) salvages: bool,
     pub(crate) keeps_revision: bool,
     pub(crate) min_revision: i64,
+    /// Between two health probes, while they succeed.
+    pub(crate) probe_interval: Duration,
 }
 
 impl Config {
@@ -133,6 +135,7 @@ impl Config {
             salvages: args.salvage,
             keeps_revision: args.keep_revision,
             min_revision: args.min_revision.cast_signed(),
+            probe_interval: crate::monitor::PROBE_INTERVAL,
             client_urls: args.listen_client_urls,
             metrics_urls: args.listen_metrics_urls,
             own: Member {
@@ -177,6 +180,8 @@ impl Config {
             salvages: false,
             keeps_revision: false,
             min_revision: 0,
+            // No load balancer asks for its health, and each probe is a quorum round.
+            probe_interval: Duration::from_secs(4),
         }
     }
 

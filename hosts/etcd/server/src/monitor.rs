@@ -19,7 +19,7 @@ use crate::{Failure, identity};
 
 /// Without a leader. With one, the status is read at each change of the role, and at each probe interval.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const TOKEN_INTERVAL: Duration = Duration::from_secs(2);
 /// In election timeouts, as are the next two. It outlasts an election.
 const PROBE_TIMEOUT: u32 = 4;
@@ -56,7 +56,7 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
             return Err(message.to_owned().into());
         }
         if has_leader {
-            let _ = timeout(PROBE_INTERVAL, changed).await;
+            let _ = timeout(service.config.probe_interval, changed).await;
         } else {
             sleep(STATUS_INTERVAL).await;
         }
@@ -104,7 +104,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
         }
         service.set_health(health);
         service.process.metrics.iter().for_each(Metrics::run_upkeep);
-        sleep(PROBE_INTERVAL).await;
+        sleep(if health.is_ok() { service.config.probe_interval } else { PROBE_INTERVAL }).await;
     }
 }
 

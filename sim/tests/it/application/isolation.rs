@@ -60,7 +60,7 @@ fn sigterm_reaches_its_handler() {
     };
     let restarts = |it: Simulation<u64>| {
         it.process_per_seed()
-            .seeds(0..8)
+            .seeds(0..24)
             .sometimes("restarts after a stop", |stops, _| *stops > 1_002)
     };
     run(restarts, main).unwrap();
@@ -75,8 +75,8 @@ fn exit_names_seed_and_client() {
         std::process::exit(0)
     };
     let text = run(Simulation::process_per_seed, main).unwrap_err().to_string();
-    assert!(text.contains("seed 3: client \"a\" calls `process::exit(0)`"), "{text}");
-    assert!(text.contains("a: last words") && text.contains("LESSOR_SIM_SEEDS=3..4"), "{text}");
+    assert!(text.contains("seed 0: client \"a\" calls `process::exit(0)`"), "{text}");
+    assert!(text.contains("a: last words") && text.contains("LESSOR_SIM_SEEDS=0..1"), "{text}");
 }
 
 /// It waits instead of spinning, which the watchdog treats alike.
@@ -90,6 +90,6 @@ fn hang_names_seed_and_client() {
         }
     };
     let text = run(|it| it, main).unwrap_err().to_string();
-    assert!(text.contains("seed 3: client \"a\" has run for 20 s"), "{text}");
+    assert!(text.contains("seed 0: client \"a\" has run for 20 s"), "{text}");
     assert!(text.contains("a: last words"), "{text}");
 }

@@ -274,10 +274,14 @@ fn rand_0_8_is_seeded() {
     let draw = |seed| {
         let directory = tempfile::tempdir().unwrap();
         let main = async |client: Client<u64>| {
-            client.state(|number| *number = rand::random());
+            let number = rand::random();
+            tracing::info!(number);
+            client.state(|state| *state = number);
             Ok(())
         };
-        let simulation = Simulation::new(|| 0).client("a", main).invariant("zero", |it| *it == 0);
+        // raft-rs uses the same thread-local generator, before any client does.
+        let simulation =
+            Simulation::new(|| 0).on_raft().client("a", main).invariant("zero", |it| *it == 0);
         let failure =
             simulation.seeds(seed..seed + 1).regressions(directory.path()).try_run().unwrap_err();
         // Each failure runs twice, and would be reported as nondeterministic.

@@ -25,7 +25,7 @@ pub(super) struct System {
 /// Call it on the thread of a run. madsim would refuse all threads, also that of `spawn_blocking`.
 pub(in crate::host) fn control_threads(runtime: &mut madsim::runtime::Runtime) {
     runtime.set_allow_system_thread(true);
-    lessor_sim_libc::forbid_threads();
+    lessor_sim_libc::enter_simulation();
 }
 
 impl System {
