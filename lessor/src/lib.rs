@@ -116,6 +116,7 @@ pub mod backend;
 #[cfg(feature = "tokio")]
 pub mod concurrency;
 mod config;
+mod contract;
 #[cfg(feature = "tokio")]
 pub mod driver;
 #[cfg(feature = "redb")]
@@ -136,6 +137,7 @@ mod types;
 mod compat;
 
 pub use self::config::{Config, ConfigError};
+pub use self::contract::{ContractViolation, LogContract};
 #[cfg(all(feature = "redb", feature = "tokio"))]
 pub use self::driver::{open, open_observed, open_store};
 pub use self::error::{Error, SnapshotError};

@@ -28,8 +28,8 @@ use super::watchers::Watchers;
 use crate::backend::{Backend, BackendError, DeletionRetry, Undeleted};
 use crate::knobs;
 use crate::{
-    Config, Instant, LeaseId, LogIndex, Member, MemberInput, Output, RequestError, Response,
-    StateAt, Ticket, Transaction,
+    Config, Instant, LeaseId, LogContract, LogIndex, Member, MemberInput, Output, RequestError,
+    Response, StateAt, Ticket, Transaction,
 };
 
 /// Runs one [`Member`] on a runtime, a backend and a log.
@@ -55,6 +55,7 @@ pub struct Driver<R, B, L> {
     /// `None` while a blocking job owns it.
     backend: Option<B>,
     log: L,
+    contract: LogContract,
     member: Member,
     observer: Option<Box<dyn Observer>>,
     /// The cached time of this loop iteration.
@@ -134,6 +135,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             config,
             backend: Some(backend),
             log,
+            contract: LogContract::new(stored.applied),
             watchers: Watchers::new(&member),
             member,
             observer: None,
@@ -268,7 +270,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             match wake {
                 Wake::Backend(backend, done) => self.handle_job(backend, done)?,
                 Wake::Log(event) => match event.map_err(DriverError::Log)?.into_input() {
-                    Some(input) => self.input(input)?,
+                    Some(input) => self.handle_log_input(input)?,
                     None => self.snapshot.request(),
                 },
                 Wake::Timeout => {
@@ -287,6 +289,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     self.delete_again |= self.retry.handle_timeout(now);
                     self.snapshot.handle_timeout(now);
                     self.flush.handle_timeout(now);
+                    self.resign_if_abandoned(now);
                 }
                 Wake::Subscribers => self.deliver()?,
                 Wake::Calls(calls) => {
@@ -305,6 +308,22 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 }
             }
         }
+    }
+
+    fn handle_log_input(&mut self, input: MemberInput) -> Result<(), DriverError> {
+        self.contract.check_input(&input).map_err(|it| DriverError::Log(it.into()))?;
+        let now = self.now();
+        self.input_at(now, input)?;
+        self.contract.handle_member(now, &self.member);
+        Ok(())
+    }
+
+    fn resign_if_abandoned(&mut self, now: Instant) {
+        let Some(outcome) = self.contract.poll_resign(now) else { return };
+        if let Err(error) = outcome {
+            error!(target: TARGET, %error, "this member cannot step down; will retry");
+        }
+        self.log.resign();
     }
 
     fn handle_job(
@@ -390,7 +409,10 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             #[cfg(feature = "metrics")]
             self.metrics.output(&output);
             match output {
-                Output::Propose(proposal) => self.log.propose(proposal),
+                Output::Propose(proposal) => {
+                    self.contract.handle_proposal(&proposal);
+                    self.log.propose(proposal);
+                }
                 Output::Confirm(confirmation) => self.log.confirm(confirmation),
                 Output::Campaign => self.log.campaign(),
                 Output::Resign => self.log.resign(),
@@ -470,6 +492,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 self.retry.poll_timeout(),
                 self.snapshot.poll_timeout(),
                 self.flush.poll_timeout(),
+                self.contract.poll_timeout(),
             ];
             match deadlines.into_iter().flatten().min() {
                 Some(deadline) => self.runtime.sleep_until(deadline).await,

@@ -13,68 +13,11 @@ use crate::{Confirmation, Entry, LogIndex, MemberInput, Proposal, Role, StateAt,
 /// - a proposal is committed in its own term or never, and at most once;
 /// - the proposals of one term are committed in the order in which they were made; any may be lost;
 /// - at most one member leads in a term, and it is told the last index of earlier terms;
-/// - a member that stops leading leads again only in a later term.
+/// - a member that stops leading, or restarts, leads again only in a later term.
 ///
-/// A log whose consensus runs in another task, connected by two channels:
-///
-/// ```
-/// use lessor::driver::{Log, LogError, LogEvent};
-/// use lessor::{Confirmation, LogIndex, Proposal};
-/// use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-///
-/// /// What the task is asked to do.
-/// enum Ask {
-///     Start(LogIndex),
-///     Propose(Proposal),
-///     Confirm(Confirmation),
-///     Compact(LogIndex),
-///     Campaign,
-///     Resign,
-/// }
-///
-/// struct ChannelLog {
-///     consensus: UnboundedSender<Ask>,
-///     events: UnboundedReceiver<LogEvent>,
-/// }
-///
-/// impl ChannelLog {
-///     fn ask(&self, what: Ask) {
-///         // If the task has ended, so have its events, and `next` says so.
-///         let _ = self.consensus.send(what);
-///     }
-/// }
-///
-/// impl Log for ChannelLog {
-///     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
-///         self.ask(Ask::Start(applied));
-///         Ok(())
-///     }
-///
-///     fn propose(&mut self, proposal: Proposal) {
-///         self.ask(Ask::Propose(proposal));
-///     }
-///
-///     fn confirm(&mut self, confirmation: Confirmation) {
-///         self.ask(Ask::Confirm(confirmation));
-///     }
-///
-///     fn applied(&mut self, applied: LogIndex) {
-///         self.ask(Ask::Compact(applied));
-///     }
-///
-///     fn campaign(&mut self) {
-///         self.ask(Ask::Campaign);
-///     }
-///
-///     fn resign(&mut self) {
-///         self.ask(Ask::Resign);
-///     }
-///
-///     async fn next(&mut self) -> Result<LogEvent, LogError> {
-///         self.events.recv().await.ok_or_else(|| "the task of the log has ended".into())
-///     }
-/// }
-/// ```
+/// The guide to embedding has all rules, and what breaks without each. The driver [checks](crate::LogContract) those that
+/// it can see, and [`group_suite`](crate::testing::group_suite) tests the others. For a library with tasks of its own,
+/// use a [`Bridge`](super::Bridge) instead of implementing this.
 pub trait Log: Send + 'static {
     /// Starts the log, which must deliver the entries after `applied`. Called once, before any other call.
     ///
@@ -104,10 +47,15 @@ pub trait Log: Send + 'static {
     /// Tries to make this member the leader.
     fn campaign(&mut self);
 
-    /// Makes this member step down.
+    /// Makes this member step down. The driver also calls it if a ReadIndex round has failed and no new role follows
+    /// within a second, because the member never returns to that term.
     fn resign(&mut self);
 
     /// Receives the snapshot that the log asked for with [`LogEvent::StateWanted`]. By default this does nothing.
+    ///
+    /// It includes every index that [`applied`](Self::applied) or [`deferred`](Self::deferred) reported before that
+    /// event. It may lack entries that were delivered, so label it with its own `applied`, and keep the entries after
+    /// that. One call may answer several events.
     fn state(&mut self, state: StateAt) {
         let _ = state;
     }

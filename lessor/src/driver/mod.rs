@@ -10,6 +10,7 @@
 //! The driver keeps serving while a commit is in flight. The member holds back the responses that depend on it, and
 //! changes that arrive meanwhile share the next commit.
 
+mod bridge;
 mod call;
 mod error;
 mod event_loop;
@@ -43,6 +44,7 @@ mod suspend;
 mod watch;
 mod watchers;
 
+pub use self::bridge::{Bridge, BridgeLog, LogCall};
 pub use self::error::{CallError, DriverError};
 pub use self::event_loop::Driver;
 pub use self::executor::Executor;

@@ -1,30 +1,26 @@
-//! Conformance tests for [`Log`]: a checker without I/O, and a suite that runs it on a group.
+//! Checks the events of a group's logs against their contract, without I/O.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
-use std::pin::pin;
-use std::task::Poll;
 use std::time::Duration;
 
-use crate::driver::{Log, LogError, LogEvent, Runtime};
-use crate::types::digest::mix;
-use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
+use crate::driver::{LogError, LogEvent};
+use crate::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, Term};
 
-/// Checks a group's logs against the contract of [`Log`], under any faults.
+/// Checks a group's logs against the contract of [`Log`](crate::driver::Log), under any faults.
 ///
-/// Feed it each call to a log and each event from it. It returns the first violation. [`log_suite`] does so without
-/// faults; use the checker directly in tests that crash or partition members.
+/// Feed it each call to a log and each event from it. It returns the first violation.
+/// [`group_suite`](super::group_suite) does so; use the checker directly in tests with faults of your own.
 ///
 /// ```
 /// use lessor::driver::LogEvent;
 /// use lessor::testing::{LogChecker, LogViolation};
 /// use lessor::{LogIndex, MemberId, Role, Term};
 ///
-/// let mut judge = LogChecker::new();
+/// let mut checker = LogChecker::new();
 /// let leads = LogEvent::Role(Role::Leader { term: Term(4), barrier: LogIndex(0) });
-/// judge.handle_event(MemberId(1), &leads)?;
-/// let breach = judge.handle_event(MemberId(2), &leads).unwrap_err();
-/// assert_eq!(breach.to_string(), "members 1 and 2 both lead term 4");
+/// checker.handle_event(MemberId(1), &leads)?;
+/// let violation = checker.handle_event(MemberId(2), &leads).unwrap_err();
+/// assert_eq!(violation.rule(), "one-leader");
 /// # Ok::<(), LogViolation>(())
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -48,12 +44,12 @@ struct Seen {
     questions: BTreeMap<Confirmation, (LogIndex, Term)>,
 }
 
-/// A violation of the contract of [`Log`].
+/// A violation of the contract of [`Log`](crate::driver::Log).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogViolation {
     /// Entries are missing.
-    #[error("log gap: member {member} received {index} after {applied}")]
+    #[error("log gap: member {member} received {index} after {applied} (rule `{}`)", self.rule())]
     Gap {
         /// The member.
         member: MemberId,
@@ -63,7 +59,7 @@ pub enum LogViolation {
         index: LogIndex,
     },
     /// Two members got different entries with the same index.
-    #[error("member {member} diverges from its peers at entry {index}")]
+    #[error("member {member} diverges from its peers at entry {index} (rule `{}`)", self.rule())]
     OtherHistory {
         /// The member.
         member: MemberId,
@@ -71,7 +67,7 @@ pub enum LogViolation {
         index: LogIndex,
     },
     /// A committed proposal belongs to a different term, or was never proposed.
-    #[error("entry {index} of term {term} was not proposed in that term")]
+    #[error("entry {index} of term {term} was not proposed in that term (rule `{}`)", self.rule())]
     Foreign {
         /// The index.
         index: LogIndex,
@@ -79,7 +75,7 @@ pub enum LogViolation {
         term: Term,
     },
     /// A proposal was committed twice, or after a later one of its term.
-    #[error("proposal {sequence} of term {term} at {index} is out of order or duplicated")]
+    #[error("proposal {sequence} of term {term} at {index} is out of order or duplicated (rule `{}`)", self.rule())]
     Order {
         /// The index.
         index: LogIndex,
@@ -89,7 +85,7 @@ pub enum LogViolation {
         sequence: u64,
     },
     /// Two members lead the same term.
-    #[error("members {one} and {other} both lead term {term}")]
+    #[error("members {one} and {other} both lead term {term} (rule `{}`)", self.rule())]
     TwoLeaders {
         /// The term.
         term: Term,
@@ -99,7 +95,7 @@ pub enum LogViolation {
         other: MemberId,
     },
     /// A member leads a term again that it has left, or an earlier one.
-    #[error("member {member} leads term {term} after leading it or a later term")]
+    #[error("member {member} leads term {term} after leading it or a later term (rule `{}`)", self.rule())]
     LeadsAgain {
         /// The member.
         member: MemberId,
@@ -107,7 +103,7 @@ pub enum LogViolation {
         term: Term,
     },
     /// A leader was told a wrong last index of earlier terms.
-    #[error("entry {index} of term {term} contradicts its leader's barrier {barrier}")]
+    #[error("entry {index} of term {term} contradicts its leader's barrier {barrier} (rule `{}`)", self.rule())]
     Barrier {
         /// The term.
         term: Term,
@@ -118,7 +114,7 @@ pub enum LogViolation {
     },
     /// A ReadIndex response was based on state older than its request.
     #[error(
-        "stale read index {committed} at member {member}: commit {known} or a newer leader preceded the request"
+        "stale read index {committed} at member {member}: commit {known} or a newer leader preceded the request (rule `{}`)", self.rule()
     )]
     Stale {
         /// The member.
@@ -129,13 +125,13 @@ pub enum LogViolation {
         known: LogIndex,
     },
     /// A member was confirmed that does not lead.
-    #[error("member {member} is confirmed as the leader and does not lead")]
+    #[error("member {member} is confirmed as the leader and does not lead (rule `{}`)", self.rule())]
     NoLeader {
         /// The member.
         member: MemberId,
     },
     /// A log has ended.
-    #[error("the log of member {member} has ended: {error}")]
+    #[error("the log of member {member} has ended: {error} (rule `{}`)", self.rule())]
     Ended {
         /// The member.
         member: MemberId,
@@ -144,13 +140,63 @@ pub enum LogViolation {
         error: LogError,
     },
     /// A proposal did not reach every member, with no faults active.
-    #[error("member {member} stalled at index {applied} with no faults active")]
+    #[error("member {member} stalled at index {applied} with no faults active (rule `{}`)", self.rule())]
     Stuck {
         /// The member that is behind.
         member: MemberId,
         /// The last index delivered to it.
         applied: LogIndex,
     },
+    /// No member leads, although a quorum is connected and its members have campaigned.
+    #[error("no member was elected within {waited:?}, although a quorum is connected (rule `{}`)", self.rule())]
+    NoElection {
+        /// How long the suite has waited.
+        waited: Duration,
+    },
+    /// A leader keeps its term after it was asked to resign.
+    #[error("member {member} still leads term {term} after `resign` (rule `{}`)", self.rule())]
+    NoResignation {
+        /// The member.
+        member: MemberId,
+        /// The term.
+        term: Term,
+    },
+    /// No ReadIndex round succeeds at the leader, with no faults active.
+    #[error("no ReadIndex round succeeded within {waited:?}, with no faults active (rule `{}`)", self.rule())]
+    NoConfirmation {
+        /// How long the suite has waited.
+        waited: Duration,
+    },
+    /// A snapshot is not one that a log was given.
+    #[error("the snapshot at {applied} has reached member {member} without its host's state (rule `{}`)", self.rule())]
+    OtherSnapshot {
+        /// The member.
+        member: MemberId,
+        /// The snapshot's index.
+        applied: LogIndex,
+    },
+}
+
+impl LogViolation {
+    /// The rule's name in the guide to embedding, such as `new-term`.
+    #[must_use]
+    pub fn rule(&self) -> &'static str {
+        match self {
+            Self::Gap { .. } => "no-gaps",
+            Self::OtherHistory { .. } => "same-entries",
+            Self::Foreign { .. } => "own-term",
+            Self::Order { .. } => "in-order",
+            Self::TwoLeaders { .. } => "one-leader",
+            Self::LeadsAgain { .. } => "new-term",
+            Self::Barrier { .. } => "barrier",
+            Self::Stale { .. } | Self::NoLeader { .. } => "read-index",
+            Self::Ended { .. } | Self::Stuck { .. } => "progress",
+            Self::NoElection { .. } => "election",
+            Self::NoResignation { .. } => "resign",
+            Self::NoConfirmation { .. } => "confirm",
+            Self::OtherSnapshot { .. } => "snapshot",
+        }
+    }
 }
 
 impl LogChecker {
@@ -189,6 +235,11 @@ impl LogChecker {
     #[must_use]
     pub fn leads(&self, member: MemberId) -> Option<Term> {
         self.members.get(&member)?.leads
+    }
+
+    /// The last term that a member has led, in any of its lives.
+    pub(super) fn last_led(&self, member: MemberId) -> Option<Term> {
+        self.leaders.iter().rfind(|(_, (leader, _))| *leader == member).map(|(term, _)| *term)
     }
 
     /// How many entries with a proposal were committed.
@@ -299,135 +350,3 @@ impl LogChecker {
         Ok(())
     }
 }
-
-/// Runs a random workload on a group's logs, and checks them against the contract of [`Log`].
-///
-/// `logs` are the logs of all members, none of which is started; for `pace` use the time that the group needs to commit
-/// an entry. `seed` determines the workload. It takes some 500 times as long as `pace`, and then waits until all
-/// members catch up.
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use std::time::Duration;
-///
-/// use lessor::MemberId;
-/// use lessor::driver::{LocalLog, TokioRuntime};
-/// use lessor::testing::log_suite;
-///
-/// let logs = vec![(MemberId(1), LocalLog::new())];
-/// let judge = log_suite(&TokioRuntime::new(), logs, Duration::from_micros(10), 1).await?;
-/// assert!(judge.committed() > 100);
-/// # Ok(()) }
-/// ```
-///
-/// # Errors
-///
-/// The first rule that is broken.
-pub async fn log_suite<L: Log>(
-    runtime: &impl Runtime,
-    mut logs: Vec<(MemberId, L)>,
-    pace: Duration,
-    seed: u64,
-) -> Result<LogChecker, LogViolation> {
-    let mut judge = LogChecker::new();
-    for (member, log) in &mut logs {
-        let member = *member;
-        judge.start(member, LogIndex::default());
-        log.start(LogIndex::default()).map_err(|error| LogViolation::Ended { member, error })?;
-    }
-    let count = logs.len() as u64;
-    for step in 0..STEPS {
-        let draw = mix(seed, step);
-        let position = usize::try_from(draw % count).unwrap_or_default();
-        let (member, log) = &mut logs[position];
-        ask(&mut judge, *member, log, draw / count % 100, step);
-        watch(runtime, &mut judge, &mut logs, pace).await?;
-    }
-    // Liveness phase: a leader's proposals must reach every member.
-    let before = judge.committed();
-    for step in STEPS..STEPS + PATIENCE {
-        let leads = |judge: &LogChecker, member| judge.leads(member).is_some();
-        match logs.iter_mut().find(|(member, _)| leads(&judge, *member)) {
-            Some((member, log)) => ask(&mut judge, *member, log, PROPOSES, step),
-            None => logs[usize::try_from(step % count).unwrap_or_default()].1.campaign(),
-        }
-        watch(runtime, &mut judge, &mut logs, 10 * pace).await?;
-        let mut ends = logs.iter().map(|(member, _)| judge.applied(*member));
-        let first = ends.next();
-        if judge.committed() > before && ends.all(|end| Some(end) == first) {
-            return Ok(judge);
-        }
-    }
-    let behind = logs.iter().map(|(member, _)| (judge.applied(*member), *member)).min();
-    let (applied, member) = behind.unwrap_or((LogIndex::default(), MemberId(0)));
-    Err(LogViolation::Stuck { member, applied })
-}
-
-/// Makes the log call that `what` selects.
-fn ask(judge: &mut LogChecker, member: MemberId, log: &mut impl Log, what: u64, number: u64) {
-    match what {
-        0..PROPOSES => {
-            judge.confirm(member, Confirmation(number));
-            log.confirm(Confirmation(number));
-        }
-        PROPOSES..90 => {
-            // A member that has just lost its leadership may not know that yet.
-            let mut led = judge.leaders.iter().rev().filter(|(_, (leader, _))| *leader == member);
-            let Some((&term, _)) = led.next() else { return };
-            let command = Command::Checkpoint { checkpoints: Vec::new() };
-            let proposal = Proposal { term, sequence: number, command };
-            judge.propose(&proposal);
-            log.propose(proposal);
-        }
-        90..95 => log.applied(judge.applied(member)),
-        95..98 => log.campaign(),
-        _ => log.resign(),
-    }
-}
-
-/// Checks the events of all logs for `span`.
-async fn watch<L: Log>(
-    runtime: &impl Runtime,
-    judge: &mut LogChecker,
-    logs: &mut [(MemberId, L)],
-    span: Duration,
-) -> Result<(), LogViolation> {
-    let end = runtime.now().saturating_add(span);
-    let mut over = pin!(runtime.sleep_until(end));
-    loop {
-        let next = {
-            let mut nexts: Vec<_> =
-                logs.iter_mut().map(|(member, log)| (*member, Box::pin(log.next()))).collect();
-            poll_fn(|cx| {
-                for (member, next) in &mut nexts {
-                    if let Poll::Ready(event) = next.as_mut().poll(cx) {
-                        return Poll::Ready(Some((*member, event)));
-                    }
-                }
-                over.as_mut().poll(cx).map(|()| None)
-            })
-            .await
-        };
-        let Some((member, event)) = next else { return Ok(()) };
-        let event = event.map_err(|error| LogViolation::Ended { member, error })?;
-        judge.handle_event(member, &event)?;
-        // A log may wait for this before it acknowledges a snapshot.
-        if let LogEvent::Installed(state) = &event
-            && let Some((_, log)) = logs.iter_mut().find(|(other, _)| *other == member)
-        {
-            log.applied(state.applied);
-        }
-        if event == LogEvent::StateWanted
-            && let Some((_, log)) = logs.iter_mut().find(|(other, _)| *other == member)
-        {
-            log.state(StateAt { applied: judge.applied(member), ..StateAt::default() });
-        }
-    }
-}
-
-const STEPS: u64 = 500;
-/// The timeout of the liveness phase, in steps.
-const PATIENCE: u64 = 200;
-/// Samples from this value up propose; lower ones send a ReadIndex request.
-const PROPOSES: u64 = 30;

@@ -1,4 +1,4 @@
-//! For the tests of a host: a lessor with a clock that the test moves, and a suite for a log of your own.
+//! For the tests of a host: a lessor with a clock that the test moves, and suites for a log or a store of your own.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -6,11 +6,19 @@ use core::time::Duration;
 
 use crate::{Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, Ticket, Ttl};
 
+#[cfg(any(feature = "redb", feature = "tokio"))]
+mod backend_suite;
 #[cfg(feature = "tokio")]
 pub(crate) mod log;
-
 #[cfg(feature = "tokio")]
-pub use self::log::{LogChecker, LogViolation, log_suite};
+mod log_suite;
+
+#[cfg(any(feature = "redb", feature = "tokio"))]
+pub use self::backend_suite::{BackendViolation, backend_suite};
+#[cfg(feature = "tokio")]
+pub use self::log::{LogChecker, LogViolation};
+#[cfg(feature = "tokio")]
+pub use self::log_suite::{LogGroup, group_suite, log_suite};
 #[cfg(feature = "tokio")]
 #[expect(deprecated, reason = "released names")]
 pub use crate::compat::{LogBreach, LogJudge};

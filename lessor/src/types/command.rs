@@ -11,7 +11,7 @@ use crate::{Instant, Item, LeaseId, Ticket, Ttl};
 /// A command means the same on every member: nothing in it depends on a clock, a role or a configuration. In particular
 /// the TTL of a grant is final. The host raises it to [`Config::min_ttl`](crate::Config::min_ttl) when it *proposes*
 /// the grant.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Command {
@@ -61,7 +61,7 @@ pub enum Command {
 ///
 /// It takes its place in the log among all others. The host's state changes in the same transaction as the leases and
 /// items ([`Change::Host`](crate::Change::Host)), so after a crash both are there or neither.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HostCommand {
     /// The lease that then holds the items. If it does not exist, the whole command is rejected. With `None` no lease
@@ -74,7 +74,7 @@ pub struct HostCommand {
 }
 
 /// The remaining time of one lease.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Checkpoint {
     /// The lease.

@@ -374,8 +374,16 @@ impl Cluster {
             stop,
             exporter: exporter.clone(),
         };
+        #[cfg(tokio_unstable)]
+        let has_tokio = self.parts.has_tokio;
         let running = node.spawn(async move {
-            let running = spin::detect(shared.clone(), member, exporter.export(host.run(seat)));
+            let running = host.run(seat);
+            #[cfg(tokio_unstable)]
+            let running = match has_tokio {
+                true => Box::pin(super::app::on_tokio(shared.clone(), member, running)),
+                false => running,
+            };
+            let running = spin::detect(shared.clone(), member, exporter.export(running));
             let outcome = scheduled(&shared, member, running).await;
             let remedy = outcome.as_ref().err().and_then(remedy_of);
             let outcome = outcome.map_err(|error| error.to_string());

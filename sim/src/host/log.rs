@@ -175,7 +175,8 @@ impl<L: Log> AnyLog for L {
 
 /// The resources of a custom log on one member's machine.
 ///
-/// The log has no task of its own. It runs only when its member calls it or awaits its next event.
+/// The log runs only when its member calls it or awaits its next event, unless the testbed is
+/// [on tokio](super::Testbed::on_tokio).
 pub struct LogSeat {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
@@ -204,6 +205,13 @@ impl LogSeat {
     #[must_use]
     pub fn disk(&self) -> Mount {
         self.shared.world().log_disk(self.member).mount()
+    }
+
+    /// The file of this name on the member's machine, which is empty at first. A power cut loses or tears the unsynced
+    /// writes of each file independently. It is never full, replaced or corrupted.
+    #[must_use]
+    pub fn file(&self, name: &str) -> Mount {
+        self.shared.world().file(self.member, name).mount()
     }
 
     /// The member's lease database, if the log is stored in it.

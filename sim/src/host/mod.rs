@@ -58,6 +58,7 @@ struct Chapter;
 
 pub use redb::StorageBackend;
 
+pub use self::app::member_name;
 pub use self::backend::SimBackend;
 pub use self::guarantees::Guarantees;
 pub use self::log::{LogSeat, Network, SimLog};
@@ -194,7 +195,7 @@ impl Testbed {
             let mut config = madsim::Config::default();
             config.net.send_latency = latency.start..latency.end + Duration::from_nanos(1);
             let mut runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
-            if is_of_user {
+            if is_of_user || parts.has_tokio {
                 app::control_threads(&mut runtime);
             }
             let inside = world.clone();

@@ -107,6 +107,11 @@ impl Seat {
         self.member
     }
 
+    /// The IDs of the members that bootstrap the group.
+    pub fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
+        self.shared.world().founders().into_iter()
+    }
+
     /// The member's configuration.
     #[must_use]
     pub fn config(&self) -> Config {
@@ -144,6 +149,13 @@ impl Seat {
     #[must_use]
     pub fn disk(&self) -> Mount {
         self.shared.world().disk(self.member).mount()
+    }
+
+    /// The file of this name on the member's machine, which is empty at first. A power cut loses or tears the unsynced
+    /// writes of each file independently. It is never full, replaced or corrupted.
+    #[must_use]
+    pub fn file(&self, name: &str) -> Mount {
+        self.shared.world().file(self.member, name).mount()
     }
 
     /// The member's end of the log that the scenario names.

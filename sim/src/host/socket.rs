@@ -69,6 +69,18 @@ impl Socket {
         self
     }
 
+    /// Its bytes are in no protocol that the simulator knows.
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    pub(super) fn of_custom_host(self) -> Self {
+        lock(&self.incoming).pipe.set_opaque();
+        self
+    }
+
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    pub(super) fn peer(&self) -> Endpoint {
+        lock(&self.incoming).pipe.ends().0
+    }
+
     /// Those of the tasks that wait to read and to write.
     pub(super) fn wakers(&self) -> [Weak<WakerSlot>; 2] {
         [&lock(&self.incoming).reader.slot, &lock(&self.outgoing).writer.slot].map(Arc::downgrade)

@@ -30,7 +30,7 @@ use crate::scenario::{PartName, Scenario, Script};
 /// Runs a member on a simulated machine.
 ///
 /// A host must be deterministic, or seeds do not replay. It may use only the clock, randomness and
-/// I/O of its [`Seat`], and no threads.
+/// I/O of its [`Seat`], or of tokio in a testbed [on tokio](Testbed::on_tokio), and no threads.
 pub trait Host: Send + Sync + 'static {
     /// Runs the member until a stop is requested or it fails. The simulator drops the future on a
     /// power cut or a kill.
@@ -78,6 +78,8 @@ pub struct Testbed {
     pub(super) application: Arc<dyn AnyApplication>,
     /// If false, the `recipes` step starts them.
     pub(super) starts_clients: bool,
+    /// Whether each host has a tokio runtime.
+    pub(super) has_tokio: bool,
     /// Called with the virtual time at which a replay hangs. The replay cannot be cancelled.
     pub(crate) on_hang: Option<Arc<OnHang>>,
 }
@@ -98,6 +100,7 @@ pub(super) struct Parts {
     pub(super) host: Arc<dyn AnyHost>,
     /// `None` for the modelled log.
     pub(super) log: Option<Arc<LogOpener>>,
+    pub(super) has_tokio: bool,
 }
 
 impl Parts {
@@ -167,6 +170,7 @@ impl Testbed {
             checkers: registry(),
             application: Arc::new(recipes()),
             starts_clients: false,
+            has_tokio: false,
             on_hang: None,
         };
         none.add_store(PartName::REDB_KEYS.as_str(), |disk, host| KeyedStore::open(&disk, host));
@@ -290,6 +294,17 @@ impl Testbed {
         let open = move |seat| open(seat).map(|log| Box::new(log) as Box<dyn AnyLog>);
         self.log = Some(add(&mut self.logs, "log", name, Some(Arc::new(open))));
         self
+    }
+
+    /// Runs each life of a host, with its log, in a tokio runtime that pauses and ends with it. They can then use
+    /// tokio's tasks and timers. On Linux they also have `spawn_blocking`, and TCP to the other members, whose host names
+    /// are [`member_name`](super::member_name).
+    ///
+    /// It needs `--cfg tokio_unstable`.
+    #[cfg(tokio_unstable)]
+    #[must_use]
+    pub fn on_tokio(self) -> Self {
+        Self { has_tokio: true, ..self }
     }
 
     /// Adds a checker, which `new` builds for each run of a scenario. It runs after the built-in ones.
@@ -438,6 +453,7 @@ impl Testbed {
             open: self.stores[&scenario.store].clone(),
             host: self.hosts[&scenario.host].clone(),
             log: self.logs[&scenario.log_name].clone(),
+            has_tokio: self.has_tokio,
         }
     }
 }

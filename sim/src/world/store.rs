@@ -36,6 +36,11 @@ impl World {
         self.machines.storage(member).log_disk().clone()
     }
 
+    /// A further file of a member's custom host or log.
+    pub(crate) fn file(&mut self, member: MemberId, name: &str) -> FaultyDisk {
+        self.machines.storage_mut(member).file(name)
+    }
+
     /// The next random number for a new store.
     pub(crate) fn draw_for_store(&mut self) -> u64 {
         self.machines.draw_for_store()

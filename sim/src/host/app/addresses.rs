@@ -20,7 +20,9 @@ pub(super) fn member_port(has_servers: bool) -> u16 {
     if has_servers { SERVER_PORT } else { NATIVE_PORT }
 }
 
-pub(super) fn member_name(member: MemberId) -> String {
+/// The name by which a member's machine is reached from the others, in a testbed [on tokio](crate::host::Testbed::on_tokio).
+#[must_use]
+pub fn member_name(member: MemberId) -> String {
     format!("member-{member}")
 }
 
@@ -37,10 +39,10 @@ pub(super) fn hosts(world: &World) -> BTreeMap<String, Ipv4Addr> {
     machines(world).map(|(name, endpoint)| (name.to_ascii_lowercase(), of(endpoint))).collect()
 }
 
-/// The machine that `client` reaches at this address, and its name.
-pub(super) fn find(world: &World, client: usize, address: IpAddr) -> Option<(String, Endpoint)> {
+/// The machine that `from` reaches at this address, and its name.
+pub(super) fn find(world: &World, from: Endpoint, address: IpAddr) -> Option<(String, Endpoint)> {
     let is_local = address.is_loopback() || address.is_unspecified();
-    let address = if is_local { of(Endpoint::Client(client)).into() } else { address };
+    let address = if is_local { of(from).into() } else { address };
     machines(world).find(|(_, endpoint)| of(*endpoint) == address)
 }
 

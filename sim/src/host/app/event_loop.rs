@@ -38,6 +38,12 @@ pub(super) enum TaskOrder {
     Varied,
 }
 
+impl TaskOrder {
+    pub(super) fn of_seed(seed: u64) -> Self {
+        if seed.is_multiple_of(2) { Self::Fifo } else { Self::Varied }
+    }
+}
+
 struct Running {
     runtime: event_loop::EventLoop,
     /// The reading of the process's clock that tokio's has been advanced to.

@@ -6,6 +6,8 @@ mod client;
 #[cfg(tokio_unstable)]
 mod event_loop;
 mod logging;
+#[cfg(tokio_unstable)]
+mod member;
 mod net;
 mod process;
 mod recipes;
@@ -22,9 +24,12 @@ mod system;
 #[path = "system/absent.rs"]
 mod system;
 
+pub use self::addresses::member_name;
 pub(crate) use self::application::{AnyApplication, Application, Store, WrapStore};
 pub use self::client::{Client, ClientError};
 pub(crate) use self::logging::LogFilter;
+#[cfg(tokio_unstable)]
+pub(super) use self::member::on_tokio;
 pub use self::net::Listener;
 pub(super) use self::recipes::recipes;
 pub use self::state::RunStatus;

@@ -34,7 +34,7 @@ impl Sandbox {
         let clock = shared.world().clients[client].clock();
         let system = System::new(shared, client, &driver, run.network.clone());
         #[cfg(tokio_unstable)]
-        let order = if seed % 2 == 0 { TaskOrder::Fifo } else { TaskOrder::Varied };
+        let order = TaskOrder::of_seed(seed);
         Self {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]

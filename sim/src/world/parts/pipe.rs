@@ -41,7 +41,8 @@ pub(crate) struct Pipe {
     is_from_dialer: bool,
     has_handshake: bool,
     /// Gets bytes only if the trace may show them.
-    describer: StreamDescriber,
+    /// `None` unless the protocol is that of `lessor-raft`.
+    describer: Option<StreamDescriber>,
     /// When the end of the stream arrives.
     closes_at: Option<Duration>,
     /// Whether the reader's machine answers bytes with an RST.
@@ -76,7 +77,7 @@ impl Pipe {
             opened: now,
             is_from_dialer,
             has_handshake: false,
-            describer: StreamDescriber::new(is_from_dialer),
+            describer: Some(StreamDescriber::new(is_from_dialer)),
             closes_at: None,
             is_abandoned: false,
         }
@@ -101,9 +102,9 @@ impl Pipe {
         self.from.member().zip(self.to.member())
     }
 
-    /// The reader is gone. A member gets no RST from another, so that its transport must rely on timeouts.
+    /// The reader is gone. A member of `lessor-raft` gets no RST from another, so that its transport must rely on timeouts.
     pub(crate) fn abandon(&mut self) {
-        self.is_abandoned = self.peers().is_none();
+        self.is_abandoned = self.peers().is_none() || self.describer.is_none();
     }
 
     /// When bytes find the reader gone.
@@ -147,7 +148,13 @@ impl Pipe {
     }
 
     pub(crate) fn describe(&mut self, bytes: &[u8]) -> String {
-        self.describer.describe(bytes)
+        let described = self.describer.as_mut().map(|describer| describer.describe(bytes));
+        described.unwrap_or_else(|| format!("{} bytes", bytes.len()))
+    }
+
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    pub(crate) fn set_opaque(&mut self) {
+        self.describer = None;
     }
 
     /// Makes a segment readable. Returns whether it carries a Raft message on an open connection.

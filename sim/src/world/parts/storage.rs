@@ -17,7 +17,9 @@ pub(crate) struct Storage {
     disk: FaultyDisk,
     /// The disk of a custom log. Power cuts are its only faults.
     log_disk: FaultyDisk,
-    /// Whether both are one. A commit then writes nothing, and the log's next write makes it durable.
+    /// The further files of a custom host or log, with the same faults as that.
+    files: BTreeMap<String, FaultyDisk>,
+    /// Whether the first two are one. A commit then writes nothing, and the log's next write makes it durable.
     synced_by_log: bool,
     medium: Medium,
     /// How the disk was exchanged, if its store was not opened since.
@@ -288,7 +290,7 @@ impl Storage {
 
     pub(crate) fn cut_power(&self, unsynced: Unsynced, seed: u64) {
         self.disk.cut_power(unsynced, seed);
-        self.log_disk.cut_power(unsynced, !seed);
+        self.cut_other_disks(unsynced, seed);
     }
 
     /// The store's disk has lost power, and the log's follows. Returns the moment that the crash waited for.
@@ -296,19 +298,38 @@ impl Storage {
         let pending = self.crash.take();
         let (unsynced, seed) =
             pending.map_or((Unsynced::Drop, 0), |it| (it.crash.unsynced, it.seed));
-        self.log_disk.cut_power(unsynced, !seed);
+        self.cut_other_disks(unsynced, seed);
         pending.map(|it| it.crash.when)
+    }
+
+    fn cut_other_disks(&self, unsynced: Unsynced, seed: u64) {
+        for (number, disk) in (0..).zip(self.other_disks()) {
+            disk.cut_power(unsynced, (!seed).wrapping_add(number));
+        }
+    }
+
+    fn other_disks(&self) -> impl Iterator<Item = &FaultyDisk> {
+        [&self.log_disk].into_iter().chain(self.files.values())
+    }
+
+    /// Creates the file if it is new.
+    pub(crate) fn file(&mut self, name: &str) -> FaultyDisk {
+        let file = self.files.entry(name.to_owned()).or_default();
+        if self.disk.power_is_off() {
+            file.cut_power(Unsynced::Drop, 0);
+        }
+        file.clone()
     }
 
     pub(crate) fn power_on(&self) {
         self.disk.power_on();
-        self.log_disk.power_on();
+        self.other_disks().for_each(FaultyDisk::power_on);
     }
 
     /// The process loses access to its disks.
     pub(crate) fn detach_process(&self) {
         self.disk.kill_process();
-        self.log_disk.kill_process();
+        self.other_disks().for_each(FaultyDisk::kill_process);
     }
 
     pub(crate) fn heal(&mut self) {

@@ -29,3 +29,23 @@ impl System {
 
     pub(super) fn end(&self) {}
 }
+
+#[cfg(tokio_unstable)]
+pub(super) struct MemberSystem;
+
+#[cfg(tokio_unstable)]
+impl MemberSystem {
+    pub(super) fn new(_: &Shared, _: lessor::MemberId, _: &Arc<WakerSlot>) -> Self {
+        Self
+    }
+
+    pub(super) fn configure(&self, _: &mut tokio::runtime::Builder) {}
+
+    pub(super) fn within<T>(&self, work: impl FnOnce() -> T) -> T {
+        work()
+    }
+
+    pub(super) fn finish_turn(&self) {}
+
+    pub(super) fn end(&self) {}
+}

@@ -59,7 +59,8 @@ async fn dial(
     to: SocketAddr,
     from_port: u16,
 ) -> io::Result<(Socket, Endpoint)> {
-    let machine = addresses::find(&process.shared.world(), process.client, to.ip());
+    let machine =
+        addresses::find(&process.shared.world(), Endpoint::Client(process.client), to.ip());
     let (kind, why) = match machine {
         Some((name, endpoint @ Endpoint::Client(_))) => {
             return Ok((
@@ -106,7 +107,7 @@ async fn relay_to_member(process: &Process, mut wire: Wire, mut socket: Socket) 
     Ok(())
 }
 
-async fn relay(mut wire: Wire, mut socket: Socket) {
+pub(super) async fn relay(mut wire: Wire, mut socket: Socket) {
     // An error drops both, which tells their other ends.
     let _ = tokio::io::copy_bidirectional(&mut wire, &mut socket).await;
 }
