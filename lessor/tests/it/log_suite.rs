@@ -61,6 +61,12 @@ async fn canary_log_never_commits() {
 const ONE: MemberId = MemberId(1);
 const TWO: MemberId = MemberId(2);
 
+/// Without the rule's name at its end.
+fn text(violation: &LogViolation) -> String {
+    let rule = format!(" (rule `{}`)", violation.rule());
+    violation.to_string().strip_suffix(&rule).unwrap().to_owned()
+}
+
 fn proposal(term: u64, sequence: u64) -> Proposal {
     let command = Command::Revoke { id: LeaseId::new(1).unwrap() };
     Proposal { term: Term(term), sequence, command }
@@ -99,7 +105,7 @@ fn canary_each_broken_rule() {
         for event in before {
             checker.handle_event(member, event).unwrap();
         }
-        checker.handle_event(member, last).unwrap_err().to_string()
+        text(&checker.handle_event(member, last).unwrap_err())
     };
     let follows = LogEvent::Role(Role::Follower { leader: None });
     let cases = [
@@ -138,7 +144,7 @@ fn canary_wrong_barrier() {
     }
     let mut checker = led();
     checker.handle_event(ONE, &committed(3, 2, None)).unwrap();
-    let late_barrier = checker.handle_event(TWO, &leads(2, 1)).unwrap_err().to_string();
+    let late_barrier = text(&checker.handle_event(TWO, &leads(2, 1)).unwrap_err());
     assert_eq!(late_barrier, "entry #3 of term 2 contradicts its leader's barrier #1");
 }
 
@@ -147,7 +153,7 @@ fn canary_stale_read_index() {
     let read_index = |answer| {
         let mut checker = led();
         checker.confirm(ONE, Confirmation(1));
-        checker.handle_event(ONE, &confirmed(answer)).map_err(|breach| breach.to_string())
+        checker.handle_event(ONE, &confirmed(answer)).map_err(|breach| text(&breach))
     };
     assert_eq!((read_index(Some(2)), read_index(None)), (Ok(()), Ok(())));
     let stale = "stale read index #1 at member 1: commit #2 or a newer leader preceded the request";
@@ -155,7 +161,7 @@ fn canary_stale_read_index() {
     let mut checker = led();
     checker.confirm(TWO, Confirmation(1));
     let breach = checker.handle_event(TWO, &confirmed(Some(2))).unwrap_err();
-    assert_eq!(breach.to_string(), "member 2 is confirmed as the leader and does not lead");
+    assert_eq!(text(&breach), "member 2 is confirmed as the leader and does not lead");
     // Another member leads by now.
     let mut checker = led();
     checker.handle_event(TWO, &leads(2, 2)).unwrap();

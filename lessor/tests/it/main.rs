@@ -2,9 +2,11 @@
 
 mod aborted;
 mod allocations;
+mod backend_suite;
 mod chunking;
 mod concurrency;
 mod conformance;
+mod contract;
 mod crash_bugs;
 mod crash_driver;
 mod crash_machine;
@@ -16,6 +18,7 @@ mod driver;
 mod failed_deletion;
 mod flight_recorder;
 mod group;
+mod group_suite;
 mod hang;
 mod history;
 mod host_commands;
