@@ -27,6 +27,15 @@ jobs:
           valgrind
       - run: .ci/run
 
+  no-std:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: rustup target add thumbv7em-none-eabi
+      - run: cargo build --locked --package lessor --no-default-features --features serde --target thumbv7em-none-eabi
+
   semver:
     runs-on: ubuntu-latest
     timeout-minutes: 45

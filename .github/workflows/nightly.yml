@@ -67,6 +67,20 @@ jobs:
           first=${GITHUB_RUN_ID}${{ matrix.shard }}000;
           LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd --test simulation server
 
+  openraft:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    defaults:
+      run:
+        working-directory: sim/examples/openraft-kv
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: cargo test --locked
+      - run: cargo test --locked --test suites --features resumed-term
+      - run: cargo test --locked --test suites --features local-read-index
+      - run: cd simulation && cargo run --locked -- fuzz --seeds 2000 --start "${GITHUB_RUN_ID}0000"
+
   # Advisories appear without a commit.
   advisories:
     runs-on: ubuntu-latest

@@ -22,6 +22,8 @@ mod custom_host;
 mod custom_log;
 #[cfg(madsim)]
 mod custom_store;
+#[cfg(all(madsim, target_os = "linux"))]
+mod custom_tokio;
 #[cfg(madsim)]
 mod events;
 mod failure_text;

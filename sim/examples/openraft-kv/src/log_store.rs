@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use lessor::redb::{Database, ReadableDatabase as _, ReadableTable as _};
 use lessor::redb::{TableDefinition, WriteTransaction};
-use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, VoteOf};
 use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, VoteOf};
 use openraft::{LogState, RaftLogReader};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

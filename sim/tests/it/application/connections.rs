@@ -86,3 +86,18 @@ fn response_follows_shutdown() {
         });
     replay(simulation.finally("all is echoed", |count| *count == 1 << 20), &[]).unwrap();
 }
+
+#[test]
+fn delay_holds_the_response_of_one_call() {
+    let simulation = Simulation::new(Vec::new).client("a", async |client| {
+        sleep(5 * SECOND).await;
+        let lease = client.handle().grant(None, lessor::Ttl::from_secs(60)).await?.id;
+        client.state(|ends| ends.push(client.elapsed().as_secs()));
+        client.handle().renew(lease).await?;
+        client.state(|ends| ends.push(client.elapsed().as_secs()));
+        Ok(())
+    });
+    let fault = "action = 'delay', lasts = '1200ms', on = 'response', call = 'renew'";
+    replay(simulation.finally("only the renew is late", |ends| *ends == [5, 6]), &[("1s", fault)])
+        .unwrap();
+}

@@ -289,3 +289,29 @@ fn rand_0_8_is_seeded() {
     };
     (0..2).for_each(draw);
 }
+
+#[test]
+fn ready_tasks_run_in_varied_order() {
+    let directory = tempfile::tempdir().unwrap();
+    Simulation::new(Vec::new)
+        .client("a", async |client| {
+            loop {
+                let mut tasks = JoinSet::new();
+                client.state(Vec::clear);
+                for number in 0..2 {
+                    let client = client.clone();
+                    tasks.spawn(async move {
+                        tokio::task::consume_budget().await;
+                        client.state(|order| order.push(number));
+                    });
+                }
+                tasks.join_all().await;
+                sleep(SECOND).await;
+            }
+        })
+        .sometimes("in order", |order, _| *order == [0, 1])
+        .sometimes("overtaken", |order, _| *order == [1, 0])
+        .seeds(0..8)
+        .regressions(directory.path())
+        .run();
+}
