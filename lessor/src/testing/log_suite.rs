@@ -186,7 +186,7 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
         for _ in 0..steps {
             let member = members[self.below(members.len())];
             match self.below(100) {
-                0..30 => _ = self.confirm(member),
+                0..30 => self.confirm(member),
                 30..90 => self.propose(member),
                 90..95 => self.store(member),
                 95..98 => self.log(member).campaign(),

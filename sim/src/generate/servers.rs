@@ -42,7 +42,7 @@ impl ServerFault {
             Self::LoseAnswers => FaultKind::LoseAnswers.inject(draw, limits, steps),
             Self::LoseRequests => FaultKind::LoseRequests.inject(draw, limits, steps),
             Self::Reset => {
-                steps.push(step(at, Activity::Fault(Disruption::Reset {}).at(member, None)))
+                steps.push(step(at, Activity::Fault(Disruption::Reset {}).at(member, None)));
             }
             Self::Throttle => {
                 let throttle = Disruption::Throttle { bytes_per_second: rate(4_000) };

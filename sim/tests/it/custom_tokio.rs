@@ -66,5 +66,5 @@ fn host_has_tasks_sockets_and_files() {
     let report = testbed.replay(&scenario);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     assert_eq!(*host.0.lock().unwrap(), [[1, 1], [2, 2], [3, 1]]);
-    assert_eq!(testbed.replay(&scenario).hash, report.hash);
+    assert_eq!(testbed.replay(&scenario).trace.hash(), report.trace.hash());
 }
