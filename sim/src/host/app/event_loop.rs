@@ -17,10 +17,12 @@ use crate::generate::draw::Draw;
 use crate::host::time::WakerSlot;
 use crate::host::{HAS_PANICKED, Shared, lock};
 use crate::model::clock::Clock;
+use crate::world::World;
 
 pub(super) struct EventLoop {
     shared: Shared,
-    clock: Clock,
+    /// Faults change a member's clock.
+    clock: Box<dyn Fn(&World) -> Clock + Send + Sync>,
     driver: Arc<WakerSlot>,
     handle: Handle,
     /// A task has ended in a panic.
@@ -61,7 +63,7 @@ impl EventLoop {
     /// `driver` is woken whenever a task is ready or a timer is due.
     pub(super) fn new(
         shared: Shared,
-        clock: Clock,
+        clock: impl Fn(&World) -> Clock + Send + Sync + 'static,
         seed: u64,
         order: TaskOrder,
         driver: Arc<WakerSlot>,
@@ -89,7 +91,8 @@ impl EventLoop {
             .on_work_available(move || waker.wake_by_ref())
             .build_event_loop()
             .expect("the test program has too many open files; raise `ulimit -n`");
-        let (handle, reading) = (runtime.handle().clone(), clock.read(shared.now()));
+        let (clock, now) = (Box::new(clock), shared.now());
+        let (handle, reading) = (runtime.handle().clone(), clock(&shared.world()).read(now));
         let running = Running {
             #[cfg(unix)]
             has_io: runtime.event_fd().is_some(),
@@ -109,7 +112,8 @@ impl EventLoop {
         let mut running = lock(&self.running);
         let Some(running) = &mut *running else { return Poll::Pending };
         let now = self.shared.now();
-        let (output, sleep) = running.tick(self.clock.read(now), tasks, poll);
+        let clock = (self.clock)(&self.shared.world());
+        let (output, sleep) = running.tick(clock.read(now), tasks, poll);
         let has_waited = now - std::mem::replace(&mut running.last_turn, now) > BUSY_GAP;
         running.busy_turns = if has_waited { 0 } else { running.busy_turns + 1 };
         // Virtual time hardly passes meanwhile, so such a loop would hang the test.
@@ -118,7 +122,7 @@ impl EventLoop {
             "a client's tasks were polled 300,000 times without all of them waiting; sleep in the loop"
         );
         if let Some(sleep) = sleep {
-            let at = now + self.clock.until(now, running.reading.saturating_add(sleep));
+            let at = now + clock.until(now, running.reading.saturating_add(sleep));
             if at == now {
                 self.driver.wake_by_ref();
             } else if at < running.armed || running.armed <= now {

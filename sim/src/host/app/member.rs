@@ -11,6 +11,7 @@ use super::event_loop::{EventLoop, TaskOrder};
 use super::system::MemberSystem;
 use crate::host::Shared;
 use crate::host::time::WakerSlot;
+use crate::world::World;
 
 /// The runtime's tasks and sockets end when `host` returns or is dropped.
 pub(in crate::host) async fn on_tokio<F: Future>(
@@ -18,14 +19,14 @@ pub(in crate::host) async fn on_tokio<F: Future>(
     member: MemberId,
     host: F,
 ) -> F::Output {
-    let (driver, clock) = (Arc::<WakerSlot>::default(), shared.world().clock(member));
+    let (driver, clock) = (Arc::<WakerSlot>::default(), move |world: &World| world.clock(member));
     let (system, seed) = (MemberSystem::new(&shared, member, &driver), madsim::rand::random());
     let order = TaskOrder::of_seed(seed);
     let tokio = EventLoop::new(shared.clone(), clock, seed, order, driver.clone(), |builder| {
         system.configure(builder);
     });
     let mut process = HostProcess { host: Some(Box::pin(host)), tokio, system };
-    poll_fn(move |cx| {
+    let turns = poll_fn(|cx| {
         let HostProcess { host, tokio, system } = &mut process;
         let host = host.as_mut().expect("only the destructor takes it");
         driver.register(cx.waker());
@@ -36,8 +37,18 @@ pub(in crate::host) async fn on_tokio<F: Future>(
         system.finish_turn();
         assert!(!tokio.take_task_panic(), "a task has panicked");
         output
-    })
-    .await
+    });
+    // The turn after a change of the clock's rate sets the timer anew.
+    let follow_clock = async {
+        loop {
+            shared.clock_rate_changed.notified().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        output = turns => output,
+        never = follow_clock => never,
+    }
 }
 
 struct HostProcess<F> {

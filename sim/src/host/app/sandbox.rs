@@ -38,9 +38,16 @@ impl Sandbox {
         Self {
             node: Handle::current().create_node().build(),
             #[cfg(tokio_unstable)]
-            tokio: EventLoop::new(shared.clone(), clock, seed, order, driver.clone(), |it| {
-                system.configure(it);
-            }),
+            tokio: EventLoop::new(
+                shared.clone(),
+                move |_| clock,
+                seed,
+                order,
+                driver.clone(),
+                |it| {
+                    system.configure(it);
+                },
+            ),
             driver,
             system,
         }

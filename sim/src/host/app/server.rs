@@ -327,11 +327,10 @@ impl Platform for MemberProcess {
 
 #[cfg(tokio_unstable)]
 async fn on_tokio(SimRuntime { shared, member }: SimRuntime, program: BoxFuture<'static, ()>) {
-    let (driver, clock) =
-        (Arc::<crate::host::time::WakerSlot>::default(), shared.world().clock(member));
+    let driver = Arc::<crate::host::time::WakerSlot>::default();
     let tokio = super::event_loop::EventLoop::new(
         shared.clone(),
-        clock,
+        move |world| world.clock(member),
         madsim::rand::random(),
         super::event_loop::TaskOrder::Fifo,
         driver.clone(),
