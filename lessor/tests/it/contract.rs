@@ -103,6 +103,7 @@ fn grant(index: u64, term: u64, sequence: u64) -> LogEvent {
 async fn resumed_term_answers_no_request() {
     let mut engine = Engine::after([grant(1, 1, 1), grant(2, 1, 2), leads(2, 2)]).await;
     let handle = engine.handle.clone();
+    handle.promote().await.unwrap();
     let claim = tokio::spawn(async move { handle.claim(id(2), ["lock"]).await });
     let Some(Call::Propose(Proposal { sequence, .. })) = engine.calls.recv().await else {
         panic!("it proposes the claim")
@@ -139,6 +140,7 @@ async fn repeats_and_late_roles_are_allowed() {
 async fn after_failed_read_index() -> Engine {
     let mut engine = Engine::after([leads(1, 0)]).await;
     let handle = engine.handle.clone();
+    handle.promote().await.unwrap();
     tokio::spawn(async move { handle.lease_of("a").await });
     let Some(Call::Confirm(confirmation)) = engine.calls.recv().await else { panic!("it reads") };
     engine.events.send(LogEvent::Confirmed { confirmation, committed: None }).unwrap();

@@ -54,10 +54,12 @@ fn count(seat: &Seat, name: &str, syncs: bool) -> std::io::Result<u8> {
     Ok(lives.try_into().unwrap())
 }
 
+/// The second life begins while the clock stands still.
 #[test]
 fn host_has_tasks_sockets_and_files() {
     let text = "schema = 2\nmembers = 3\nduration = '20s'\nhost = 'own'\n\
         [[step]]\nat = '3s'\nkill = { member = 1 }\n\
+        [[step]]\nat = '3500ms'\ndrift = { member = 1, ppm = -1000000, for = '1s' }\n\
         [[step]]\nat = '4s'\nrestart = { member = 1 }\n\
         [[step]]\nat = '8s'\ncrash = { member = 1, unsynced = 'drop' }\n\
         [[step]]\nat = '9s'\nrestart = { member = 1 }\n";
