@@ -18,6 +18,9 @@ use crate::flags::{Args, ClusterState, DEFAULT_MAX_STREAMS, Url};
 use crate::peer_access;
 use crate::tls::ClientTls;
 
+/// Between two health probes, unless [`Config::probe_interval`] is longer.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
 const MIN_QUOTA: u64 = 1 << 20;
 /// The log keeps 32 MiB, and every member holds a write in memory several times.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
@@ -135,7 +138,7 @@ impl Config {
             salvages: args.salvage,
             keeps_revision: args.keep_revision,
             min_revision: args.min_revision.cast_signed(),
-            probe_interval: crate::monitor::PROBE_INTERVAL,
+            probe_interval: PROBE_INTERVAL,
             client_urls: args.listen_client_urls,
             metrics_urls: args.listen_metrics_urls,
             own: Member {

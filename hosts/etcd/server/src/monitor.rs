@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::compactor::Compactor;
-use crate::config::Config;
+use crate::config::{Config, PROBE_INTERVAL};
 use crate::data_dir::JOINING;
 use crate::engine::Engine;
 use crate::recorder::Metrics;
@@ -19,7 +19,6 @@ use crate::{Failure, identity};
 
 /// Without a leader. With one, the status is read at each change of the role, and at each probe interval.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const TOKEN_INTERVAL: Duration = Duration::from_secs(2);
 /// In election timeouts, as are the next two. It outlasts an election.
 const PROBE_TIMEOUT: u32 = 4;
