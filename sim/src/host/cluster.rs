@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use lessor::driver::{Handle, KeepAlive, LogEvent, Runtime as _};
-use lessor::{LeaseId, MemberId};
+use lessor::driver::{DriverError, Handle, KeepAlive, LogEvent, Runtime as _};
+use lessor::{ContractViolation, LeaseId, MemberId};
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -21,9 +21,9 @@ use super::operator::Operator;
 use super::raft::remedy_of;
 use super::runtime::HerdClock;
 use super::seat::{Seat, Service, Services};
-use super::testbed::Parts;
+use super::testbed::{HostError, Parts};
 use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, spin};
-use crate::judge::Kind;
+use crate::judge::{Finding, Kind, Property};
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
@@ -386,6 +386,11 @@ impl Cluster {
             let running = spin::detect(shared.clone(), member, exporter.export(running));
             let outcome = scheduled(&shared, member, running).await;
             let remedy = outcome.as_ref().err().and_then(remedy_of);
+            if let Some(violation) = outcome.as_ref().err().and_then(broken_contract) {
+                let finding = Finding::new(Property::S5.into(), violation.to_string());
+                let finding = Finding { member: Some(member), ..finding };
+                shared.update(|world| world.report_violation(finding));
+            }
             let outcome = outcome.map_err(|error| error.to_string());
             if let (Some(remedy), Err(error)) = (remedy, &outcome) {
                 shared.update(|world| world.report_remedy(member, process, remedy, error));
@@ -396,6 +401,12 @@ impl Cluster {
         self.tasks.insert(member, running);
         self.nodes.insert(member, node);
     }
+}
+
+/// The rule of the log for which a driver has ended, if any.
+fn broken_contract(error: &HostError) -> Option<&ContractViolation> {
+    let DriverError::Log(error) = &**error.downcast_ref::<Arc<DriverError>>()? else { return None };
+    error.downcast_ref()
 }
 
 /// Panics unless a guard's other methods agree with its deadline and with `lost`, which S18 checks.
