@@ -121,7 +121,7 @@ pub fn enter_simulation() {
     IS_SIMULATION.set(true);
 }
 
-/// Members and clients share the thread, and with it rand's `thread_rng`, which whoever uses it first initialises.
+/// Members and clients share the thread, and with it rand's `thread_rng`, which its first caller initialises.
 pub(crate) fn is_seeded() -> bool {
     IS_SIMULATION.get() || Process::current().is_some()
 }

@@ -69,7 +69,7 @@ pub(crate) enum ClientAction {
 }
 
 /// A point after which a client acts on possibly stale information.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientWindow {
     /// It got a lock, won an election or claimed an item.
@@ -82,7 +82,7 @@ pub(crate) enum ClientWindow {
     Renew,
     /// It sends any other request.
     Request,
-    /// A response or a watch's event is on its way to it.
+    /// A response or a watch's event is in flight to it.
     Response,
     /// One of its tasks is about to continue from an `await`.
     Await,

@@ -102,7 +102,7 @@ pub enum Observation<'a> {
     Renew(&'a str),
     /// It sends another request.
     Request(&'a str),
-    /// A message of this RPC is on its way to it.
+    /// A response of this RPC is in flight to it.
     Response(&'a str),
     /// It has got this lock or leadership, with this token.
     Acquired(Item, LogIndex),

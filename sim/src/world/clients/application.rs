@@ -86,7 +86,7 @@ impl World {
         self.plan_client(delay + latency, ClientDue::Respond(id, answer));
     }
 
-    /// A response sets out for a client that has no connection. Returns how long a fault holds it.
+    /// A response is sent to a client that has no connection. Returns how long a fault holds it.
     pub(crate) fn response_delay(&mut self, client: usize, call: &str) -> Duration {
         self.client_reaches_in(client, ClientWindow::Response, Some(call));
         self.clients[client].take_response_delay()
