@@ -16,13 +16,14 @@ use lessor_sim::record::picture::picture;
 use serde_json::{Value, json};
 
 /// A release, by the name of its directory of fixtures.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 struct Release(&'static str);
 
 const V0_1_0: Release = Release("a143d00");
 const V0_1_1: Release = Release("e71565a");
 const V0_1_2: Release = Release("3478caa");
-const RELEASES: [Release; 3] = [V0_1_0, V0_1_1, V0_1_2];
+const V0_1_3: Release = Release("3c44aca");
+const RELEASES: [Release; 4] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3];
 
 #[test]
 fn scenarios_load() {
@@ -48,7 +49,7 @@ fn schemas_round_trip() {
 #[test]
 fn campaign_merges() {
     // The second has a liveness failure.
-    for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0)] {
+    for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0)] {
         let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
         assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
     }
@@ -107,14 +108,20 @@ fn events_file_renders() {
         let events = release.text("events.jsonl");
         assert_eq!(events_in(&picture(&events)), events);
         let drawn = lanes(&events, View { columns: 100, from: None, to: None });
-        let time_left = "9999888887777666655554444999998888777766665555444443333222211110000";
+        let time_left = match release {
+            V0_1_0 | V0_1_1 | V0_1_2 => {
+                "9999888887777666655554444999998888777766665555444443333222211110000"
+            }
+            // The run is longer, so a column covers more time.
+            _ => "9999888777766665555444499988887777666655554443333222211110000",
+        };
         assert_eq!(drawn.matches(time_left).count(), 2, "for the member and the client: {drawn}");
     }
 }
 
 #[test]
 fn events_file_with_clients_renders() {
-    let [older, newer] = [V0_1_1, V0_1_2].map(|release| {
+    let released = [V0_1_1, V0_1_2, V0_1_3].map(|release| {
         let file = File::open(release.fixture("events-2.jsonl.gz")).unwrap();
         std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap()
     });
@@ -124,7 +131,9 @@ fn events_file_with_clients_renders() {
     };
     let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/lock-holder-is-paused.toml");
     let current = fields(&V0_1_1.sim(&["replay", scenario, "--events", "-"]));
-    for events in [include_str!("../fixtures/events-2.jsonl"), &older, &newer] {
+    for events in
+        released.iter().map(String::as_str).chain([include_str!("../fixtures/events-2.jsonl")])
+    {
         assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@2");
         assert_eq!(events_in(&picture(events)), events);
         assert_eq!(&fields(events) - &current, BTreeSet::new());
@@ -187,9 +196,9 @@ fn assert_same_scenario(actual: &str, expected: &str) {
     );
 }
 
-/// Gives each `inject` step its own name. Returns the settings of a `tune` step, which it removes.
+/// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
 fn to_schema_3(scenario: &mut Value) -> Value {
-    let mut tuning = json!({});
+    let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
     scenario["schema"] = 3.into();
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
         let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {

@@ -50,6 +50,9 @@ fn restore_released_stores_and_backups() {
         ("3478caa/member-1", true),
         ("3478caa/member-2", true),
         ("3478caa/backup", false),
+        ("3c44aca/member-1", true),
+        ("3c44aca/member-2", true),
+        ("3c44aca/backup", false),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));

@@ -27,7 +27,16 @@ async fn open_killed_3478caa_server() {
     open_killed_server("3478caa", &files, 15_410_813_345_577_068_994).await;
 }
 
-async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) {
+#[tokio::test]
+async fn open_killed_3c44aca_server() {
+    let files = ["cluster-token", "lessor.redb", "lessor.redb.journal"];
+    let server = open_killed_server("3c44aca", &files, 15_793_716_773_606_288_963).await;
+    // A server that had fallen back to the default token would have removed the file.
+    let token = std::fs::read_to_string(server.directory.path().join("cluster-token")).unwrap();
+    assert_eq!(token, "1 west\n");
+}
+
+async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) -> Server {
     let mut server = server();
     for file in files {
         unpack(&format!("{release}/data/{file}.gz"), &server.directory.path().join(file));
@@ -41,11 +50,12 @@ async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) {
     server.signal("KILL").await;
     server.spawn().ready().await;
     assert_history(&server.client, 10).await;
+    server
 }
 
 #[tokio::test]
 async fn restore_released_backups() {
-    for release in ["e71565a", "3478caa"] {
+    for release in ["e71565a", "3478caa", "3c44aca"] {
         let mut server = server();
         let [backup, store] =
             ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
