@@ -9,11 +9,14 @@ use siphasher::sip::SipHasher13;
 
 use crate::{Command, Entry, Instant, LogIndex, Member, MemberInput, Proposal, Role, Term};
 
-/// Stands between a log and a [`Member`], and turns a broken rule into an error before it does harm.
+/// Stands between a log and a [`Member`], and reports the rules that the log breaks.
+///
+/// A violation is an error only if it is certain and the member would give a wrong answer. Any other is a
+/// [warning](Self::poll_warning).
 ///
 /// The driver has one. A host with its own event loop calls [`handle_proposal`](Self::handle_proposal) for each
 /// `Output::Propose`, [`check_input`](Self::check_input) before each input, and
-/// [`handle_member`](Self::handle_member) after it.
+/// [`handle_member`](Self::handle_member) and [`poll_warning`](Self::poll_warning) after it.
 ///
 /// ```
 /// use lessor::{Entry, LogContract, LogIndex, MemberInput, Term};
@@ -25,18 +28,43 @@ use crate::{Command, Entry, Instant, LogIndex, Member, MemberInput, Proposal, Ro
 /// ```
 #[derive(Clone, Debug)]
 pub struct LogContract {
+    /// The last entry that an earlier process has applied.
+    inherited: LogIndex,
     received: LogIndex,
-    /// The term of the last entry, and the last index before that term. Term 0 until the first entry.
-    tail: (Term, LogIndex),
-    /// The term and sequence number of the last committed proposal.
-    last_committed: Option<(Term, u64)>,
-    /// The last term that this process was told to lead, and its barrier.
-    last_led: Option<(Term, LogIndex)>,
+    last_committed: Option<CommittedProposal>,
+    /// The last term that this process was told to lead.
+    last_led: Option<Term>,
     /// The term that the member leads according to the log.
     leads: Option<Term>,
-    /// This process's proposals that may still commit, with a hash of the command.
-    in_flight: VecDeque<((Term, u64), u64)>,
+    tenure: Option<Tenure>,
     resignation: Option<Resignation>,
+    warning: Option<Violation>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CommittedProposal {
+    index: LogIndex,
+    term: Term,
+    sequence: u64,
+}
+
+/// A term in which the member may answer requests. Outside one it only applies entries, as every other member does.
+#[derive(Clone, Debug)]
+struct Tenure {
+    term: Term,
+    barrier: LogIndex,
+    /// A proposal of an earlier term above the barrier. A deposed leader gets those from its successor, so it proves
+    /// nothing until a proposal of this term commits after it.
+    above_barrier: Option<AboveBarrier>,
+    /// The sequence number and the fingerprint of each proposal that may still commit.
+    in_flight: VecDeque<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum AboveBarrier {
+    BeforeRole(LogIndex),
+    /// The member was promoted without this entry.
+    AfterRole(LogIndex),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +74,7 @@ struct Resignation {
     was_requested: bool,
 }
 
-/// A log has broken a rule of its contract. The driver ends with it, inside `DriverError::Log`.
+/// A log has broken a rule of its contract. The driver logs it, or ends with it inside `DriverError::Log`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ContractViolation(Violation);
 
@@ -64,19 +92,22 @@ impl LogContract {
     #[must_use]
     pub fn new(applied: LogIndex) -> Self {
         Self {
+            inherited: applied,
             received: applied,
-            tail: (Term(0), applied),
             last_committed: None,
             last_led: None,
             leads: None,
-            in_flight: VecDeque::new(),
+            tenure: None,
             resignation: None,
+            warning: None,
         }
     }
 
     /// Notes a proposal that is passed to the log.
     pub fn handle_proposal(&mut self, Proposal { term, sequence, command }: &Proposal) {
-        self.in_flight.push_back(((*term, *sequence), hash(command)));
+        if let Some(tenure) = self.tenure.as_mut().filter(|tenure| tenure.term == *term) {
+            tenure.in_flight.push_back((*sequence, fingerprint(command)));
+        }
     }
 
     /// Checks an input before the member gets it.
@@ -98,8 +129,14 @@ impl LogContract {
         checked.map_err(ContractViolation)
     }
 
+    /// Takes the first violation since the last call with which the member can go on. The host should log it.
+    pub fn poll_warning(&mut self) -> Option<ContractViolation> {
+        self.warning.take().map(ContractViolation)
+    }
+
     /// Notes the member's role after an input.
     pub fn handle_member(&mut self, now: Instant, member: &Member) {
+        self.tenure.take_if(|tenure| member.term() != Some(tenure.term));
         let abandoned = self.leads.filter(|_| member.term().is_none() && !member.is_stopped());
         if abandoned != self.resignation.map(|it| it.term) {
             let due = now.saturating_add(ROLE_TIMEOUT);
@@ -129,42 +166,37 @@ impl LogContract {
     fn check_role(&mut self, role: Role) -> Result<(), Violation> {
         let Role::Leader { term, barrier } = role else {
             self.leads = None;
+            self.tenure = None;
             return Ok(());
         };
         self.leads = Some(term);
-        if self.last_led.is_some_and(|(led, _)| term <= led) {
+        if Some(term) <= self.last_led {
             return Ok(());
         }
-        self.last_led = Some((term, barrier));
-        self.in_flight.clear();
-        if self.last_committed.is_some_and(|(committed, _)| committed == term) {
+        self.last_led = Some(term);
+        if self.last_committed.is_some_and(|last| last.term == term) {
             return Err(Violation::ResumedTerm { term });
         }
-        let older = if self.tail.0 == term { self.tail.1 } else { self.received };
-        if self.tail.0 <= term && barrier < older {
-            return Err(Violation::Barrier { term, barrier, older });
+        // By the log's own account, an earlier process has applied entries of this term. Entries and snapshots that
+        // this process has received prove no such thing, because they may have overtaken the role.
+        if barrier < self.inherited {
+            return Err(Violation::Barrier { term, barrier, older: self.inherited });
         }
+        let older = self.last_committed.filter(|last| last.term < term && last.index > barrier);
+        let above_barrier = older.map(|last| AboveBarrier::BeforeRole(last.index));
+        self.tenure = Some(Tenure { term, barrier, above_barrier, in_flight: VecDeque::new() });
         Ok(())
     }
 
     fn check_entry(&mut self, entry: &Entry) -> Result<(), Violation> {
-        let (index, received) = (entry.index, self.received);
-        if index <= received {
+        let index = entry.index;
+        if index <= self.received {
             return Ok(());
         }
-        if index != received.next() {
-            return Err(Violation::Gap { index, received });
+        if index != self.received.next() {
+            return Err(Violation::Gap { index, received: self.received });
         }
         self.received = index;
-        if entry.term != self.tail.0 {
-            self.tail = (entry.term, received);
-        }
-        if let Some((term, barrier)) = self.last_led
-            && entry.term < term
-            && index > barrier
-        {
-            return Err(Violation::Barrier { term, barrier, older: index });
-        }
         // The member ignores a proposal of another term.
         let proposal = entry.proposal.as_ref().filter(|proposal| proposal.term == entry.term);
         proposal.map_or(Ok(()), |proposal| self.check_proposal(index, proposal))
@@ -172,26 +204,58 @@ impl LogContract {
 
     fn check_proposal(&mut self, index: LogIndex, proposal: &Proposal) -> Result<(), Violation> {
         let Proposal { term, sequence, .. } = *proposal;
-        if let Some((last_term, last)) = self.last_committed.replace((term, sequence))
-            && last_term == term
-            && sequence <= last
-        {
-            return Err(Violation::Order { index, term, sequence, last });
+        let last = self.last_committed.replace(CommittedProposal { index, term, sequence });
+        if let Some(last) = last.filter(|last| last.term == term && sequence <= last.sequence) {
+            let violation = Violation::Order { index, term, sequence, last: last.sequence };
+            // Only the leader of that term has acted as if the proposal were settled.
+            if self.tenure.as_ref().is_some_and(|tenure| tenure.term == term) {
+                return Err(violation);
+            }
+            self.warning.get_or_insert(violation);
         }
-        while self.in_flight.pop_front_if(|(lost, _)| *lost < (term, sequence)).is_some() {}
-        // Each life of a member counts from 1, so the number alone does not identify a proposal.
-        if self.last_led.is_some_and(|(led, _)| led == term)
-            && self.in_flight.pop_front() != Some(((term, sequence), hash(&proposal.command)))
+        if let Some(tenure) = &mut self.tenure
+            && let Some(warning) = tenure.check_proposal(index, proposal)?
         {
-            return Err(Violation::ResumedTerm { term });
+            self.warning.get_or_insert(warning);
         }
         Ok(())
     }
 }
 
-fn hash(command: &Command) -> u64 {
+impl Tenure {
+    /// Returns a warning, if there is one.
+    fn check_proposal(
+        &mut self,
+        index: LogIndex,
+        proposal: &Proposal,
+    ) -> Result<Option<Violation>, Violation> {
+        let Self { term, barrier, .. } = *self;
+        if proposal.term < term && index > barrier {
+            self.above_barrier = Some(AboveBarrier::AfterRole(index));
+        }
+        if proposal.term != term {
+            return Ok(None);
+        }
+        while self.in_flight.pop_front_if(|(lost, _)| *lost < proposal.sequence).is_some() {}
+        // Each process counts from 1, so the number alone does not identify a proposal.
+        if self.in_flight.pop_front() != Some((proposal.sequence, fingerprint(&proposal.command))) {
+            return Err(Violation::ResumedTerm { term });
+        }
+        let too_low = |older| Violation::Barrier { term, barrier, older };
+        match self.above_barrier.take() {
+            None => Ok(None),
+            Some(AboveBarrier::BeforeRole(older)) => Ok(Some(too_low(older))),
+            Some(AboveBarrier::AfterRole(older)) => Err(too_low(older)),
+        }
+    }
+}
+
+/// All host commands have one fingerprint, because the host's log may change them, for instance to add a timestamp.
+fn fingerprint(command: &Command) -> u64 {
     let mut hasher = SipHasher13::new();
-    command.hash(&mut hasher);
+    if !matches!(command, Command::Host(_)) {
+        command.hash(&mut hasher);
+    }
     hasher.finish()
 }
 

@@ -312,6 +312,9 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
 
     fn handle_log_input(&mut self, input: MemberInput) -> Result<(), DriverError> {
         self.contract.check_input(&input).map_err(|it| DriverError::Log(it.into()))?;
+        if let Some(error) = self.contract.poll_warning() {
+            error!(target: TARGET, %error, "the log has broken its contract; this member can go on");
+        }
         let now = self.now();
         self.input_at(now, input)?;
         self.contract.handle_member(now, &self.member);

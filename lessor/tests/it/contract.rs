@@ -119,16 +119,58 @@ async fn resumed_term_answers_no_request() {
 async fn broken_rule_ends_the_engine() {
     for (rule, events) in [
         ("no-gaps", vec![entry(1, 1, None), entry(3, 1, None)]),
-        ("in-order", vec![grant(1, 1, 2), grant(2, 1, 1)]),
-        ("in-order", vec![grant(1, 1, 1), grant(2, 1, 1)]),
         ("new-term", vec![grant(1, 1, 1), leads(1, 1)]),
         ("new-term", vec![leads(1, 0), grant(1, 1, 1)]),
-        ("barrier", vec![leads(2, 0), entry(1, 1, None)]),
-        ("barrier", vec![entry(1, 1, None), leads(2, 0)]),
-        ("barrier", vec![entry(1, 1, None), entry(2, 2, None), leads(2, 0)]),
     ] {
         assert_eq!(Engine::after(events).await.broken_rule().await, rule);
     }
+}
+
+/// Checks a script in which this process proposes each grant of term 2 once. Returns the rules of the error and of the
+/// warning.
+fn verdict(applied: u64, events: Vec<LogEvent>) -> [Option<&'static str>; 2] {
+    let mut contract = LogContract::new(LogIndex(applied));
+    let error = events.into_iter().find_map(|event| {
+        if let LogEvent::Committed(entries) = &event {
+            let proposals = entries.iter().flat_map(|entry| &entry.proposal);
+            proposals.filter(|it| it.term == Term(2)).for_each(|it| contract.handle_proposal(it));
+        }
+        contract.check_input(&event.into_input().unwrap()).err()
+    });
+    [error, contract.poll_warning()].map(|violation| violation.map(|it| it.rule()))
+}
+
+#[test]
+fn low_barrier_needs_proof() {
+    let older = || grant(1, 1, 1);
+    assert_eq!(verdict(0, vec![leads(2, 0), older(), grant(2, 2, 1)]), [Some("barrier"), None]);
+    assert_eq!(verdict(0, vec![older(), leads(2, 0), grant(2, 2, 1)]), [None, Some("barrier")]);
+    assert_eq!(verdict(0, vec![leads(2, 1), older(), grant(2, 2, 1)]), [None, None]);
+    // The leader of term 3 has committed the older entry.
+    assert_eq!(verdict(0, vec![leads(2, 0), older(), grant(2, 3, 1)]), [None, None]);
+}
+
+#[test]
+fn store_above_barrier() {
+    assert_eq!(verdict(5, vec![leads(2, 4)]), [Some("barrier"), None]);
+    assert_eq!(verdict(5, vec![leads(2, 5)]), [None, None]);
+    let snapshot = LogEvent::Installed(StateAt { applied: LogIndex(5), ..StateAt::default() });
+    assert_eq!(verdict(0, vec![snapshot, leads(2, 4)]), [None, None]);
+}
+
+#[test]
+fn disorder_ends_only_its_leader() {
+    for first in [1, 2] {
+        let script = |role| vec![role, grant(1, 2, first), grant(2, 2, 1)];
+        assert_eq!(verdict(0, script(leads(2, 0))), [Some("in-order"), None]);
+        assert_eq!(verdict(0, script(leads(3, 2))), [None, Some("in-order")]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn once_resumed_term_is_replayed() {
+    let engine = Engine::after([grant(1, 1, 1), grant(2, 1, 1), leads(2, 2)]).await;
+    engine.handle.promote().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use self::runner::{Outcome, assert_refuted, ensure, holds};
 
 mod any;
+mod contract;
 mod digest;
 mod expiry;
 mod member;
