@@ -8,7 +8,7 @@ use bytes::Bytes;
 use lessor::driver::LogError;
 use lessor::{LogIndex, MemberId, Request, RequestError};
 
-use crate::codec::{NEWEST_PROTOCOL, OLDEST_PROTOCOL, PROTOCOL};
+use crate::codec::{CHUNK_PROTOCOL, OLDEST_PROTOCOL, ROSTER_PROTOCOL};
 use crate::storage::backup::NewFile;
 use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::{Platform, TokioPlatform, run_blocking};
@@ -87,7 +87,7 @@ impl Admin {
     /// For the simulator, which needs [`with_platform`](Self::with_platform).
     #[doc(hidden)]
     pub async fn roster(&self) -> io::Result<Roster> {
-        let Reply::Roster(roster) = call(&self.connect(NEWEST_PROTOCOL), Call::Roster).await?
+        let Reply::Roster(roster) = call(&self.connect(ROSTER_PROTOCOL), Call::Roster).await?
         else {
             return Err(unexpected());
         };
@@ -113,7 +113,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn add(&self, member: MemberId) -> Result<(), AdminError> {
-        self.change(PROTOCOL, Call::Add(member)).await
+        self.change(CHUNK_PROTOCOL, Call::Add(member)).await
     }
 
     /// Calls [`Group::register`](crate::Group::register) at the member, which must lead.
@@ -122,7 +122,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn register(&self, member: MemberId, address: &str) -> Result<(), AdminError> {
-        self.change(NEWEST_PROTOCOL, Call::Register(member, address.to_owned())).await
+        self.change(ROSTER_PROTOCOL, Call::Register(member, address.to_owned())).await
     }
 
     /// Calls [`Group::remove`](crate::Group::remove) at the member, which must lead.
@@ -131,7 +131,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn remove(&self, member: MemberId) -> Result<(), AdminError> {
-        self.change(PROTOCOL, Call::Remove(member)).await
+        self.change(CHUNK_PROTOCOL, Call::Remove(member)).await
     }
 
     /// Makes the member the leader.
@@ -161,7 +161,8 @@ impl Admin {
     ///
     /// [`AdminError::Backup`], also if the file exists, or [`AdminError::Connection`].
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<LogIndex, AdminError> {
-        let (platform, client, path) = (self.platform(), self.connect(PROTOCOL), path.as_ref());
+        let (platform, client, path) =
+            (self.platform(), self.connect(CHUNK_PROTOCOL), path.as_ref());
         let failed =
             |error: LogError| AdminError::Backup(format!("{}: {error}", path.display()).into());
         let (files, name) = (platform.files(), path.to_owned());
@@ -189,7 +190,7 @@ impl Admin {
     /// Copies the member's store into memory, for the simulator.
     #[doc(hidden)]
     pub async fn download(&self) -> Result<Vec<u8>, AdminError> {
-        let (client, mut bytes) = (self.connect(PROTOCOL), Vec::new());
+        let (client, mut bytes) = (self.connect(CHUNK_PROTOCOL), Vec::new());
         loop {
             match self.backup_chunk(&client, bytes.len() as u64).await? {
                 chunk if chunk.is_empty() => return Ok(bytes),

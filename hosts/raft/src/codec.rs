@@ -2,7 +2,7 @@
 //!
 //! A message of protocol 4 is the sender's [`Stores`] in postcard, then a protobuf message of raft-rs or nothing.
 //! Protocol 5 puts a header between the two, as protobuf field 100, which protocol 4 skips as unknown. So both can
-//! share a group, over any transport.
+//! share a group, over any transport. Protocol 7 may append a [`Card`] to that header, where protocol 5 ignores it.
 
 use bytes::Bytes;
 use lessor::{Entry, LogIndex, Term};
@@ -12,12 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::RaftError;
 use crate::directory::Directory;
-use crate::identity::Stores;
+use crate::identity::{Standing, Store, Stores};
+use crate::storage::lineage::Lineage;
 
-/// Of the messages between peers.
-pub(crate) const PROTOCOL: u16 = 5;
-/// Protocol 6 only adds calls for admin clients, so only their handshakes name it.
-pub(crate) const NEWEST_PROTOCOL: u16 = 6;
+/// The protocol of this release. It adds cards, and the expected store in a handshake.
+pub(crate) const PROTOCOL: u16 = 7;
+/// The first protocol with the admin calls `Roster` and `Register`.
+pub(crate) const ROSTER_PROTOCOL: u16 = 6;
+/// The first protocol with gossip, chunked snapshots, backups and membership calls.
+pub(crate) const CHUNK_PROTOCOL: u16 = 5;
 /// The oldest protocol that is still spoken.
 pub(crate) const OLDEST_PROTOCOL: u16 = 4;
 /// Field 100, length-delimited.
@@ -28,7 +31,24 @@ pub(crate) struct Envelope {
     pub(crate) stores: Stores,
     pub(crate) protocol: u16,
     pub(crate) control: Option<Control>,
+    pub(crate) card: Option<Card>,
     pub(crate) message: Option<Message>,
+}
+
+/// What a receiver that refuses the sender needs in order to decide which of the two goes on. Gossip has one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Card {
+    pub(crate) standing: Standing,
+    pub(crate) lineage: Lineage,
+    pub(crate) notice: Option<Notice>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Notice {
+    /// The sender has refused a message of the process that has opened this store.
+    Refusal(Store),
+    /// A process claims to be this later start of the receiver's store.
+    Rival(Store),
 }
 
 /// What protocol 5 adds to the messages of raft-rs.
@@ -74,6 +94,22 @@ pub(crate) struct ChunkAck {
 pub(crate) struct Checksummed {
     crc32: u32,
     bytes: Bytes,
+}
+
+impl Envelope {
+    /// The store whose message the sender has refused, if this is a refusal.
+    pub(crate) fn refused(&self) -> Option<Store> {
+        if let Notice::Refusal(store) = self.card.as_ref()?.notice? { Some(store) } else { None }
+    }
+
+    /// The sender's directory, if this is gossip.
+    pub(crate) fn directory(&self) -> Option<&Directory> {
+        if let Some(Control::Gossip { directory, .. }) = &self.control {
+            Some(directory)
+        } else {
+            None
+        }
+    }
 }
 
 impl Checksummed {
@@ -127,11 +163,18 @@ pub(crate) fn encode(
     control: Option<&Control>,
     message: Option<&Message>,
 ) -> Vec<u8> {
-    let header = to_postcard(&(PROTOCOL, control));
+    encode_parts(stores, &to_postcard(&(PROTOCOL, control)), message)
+}
+
+pub(crate) fn encode_with_card(stores: &Stores, control: Option<&Control>, card: &Card) -> Vec<u8> {
+    encode_parts(stores, &to_postcard(&(PROTOCOL, control, card)), None)
+}
+
+pub(crate) fn encode_parts(stores: &Stores, header: &[u8], message: Option<&Message>) -> Vec<u8> {
     let bytes = Vec::with_capacity(header.len() + 256);
     let mut bytes = postcard::to_extend(&(stores, HEADER_TAG, header.len()), bytes)
         .expect("writing to a Vec cannot fail");
-    bytes.extend_from_slice(&header);
+    bytes.extend_from_slice(header);
     if let Some(message) = message {
         message.write_to_vec(&mut bytes).expect("writing to a Vec cannot fail");
     }
@@ -141,14 +184,17 @@ pub(crate) fn encode(
 /// `None` if the bytes are malformed.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
     let (stores, mut rest) = postcard::take_from_bytes(bytes).ok()?;
-    let (mut protocol, mut control) = (OLDEST_PROTOCOL, None);
+    let mut protocol = OLDEST_PROTOCOL;
+    let mut control = None;
+    let mut card = None;
     if let Some(tagged) = rest.strip_prefix(&HEADER_TAG) {
-        let header: &[u8];
+        let mut header: &[u8];
         (header, rest) = postcard::take_from_bytes(tagged).ok()?;
-        (protocol, control) = postcard::from_bytes(header).ok()?;
+        ((protocol, control), header) = postcard::take_from_bytes(header).ok()?;
+        card = postcard::from_bytes(header).ok();
     }
     let message = if rest.is_empty() { None } else { Some(decode_message(rest)?) };
-    Some(Envelope { stores, protocol, control, message })
+    Some(Envelope { stores, protocol, control, card, message })
 }
 
 /// What a member of protocol 4 sends or reads in place of this message.

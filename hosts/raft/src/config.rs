@@ -63,6 +63,9 @@ pub struct Config {
     /// For tests of slow disks.
     #[doc(hidden)]
     pub wrap_journal: Option<WrapJournal>,
+    /// Stands for what the host changes in a restored store. Founders with different tags refuse each other. Not a stable API.
+    #[doc(hidden)]
+    pub recovery_tag: u64,
     /// A number that was in the list twice.
     twice: Option<MemberId>,
 }
@@ -98,6 +101,7 @@ impl Config {
             cache_bytes: DEFAULT_CACHE_BYTES,
             clients: None,
             wrap_journal: None,
+            recovery_tag: 0,
             twice,
         }
     }

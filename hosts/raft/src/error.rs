@@ -72,7 +72,7 @@ pub enum RaftError {
     Corrupt(String),
     /// The member did not stop cleanly, and the journal with its last entries is missing, corrupt or not its own.
     #[error(
-        "the store's last writes are in {file}, which {why}; put the right file there. If it is lost and a majority runs, {REPLACE}. Otherwise keep what is left: start a lessor-server alone with `--force-new-cluster --salvage`, and for any other program run `lessor-raft leave --salvage STORE`"
+        "the store's last writes are in {file}, which {why}; put the right file there. If it is lost, {REPLACE}. Without such a majority, keep what is left: start a lessor-server alone with `--force-new-cluster --salvage`, and for any other program run `lessor-raft leave --salvage STORE`"
     )]
     Journal {
         /// The journal's path.
@@ -97,7 +97,7 @@ pub enum RaftError {
     },
     /// The group knows this member with a different store.
     #[error(
-        "store ID mismatch: member {peer} knows another store of member {member} than this one, which is empty, an old copy, or of a different group; {REPLACE}"
+        "store ID mismatch: member {peer} knows another store of member {member} than this one, which is empty, an old copy, or of a different group; {REPLACE}. If this is the original, and a copy or another group is in its way, stop those and {RESUME}"
     )]
     StoreMismatch {
         /// The member that objects.
@@ -107,10 +107,10 @@ pub enum RaftError {
     },
     /// This member was bootstrapped with a different list of members than the named peer.
     #[error(
-        "member {0} was bootstrapped with a different list of members, or from a different backup; start this member as that one was started, with the same list and an empty store or the same backup, or let it join"
+        "member {0} was bootstrapped with a different list of members, from a different backup or with a different --min-revision; check the addresses, and start this member again. All founders of a group need the same list, and the same backup or none"
     )]
     GroupMismatch(MemberId),
-    /// An earlier run barred the store from its group, for this reason.
+    /// An earlier run barred the store from its group, for this reason. [`resume`](crate::resume) lifts the bar.
     #[error("{0}")]
     Barred(String),
     /// The store is that of a different member.
@@ -129,7 +129,7 @@ pub enum RaftError {
     ElectionTicks(u32),
     /// A store with leases was to join a group, or to bootstrap one with other members.
     #[error(
-        "this store has leases that the other members lack; start with an empty store, bootstrap the group with this member alone, or restore one backup at every member"
+        "this store has leases that the other members lack; keep it, and bootstrap the group with this member alone, or restore one backup at every member"
     )]
     NotEmpty,
     /// A newer release wrote this.
@@ -145,7 +145,7 @@ pub enum RaftError {
     },
     /// The named peer has recovered the group without this member.
     #[error(
-        "this member was removed: member {0} has replaced its group by a recovered one; move all its files away, and add it to that group with an empty store"
+        "member {0} has replaced this member's group by a recovered one; keep its files. Once `lessor-raft status` shows a leader there and you have checked the data, add this member to that group with an empty store. If the recovery was a mistake, stop the recovered group and {RESUME}"
     )]
     Superseded(MemberId),
     /// A store was to leave its group without the tables that apply so many commands at the end of its log.
@@ -153,10 +153,18 @@ pub enum RaftError {
         "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy, and with --salvage if the journal is damaged; any other program must call this operation with its host tables"
     )]
     HostCommands(usize),
+    /// This store was restored or has left its group, but that group still serves, and the named peer is in it.
+    #[error(
+        "this store was recovered, but its old group still serves at member {0}; {REPLACE}. To go on from this store instead, stop all old members and {RESUME}"
+    )]
+    StillServing(MemberId),
 }
 
 /// With an empty store under its old ID, a member could vote twice in a term.
-const REPLACE: &str = "leave this member stopped and replace it under a new member ID";
+const REPLACE: &str = "keep this member's files, and once `lessor-raft status` shows a leader among the others, replace it under a new member ID";
+const RESUME: &str = "run `lessor-raft resume STORE`";
+/// The one bar that cannot be lifted. Stores have this text, so it must not change.
+pub(crate) const HALF_LEFT: &str = "the store has half left its group; repeat that operation";
 
 /// What brings a failed member back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -213,6 +221,7 @@ impl RaftError {
             | Self::StoreMismatch { .. }
             | Self::GroupMismatch(_)
             | Self::Superseded(_)
+            | Self::StillServing(_)
             | Self::Barred(_) => Remedy::Replace,
             Self::JournalNotRead
             | Self::WrongMember { .. }
@@ -222,6 +231,19 @@ impl RaftError {
             | Self::NotEmpty => Remedy::Reconfigure,
             Self::Unsupported(_) => Remedy::Upgrade,
         }
+    }
+
+    /// The error for a store that has this text as its bar. The advice of earlier releases is replaced, because it may be
+    /// to discard the only full copy.
+    pub(crate) fn barred(why: String) -> Self {
+        if why == HALF_LEFT || why.contains(RESUME) {
+            return Self::Barred(why);
+        }
+        let cause = why.split_once("; ").map_or(&*why, |(cause, _)| cause);
+        let cause = cause.trim_start_matches("this member was removed: ");
+        Self::Barred(format!(
+            "{cause}; {REPLACE}. If this is its newest store, and a copy or another group was in its way, stop those and {RESUME}"
+        ))
     }
 
     pub(crate) fn storage(error: redb::Error) -> Self {

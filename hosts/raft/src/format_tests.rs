@@ -105,8 +105,9 @@ fn protocol_5_keeps_its_bytes_and_their_meaning() {
 }
 
 #[test]
-fn protocol_6_keeps_its_bytes_and_their_meaning() {
-    for (kind, bytes, expected) in frames("protocol-6.txt") {
+fn protocols_6_and_7_keep_their_bytes_and_meaning() {
+    for (kind, bytes, expected) in ["protocol-6.txt", "protocol-7.txt"].into_iter().flat_map(frames)
+    {
         let again =
             if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
         assert_eq!(again, Some((bytes, expected)));
@@ -182,7 +183,9 @@ fn describe(saved: store::Saved) -> String {
 /// As [`transcode`], for a hello that one of the members 1 to 4 accepts.
 fn transcode_hello(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
     let accept = |own| Hello::of_member("leases", MemberId(own), "").check(bytes).ok();
-    (1..=4).find_map(accept).map(|hello| (hello.encode(), format!("{hello:?}")))
+    (1..=4)
+        .find_map(accept)
+        .map(|hello| (hello.encode(), format!("{hello:?}").replace(", callee: None", "")))
 }
 
 /// Decodes a frame. Returns it encoded again, and its meaning.
@@ -208,20 +211,29 @@ pub(crate) fn transcode(kind: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
                 Reply::Status(status) => serde_json::to_string(&status.map(Status::from)).unwrap(),
                 reply => format!("{reply:?}"),
             };
-            (bytes, meaning.replace(",\"state\":null", ""))
+            // Earlier protocols lack these fields.
+            let absent =
+                [",\"state\":null", ",\"last_term\":null,\"last_index\":null", ", stores: []"];
+            (bytes, absent.iter().fold(meaning, |meaning, field| meaning.replace(field, "")))
         }
         _ => {
-            let codec::Envelope { stores, protocol, control, message } = codec::decode(bytes)?;
-            let bytes = match (protocol, &control) {
-                (4, None) => {
+            let codec::Envelope { stores, protocol, control, card, message } =
+                codec::decode(bytes)?;
+            let bytes = match (protocol, &control, &card) {
+                (4, None, None) => {
                     [to_postcard(&stores), message.as_ref().map(to_protobuf).unwrap_or_default()]
                         .concat()
                 }
-                _ => codec::encode(&stores, control.as_ref(), message.as_ref()),
+                _ => {
+                    let mut header = to_postcard(&(protocol, &control));
+                    header.extend(card.iter().flat_map(to_postcard));
+                    codec::encode_parts(&stores, &header, message.as_ref())
+                }
             };
             let control = control.map(|control| format!("{control:?}")).unwrap_or_default();
+            let card = card.map(|card| format!("{card:?}")).unwrap_or_default();
             let meaning = format!(
-                "{} {control}{:?}",
+                "{} {control}{card}{:?}",
                 serde_json::to_string(&stores).unwrap(),
                 message.unwrap_or_default()
             );

@@ -13,8 +13,10 @@ use crate::transport::frame::tests::pipe;
 use crate::transport::handshake::Hello;
 
 fn mutants(prepare: fn(Vec<u8>) -> Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
-    let corpus =
-        ["a143d00/wire.txt", "protocol-5.txt"].into_iter().flat_map(frames).map(|frame| frame.1);
+    let corpus = ["a143d00/wire.txt", "protocol-5.txt", "protocol-7.txt"]
+        .into_iter()
+        .flat_map(frames)
+        .map(|frame| frame.1);
     let hello = Hello::of_admin(codec::PROTOCOL, "leases", MemberId(2)).encode();
     mutants_of(corpus.chain([hello]).map(prepare).collect())
 }

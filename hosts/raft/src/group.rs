@@ -71,6 +71,10 @@ pub struct Status {
     pub members: Vec<GroupMember>,
     /// Its own membership, as far as it knows. `None` from a member of protocol 4.
     pub state: Option<MemberState>,
+    /// The term of the last entry in its log, committed or not. `None` from a member of release 0.1.3 or earlier.
+    pub last_term: Option<Term>,
+    /// The index of that entry. The log with the highest term, and then index, is the most complete.
+    pub last_index: Option<LogIndex>,
 }
 
 /// The stages in the life of a member, in order. Those that bootstrap a group start as voters.

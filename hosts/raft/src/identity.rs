@@ -1,5 +1,5 @@
 //! Which stores belong to a group. A member that comes back with another store has forgotten its votes and what it has
-//! acknowledged, so the others must not listen to it.
+//! acknowledged, so the others must not listen to it. The IDs that its stores have drawn also tell a group from any other.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,45 @@ pub(crate) struct Stores {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Store {
     /// What it has drawn when it was created.
-    id: u32,
+    pub(crate) id: u32,
     /// How many times it was opened.
     opened: u32,
     /// What it has drawn the last time.
-    number: u32,
+    pub(crate) number: u32,
+}
+
+/// How strong a member's claim to serve is, from the weakest to the strongest. Sent in this layout.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) enum Standing {
+    /// Its log has no entries.
+    Empty,
+    /// It was restored, and waits for the other founders.
+    Founding,
+    /// It has known no leader since its start.
+    Starting,
+    /// It has lost its leader longer ago than elections take.
+    Leaderless,
+    /// It has just lost its leader.
+    Electing,
+    /// It leads, or knows a leader.
+    Serving,
 }
 
 impl Store {
+    /// Whether both describe one process.
+    pub(crate) fn is_same_start(&self, other: &Self) -> bool {
+        self.id == other.id && self.number == other.number
+    }
+
+    /// This start with a count above that of `rival`, if that claims to be a later start of this store.
+    pub(crate) fn overtaking(&self, rival: &Self) -> Option<Self> {
+        rival.is_later_start(self).then(|| Self { opened: rival.opened.saturating_add(1), ..*self })
+    }
+
+    fn is_later_start(&self, known: &Self) -> bool {
+        self.id == known.id && self.number != known.number && self.opened > known.opened
+    }
+
     /// Whether these cannot be the same one, earlier and later.
     fn is_another(&self, known: &Self) -> bool {
         self.id != known.id || self.opened == known.opened && self.number != known.number
@@ -52,7 +83,8 @@ impl Stores {
     /// The store of this member is opened once more.
     pub(crate) fn open(&mut self, own: u64, number: u32) {
         let store = self.by_member.entry(own).or_insert(Store { id: number, ..Store::default() });
-        (store.opened, store.number) = (store.opened + 1, number);
+        store.opened = store.opened.saturating_add(1);
+        store.number = number;
     }
 
     /// How often that member's store is known to have been opened.
@@ -60,8 +92,29 @@ impl Stores {
         self.by_member.get(&member).map_or(0, |store| store.opened)
     }
 
-    /// Compares this with what another member knows, and takes over what is new. Returns whether something was.
-    pub(crate) fn learn(&mut self, own: u64, from: u64, other: &Self) -> Result<bool, Mismatch> {
+    /// Counts more starts of this member's store than any copy of it has had.
+    pub(crate) fn outdate_copies(&mut self, own: u64) {
+        self.by_member
+            .entry(own)
+            .and_modify(|store| store.opened = store.opened.saturating_add(1 << 16));
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u32> {
+        self.by_member.values().map(|store| store.id)
+    }
+
+    pub(crate) fn is_same_group(&self, other: &Self) -> bool {
+        self.group == other.group && self.ids().any(|id| other.ids().any(|known| known == id))
+    }
+
+    /// The start of `member` that `other` knows, if it follows the one that is known here.
+    pub(crate) fn later_start(&self, member: u64, other: &Self) -> Option<Store> {
+        let known = self.by_member.get(&member)?;
+        other.by_member.get(&member).copied().filter(|store| store.is_later_start(known))
+    }
+
+    /// Compares this with what the member `from` knows.
+    pub(crate) fn compare(&self, own: u64, from: u64, other: &Self) -> Result<(), Mismatch> {
         if self.group != other.group && self.group != 0 && other.group != 0 {
             return Err(Mismatch::OtherGroup);
         }
@@ -70,32 +123,64 @@ impl Stores {
         {
             return Err(Mismatch::DeniesThisStore);
         }
-        let knows_better = other.has_entries && !self.has_entries;
-        let mut news = Vec::new();
-        for (&member, &store) in &other.by_member {
-            let Some(&known) = self.by_member.get(&member) else {
-                news.push((member, store));
-                continue;
-            };
-            let is_another = store.is_another(&known);
-            if is_another && !knows_better {
+        for (member, store) in &other.by_member {
+            let Some(known) = self.by_member.get(member) else { continue };
+            // A sender that has fallen for a copy of a third member is still of this group.
+            let is_another =
+                if *member == from { store.is_another(known) } else { store.id != known.id };
+            if is_another && !self.defers_to(other) {
                 return Err(Mismatch::OtherStore);
-            } else if store.opened < known.opened && member == from {
+            } else if !is_another
+                && store.opened < known.opened
+                && *member == from
+                && !store.is_same_start(known)
+            {
                 return Err(Mismatch::Earlier);
-            } else if is_another || store.opened > known.opened {
-                news.push((member, store));
             }
         }
-        let learns = !news.is_empty() || self.group == 0 && other.group != 0;
-        self.group = self.group.max(other.group);
-        self.by_member.extend(news);
-        Ok(learns)
+        Ok(())
+    }
+
+    /// This, with the news of an accepted member; `None` if it has none. A process that still runs is not displaced.
+    pub(crate) fn merged(&self, other: &Self, is_running: impl Fn(u64) -> bool) -> Option<Self> {
+        let is_news = |(member, store): &(&u64, &Store)| match self.by_member.get(member) {
+            None => true,
+            Some(known) if store.is_another(known) => self.defers_to(other),
+            Some(known) if store.is_later_start(known) => !is_running(**member),
+            Some(known) => store.opened > known.opened,
+        };
+        let mut news = other.by_member.iter().filter(is_news).peekable();
+        if news.peek().is_none() && self.group >= other.group {
+            return None;
+        }
+        let mut merged = Self { group: self.group.max(other.group), ..self.clone() };
+        merged.by_member.extend(news);
+        Some(merged)
+    }
+
+    fn defers_to(&self, other: &Self) -> bool {
+        other.has_entries && !self.has_entries
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Stores {
+        fn learn(&mut self, own: u64, from: u64, other: &Self) -> Result<bool, Mismatch> {
+            self.compare(own, from, other)?;
+            Ok(self.merged(other, |_| false).map(|merged| *self = merged).is_some())
+        }
+    }
+
+    #[test]
+    fn hearsay_does_not_displace_a_running_member() {
+        let first = stores(7, true, &[(1, [10, 1, 10]), (2, [20, 1, 20])]);
+        let hearsay = stores(7, true, &[(2, [20, 2, 21])]);
+        assert_eq!(first.merged(&hearsay, |_| true), None);
+        assert_eq!(first.merged(&hearsay, |_| false).unwrap().starts_of(2), 2);
+    }
 
     /// By member: the id of its store, how often it was opened, and what it has drawn then.
     fn stores(group: u64, has_entries: bool, by_member: &[(u64, [u32; 3])]) -> Stores {

@@ -18,6 +18,7 @@ use crate::knobs;
 use crate::peer::{Founding, Output, Peer, Tick};
 use crate::storage::disk::Saved;
 use crate::storage::journal_file::JournalFile;
+use crate::storage::lineage::Lineage;
 use crate::storage::origin::Origin;
 use crate::storage::snapshot::{Job, JobResult, Spools};
 use crate::storage::store::Store;
@@ -91,6 +92,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         }
         let mut founding = Founding::default();
         founding.origin = Origin::load(&database)?;
+        founding.lineage = Lineage::load(&database)?;
         let (store, saved) = Store::open(database, settings.member, journal, settings.seed)?;
         let next_tick = runtime.now() + tick;
         let (sender, asks) = mpsc::unbounded_channel();
@@ -195,6 +197,10 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             Output::Send(to, message) => self.transport.send(to, message),
             Output::SendBulk(to, message) => self.transport.send_bulk(to, message),
             Output::Reply(to, message) => self.transport.reply_to_last_sender(to, message),
+            Output::Accepted(member) => self.transport.accept_last_sender(member),
+            Output::Store(member, store) => {
+                self.transport.set_store(member, store.id, store.number)
+            }
             Output::Address(member, address) => self.transport.set_address(member, address),
             Output::Disconnect(member) => self.transport.disconnect(member),
             Output::Job(job) => self.jobs.push_back(*job),
@@ -249,7 +255,12 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                 #[cfg(feature = "metrics")]
                 self.metrics.traffic(from).received.increment(message.len() as u64);
                 if let Err(error) = peer.handle_message(from, &message) {
-                    let (store, why) = (self.store.clone(), error.to_string());
+                    // An unrelated group has no say in whether this store may serve.
+                    if let RaftError::GroupMismatch(_) = error {
+                        return Err(error);
+                    }
+                    let store = self.store.clone();
+                    let why = error.to_string();
                     self.barring = Some((Box::pin(self.runtime.run_blocking(move || store.bar(&why))), error));
                 }
             }

@@ -151,6 +151,8 @@ mod tests {
                         applied: LogIndex(8),
                         members: Vec::new(),
                         state: None,
+                        last_term: None,
+                        last_index: None,
                     },
                     Stats {
                         disk_stalls: term,

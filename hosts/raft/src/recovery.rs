@@ -11,6 +11,8 @@ use lessor::{Command, Instant, LogIndex, Member, MemberInput, Output, StateAt, T
 use redb::Database;
 
 use crate::config::DEFAULT_CACHE_BYTES;
+use crate::error::HALF_LEFT;
+use crate::peer::SavedLog;
 use crate::storage::backup::{self, NewFile, last_group};
 use crate::storage::disk;
 use crate::storage::files::{FileSystem, SystemFiles};
@@ -112,6 +114,19 @@ pub fn restore(
     Recovery::new(min_index).restore(backup.as_ref(), store.as_ref(), prepare)
 }
 
+/// Lets a member start again that has stopped because of another process, and now refuses with [`RaftError::Barred`].
+/// Returns whether it was barred. Its leases and its log stay as they are.
+///
+/// First stop the copy or the recovered group that it has met. **The store must be the member's newest**: its peers
+/// will take it for that, and an older copy has forgotten votes and entries.
+///
+/// # Errors
+///
+/// The store is missing, corrupt or open elsewhere, or has half [left](leave_group) its group.
+pub fn resume(path: impl AsRef<Path>) -> Result<bool, OpenError> {
+    Recovery::new(LogIndex(0)).resume(path.as_ref())
+}
+
 /// Returns the free space in a store to the file system. Its leases and its log stay as they are.
 ///
 /// # Errors
@@ -198,6 +213,20 @@ impl Recovery {
         Ok(left.index)
     }
 
+    /// See [`resume`].
+    pub fn resume(&self, path: &Path) -> Result<bool, OpenError> {
+        disk::lift_bar(&open_existing(&*self.files, path)?.database()).map_err(failed(path))
+    }
+
+    /// The applied index of a store, and its log if it is in a group.
+    pub fn inspect(&self, path: &Path) -> Result<(LogIndex, Option<SavedLog>), OpenError> {
+        let mut store = open_existing(&*self.files, path)?.synced_by_host();
+        let applied = store.load()?.applied;
+        let journal = BesideStore::new(self.files.clone(), path, None);
+        let log = SavedLog::read(&store.database(), &journal, applied).map_err(failed(path))?;
+        Ok((applied, log))
+    }
+
     fn leave_as(
         &self,
         path: &Path,
@@ -245,10 +274,7 @@ impl Recovery {
             let applied = apply(&mut *store.leases, &state, events, &mut has_committed);
             // redb keeps those commits when it closes.
             if applied.is_err() && has_committed {
-                let _ = disk::bar(
-                    &store.database,
-                    "the store has half left its group; repeat that operation",
-                );
+                let _ = disk::bar(&store.database, HALF_LEFT);
             }
             applied?;
         } else if self.salvages && store.journal.open().is_ok() {
@@ -282,7 +308,7 @@ pub(crate) fn claim_unique_index(
     settings: &Settings,
 ) -> Result<bool, LogError> {
     let (database, founders) = (store.database(), settings.founders.len() as u64);
-    let is_founding = founders > 1 && disk::saved_stores(&database).is_none();
+    let is_founding = founders > 1 && disk::saved_stores(&database)?.is_none();
     let Some(origin) = Origin::load(&database)?.filter(|it| is_founding && it.backup.is_some())
     else {
         return Ok(false);

@@ -22,6 +22,8 @@ pub struct Roster {
     pub members: Vec<RosterEntry>,
     /// IDs that a new store cannot take: they were removed, or another store has used them without joining.
     pub retired: Vec<MemberId>,
+    /// The IDs that the group's stores have drawn. Empty before protocol 7.
+    pub(crate) stores: Vec<u32>,
 }
 
 /// A member in a [`Roster`].
@@ -39,6 +41,24 @@ pub struct RosterEntry {
 }
 
 impl Roster {
+    /// The newest roster of the group to which most of these belong. Not a stable API.
+    #[doc(hidden)]
+    pub fn prevailing<'a>(rosters: impl IntoIterator<Item = &'a Self>) -> Option<&'a Self> {
+        let rosters = Vec::from_iter(rosters.into_iter().filter(|it| !it.members.is_empty()));
+        let support =
+            |roster: &Self| rosters.iter().filter(|it| !it.is_other_group(roster)).count();
+        rosters.iter().copied().max_by_key(|roster| (support(roster), roster.committed))
+    }
+
+    /// Whether the two are certainly of different groups. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_other_group(&self, other: &Self) -> bool {
+        // A joiner, or a founder that has met no peer, knows only its own store.
+        let is_known = |it: &Self| !it.members.is_empty() && 2 * it.stores.len() > it.members.len();
+        is_known(self) && is_known(other) && !self.stores.iter().any(|id| other.stores.contains(id))
+    }
+
     /// The member with this ID.
     #[must_use]
     pub fn get(&self, member: MemberId) -> Option<&RosterEntry> {
@@ -95,7 +115,8 @@ mod tests {
     #[test]
     fn replacement_ids_are_not_reused() {
         let (member, committed, members, retired) = (MemberId(1), LogIndex(9), vec![], vec![]);
-        let mut roster = Roster { member, leader: None, committed, members, retired };
+        let mut roster =
+            Roster { member, leader: None, committed, members, retired, stores: Vec::new() };
         let first = roster.replacement_id("a:1");
         assert!(is_replacement_id(first) && !is_replacement_id(member_id("a")));
         assert_eq!(roster.replacement_id("a:1"), first);

@@ -83,6 +83,7 @@ impl Startup {
         .with_request_timeout(request_timeout)
         .with_spools(spools.clone());
         log.founding.requires_all = config.requires_all_founders;
+        log.founding.tag = config.recovery_tag;
         let store = BackupSource {
             database: weak,
             path: config.absolute_path(),

@@ -18,11 +18,15 @@ const EXIT_CODES: &str = "Exit codes: 0 done · 1 the group refused, or did not 
 pub(crate) enum Command {
     /// Shows the leader and each member's progress; exits with 1 if there is no leader or a member does not respond
     #[command(
-        after_help = "Example:\n  lessor-raft status 1=10.0.0.1:7400 2=10.0.0.2:7400 3=10.0.0.3:7400"
+        after_help = "Example:\n  lessor-raft status 1=10.0.0.1:7400 2=10.0.0.2:7400 3=10.0.0.3:7400\n  lessor-raft status --store leases.redb",
+        mut_arg("members", |members| members.required(false).required_unless_present("store"))
     )]
     Status {
         #[command(flatten)]
         group: GroupArgs,
+        /// Reads the store of a stopped member instead
+        #[arg(long, value_name = "STORE", conflicts_with = "members")]
+        store: Option<PathBuf>,
         /// Writes JSON instead of a table
         #[arg(long)]
         json: bool,
@@ -57,6 +61,11 @@ pub(crate) enum Command {
         /// A log index that the old group never reached [default: microseconds since 1970]
         #[arg(long, value_name = "INDEX")]
         min_index: Option<u64>,
+    },
+    /// Lets a member start again that has stopped because of a copy or a recovered group; stop those first
+    Resume {
+        /// The member's newest store, never an older copy; no process may have it open
+        store: PathBuf,
     },
     /// Returns the free space in the store of a stopped member to the file system
     Compact {

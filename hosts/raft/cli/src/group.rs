@@ -1,11 +1,11 @@
 //! The members named on the command line, and calls that follow the leader among them.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
-use lessor_raft::{Admin, AdminError, GroupError, Refusal, Security, Tls};
+use lessor_raft::{Admin, AdminError, GroupError, Refusal, Roster, Security, Tls};
 use tokio::time::{sleep, timeout};
 
 use crate::Failure;
@@ -14,10 +14,14 @@ use crate::names::Names;
 use crate::report::{self, Found};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// It outlasts the time for which a leader counts a stopped member as responsive.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Group {
     members: Vec<(MemberId, String, Admin)>,
+    /// The addresses at which a member of another group responds.
+    foreign: Vec<String>,
     pub(crate) names: Names,
 }
 
@@ -33,16 +37,31 @@ impl Group {
             let roster = Admin::roster_at(&security, &args.group, address);
             timeout(STATUS_TIMEOUT, roster).await.ok()?.ok()
         };
-        let names = Names::new(&args.members, &join_all(args.members.iter().map(ask)).await);
+        let mut rosters = join_all(args.members.iter().map(ask)).await;
+        let prevailing = Roster::prevailing(rosters.iter().flatten()).cloned();
+        let mut foreign = Vec::new();
+        for (roster, (_, address)) in rosters.iter_mut().zip(&args.members) {
+            if roster
+                .take_if(|it| prevailing.as_ref().is_some_and(|own| own.is_other_group(it)))
+                .is_some()
+            {
+                foreign.push(address.clone());
+            }
+        }
+        let names = Names::new(&args.members, &rosters);
         let member = |(id, (_, address)): (MemberId, (String, String))| {
             let admin = Admin::new(&security, &args.group, id, &address);
             (id, address, admin)
         };
-        Ok(Self { members: names.listed().zip(args.members).map(member).collect(), names })
+        Ok(Self { members: names.listed().zip(args.members).map(member).collect(), foreign, names })
     }
 
     pub(crate) fn member(&self, id: MemberId) -> Result<&Admin, Failure> {
-        let found = self.members.iter().find(|(member, ..)| *member == id).map(|(.., admin)| admin);
+        let found = self
+            .members
+            .iter()
+            .find(|(member, address, _)| *member == id && !self.foreign.contains(address))
+            .map(|(.., admin)| admin);
         found.ok_or_else(|| {
             Failure::input(format!("the address of member {id} is needed; add {id}=ADDRESS"))
         })
@@ -52,6 +71,9 @@ impl Group {
         let mut found = Vec::new();
         for (id, address, admin) in &self.members {
             let status = match timeout(STATUS_TIMEOUT, admin.status()).await {
+                _ if self.foreign.contains(address) => {
+                    Err("a member of another group responds here".to_owned())
+                }
                 Ok(status) => status.map_err(|error| error.to_string()),
                 Err(_) => Err("timed out".to_owned()),
             };
@@ -108,7 +130,12 @@ impl Group {
     /// The leader is told its address, since the new member may know the others only by retired IDs.
     pub(crate) async fn add(&self, id: MemberId) -> Result<(), Failure> {
         let listed = self.members.iter().find(|(member, ..)| *member == id);
+        let was_voter = OnceCell::new();
         let add = async |admin: &Admin| {
+            let members = admin.status().await?.members;
+            if !members.is_empty() {
+                was_voter.get_or_init(|| members.iter().any(|of| of.member == id && of.votes));
+            }
             if let Some((_, address, _)) = listed {
                 match admin.register(id, address).await {
                     Err(AdminError::Connection(error))
@@ -119,7 +146,33 @@ impl Group {
             admin.add(id).await
         };
         eprintln!("lessor-raft: waiting until member {id} runs and has caught up");
-        self.at_leader(add).await
+        self.at_leader(add).await?;
+        if was_voter.get() == Some(&true) && !self.takes_part(id).await {
+            return Err(Failure::group(format!(
+                "member {id} is a voter already, but does not take part. If it is only stopped, start it. If it has lost \
+                its store, run `lessor-raft member remove` first, then start it and repeat this"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether a member follows a leader within some seconds. If it cannot be asked, the leader must hear from it by then.
+    async fn takes_part(&self, id: MemberId) -> bool {
+        let follows = async {
+            loop {
+                if let Ok(admin) = self.member(id)
+                    && admin.status().await.is_ok_and(|status| status.leader.is_some())
+                {
+                    return;
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        if timeout(CONTACT_TIMEOUT, follows).await.is_ok() {
+            return true;
+        }
+        let statuses = self.statuses().await.into_iter().filter_map(|(.., status)| status.ok());
+        statuses.flat_map(|status| status.members).any(|of| of.member == id && of.is_heard)
     }
 
     /// Returns whether it was a member.

@@ -1,6 +1,7 @@
 //! Administers a group of `lessor-raft`: its members over the peer port, and the stores of stopped ones.
 
 use std::fmt::Display;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -27,7 +28,16 @@ async fn main() -> ExitCode {
 
 async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Status { group, json } => {
+        Command::Status { store: Some(store), json, .. } => {
+            let (applied, log) =
+                Recovery::new(LogIndex(0)).inspect(&store).map_err(Failure::input)?;
+            if json {
+                println!("{:#}", report::store_as_json(applied, log.as_ref()));
+            } else {
+                println!("{}: {}", store.display(), report::store_as_text(applied, log.as_ref()));
+            }
+        }
+        Command::Status { group, json, store: None } => {
             let found = Group::new(group).await?.statuses().await;
             if json {
                 println!("{:#}", report::as_json(&found));
@@ -93,6 +103,14 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
                 index.0
             );
         }
+        Command::Resume { store } => {
+            if lessor_raft::resume(&store).map_err(Failure::input)? {
+                remove_server_marker(&store)?;
+                println!("{}: resumed; start the member", store.display());
+            } else {
+                println!("{}: not barred, so nothing was changed", store.display());
+            }
+        }
         Command::Compact { store } => {
             let bytes = || store.metadata().map_or(0, |metadata| metadata.len());
             let before = bytes();
@@ -108,6 +126,22 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// With this empty file beside its store, lessor-server tells a service manager not to start it.
+fn remove_server_marker(store: &Path) -> Result<(), Failure> {
+    let marker = store.with_file_name("removed");
+    let remove = || {
+        let is_marker =
+            store.ends_with("lessor.redb") && marker.try_exists()? && marker.metadata()?.len() == 0;
+        if is_marker { std::fs::remove_file(&marker) } else { Ok(()) }
+    };
+    remove().map_err(|error| {
+        Failure::input(format!(
+            "resumed, but cannot delete {}: {error}; delete it, and start the member",
+            marker.display()
+        ))
+    })
 }
 
 fn or_now(min_index: Option<u64>) -> Result<LogIndex, Failure> {

@@ -1,6 +1,7 @@
 //! The status of a group, as a table or as JSON.
 
-use lessor::MemberId;
+use lessor::{LogIndex, MemberId};
+use lessor_raft::simulation::SavedLog;
 use lessor_raft::{MemberState, Status};
 use serde_json::{Value, json};
 
@@ -17,7 +18,7 @@ pub(crate) fn as_table(found: &[Found]) -> String {
     let width = found.iter().map(|(_, address, _)| address.len()).max().unwrap_or(0).max(7);
     let digits = found.iter().map(|(id, ..)| id.to_string().len()).max().unwrap_or(0).max(6);
     let mut table = format!(
-        "{:<digits$}  {:<width$}  role      term   applied    behind\n",
+        "{:<digits$}  {:<width$}  role      term   applied    behind  last-term  last-index\n",
         "member", "address"
     );
     let leader = leader(found);
@@ -40,9 +41,12 @@ pub(crate) fn as_table(found: &[Found]) -> String {
             Some(_) | None => "follower",
         };
         let behind = seen.map_or("-".to_owned(), |seen| seen.behind.to_string());
-        let (term, applied) = (status.term.0, status.applied.0);
+        let term = status.term.0;
+        let applied = status.applied.0;
+        let last_term = status.last_term.map_or("-".to_owned(), |term| term.to_string());
+        let last_index = status.last_index.map_or("-".to_owned(), |index| index.0.to_string());
         table += &format!(
-            "{member:<digits$}  {address:<width$}  {role:<8}  {term:>4}  {applied:>8}  {behind:>8}\n"
+            "{member:<digits$}  {address:<width$}  {role:<8}  {term:>4}  {applied:>8}  {behind:>8}  {last_term:>9}  {last_index:>10}\n"
         );
     }
     match leader {
@@ -61,5 +65,23 @@ pub(crate) fn as_json(found: &[Found]) -> Value {
     json!({
         "leader": leader(found).map(|leader| leader.0),
         "members": found.iter().map(member).collect::<Vec<_>>(),
+    })
+}
+
+pub(crate) fn store_as_text(LogIndex(applied): LogIndex, log: Option<&SavedLog>) -> String {
+    let Some(SavedLog { member, is_barred, last: (term, LogIndex(index)), .. }) = log else {
+        return format!("in no group, applied {applied}");
+    };
+    let barred = if *is_barred { ", barred" } else { "" };
+    format!("member {member}, applied {applied}, last-term {term}, last-index {index}{barred}")
+}
+
+pub(crate) fn store_as_json(applied: LogIndex, log: Option<&SavedLog>) -> Value {
+    json!({
+        "member": log.map(|log| log.member),
+        "applied": applied,
+        "last_term": log.map(|log| log.last.0),
+        "last_index": log.map(|log| log.last.1),
+        "barred": log.is_some_and(|log| log.is_barred),
     })
 }

@@ -366,3 +366,56 @@ async fn recovery_page() {
     site.run_block(salvage, 1).await;
     check_and_stop(&[site.open(1, 1).await]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_shows_the_end_of_the_log() {
+    let site = Site::new(3);
+    let handles = [site.open(1, 3).await, site.open(2, 3).await, site.open(3, 3).await];
+    grant(&handles[2]).await;
+    handles[2].stop().await.unwrap();
+    for _ in 0..100 {
+        grant(&handles[0]).await;
+    }
+    handles.iter().for_each(Handle::abort);
+    let last_index = async |id| {
+        let line = format!("status --json --store {id}.redb");
+        let read = async || serde_json::from_str::<Value>(&site.try_run(&line).await.1).ok();
+        eventually("the lock", read).await["last_index"].as_u64().unwrap()
+    };
+    let longest = last_index(1).await;
+    assert!(longest >= last_index(3).await + 100);
+    assert!(site.run("status --store 1.redb", 0).await.contains(&format!("last-index {longest}")));
+    let _survivor = site.open(1, 3).await;
+    site.await_status(1, |json| json["members"][0]["status"]["last_index"] == longest).await;
+    assert!(site.run("status --store missing", 2).await.contains("no such file"));
+    site.run("status", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn add_emptied_voter() {
+    let site = Site::new(3);
+    let handles = [site.open(1, 3).await, site.open(2, 3).await, site.open(3, 3).await];
+    grant(&handles[2]).await;
+    site.run_timely("member add 3 ALL").await;
+    handles[2].stop().await.unwrap();
+    fs::remove_file(site.directory.path().join("3.redb")).unwrap();
+    let _emptied = site.open(3, 2).await;
+    let (code, text) = site.try_run("member add 3 ALL").await;
+    assert_timely(code == Some(1) && text.contains("member remove"), text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn namesake_is_not_administered() {
+    let mut site = Site::new(3);
+    let handles = [site.open(2, 3).await, site.open(3, 3).await];
+    grant(&handles[0]).await;
+    let other = Site::new(1);
+    let namesake = other.open(1, 1).await;
+    grant(&namesake).await;
+    site.members[0] = other.members[0].clone();
+    site.await_status(1, |json| {
+        json["members"][0]["error"] == "a member of another group responds here"
+    })
+    .await;
+    assert!(site.run_timely("member remove 1 ALL").await.contains("is removed"));
+}

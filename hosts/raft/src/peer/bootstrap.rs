@@ -23,7 +23,9 @@ pub(super) fn bootstrap(
     batch: &mut Batch,
 ) -> Result<Saved, RaftError> {
     let recovered = |is_alone| {
-        founding.origin.map_or(settings.group, |it| it.group_id(settings.group, is_alone))
+        founding
+            .origin
+            .map_or(settings.group, |it| it.group_id(settings.group, founding.tag, is_alone))
     };
     let (base, group) = match (settings.founders.len(), applied.0) {
         (0, 0) => ((0, 0), 0),

@@ -1,27 +1,24 @@
-//! Keeps a new group from serving beside another: its first election can need every founder, and a recovered group
-//! fences the members of those that it replaces.
+//! The first election of a group, which can need every founder.
 
 use std::collections::BTreeMap;
 
-use lessor::MemberId;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::Message;
 use tracing::warn;
 
+use super::Peer;
 use super::bootstrap::INITIAL_BASE;
-use super::{Output, Peer};
-use crate::RaftError;
-use crate::codec::{self, Control};
-use crate::directory::{Directory, Record};
-use crate::identity::Stores;
-use crate::storage::origin::{Origin, are_related};
-
-/// A fence is gossip of a removal at this index, which no log reaches.
-const FENCE_INDEX: u64 = u64::MAX;
+use crate::storage::lineage::Lineage;
+use crate::storage::origin::Origin;
 
 /// How a member's group begins.
 #[derive(Default)]
 pub(crate) struct Founding {
     pub(crate) origin: Option<Origin>,
+    pub(crate) lineage: Lineage,
+    /// See [`Config::recovery_tag`](crate::Config::recovery_tag).
+    pub(crate) tag: u64,
+    /// Whether this process has met an older group of an earlier release that served, or was there first.
+    pub(super) has_met_incumbent: bool,
     /// Whether no other founder's restored store has this one's index.
     pub(crate) has_unique_index: bool,
     pub(crate) requires_all: bool,
@@ -54,59 +51,19 @@ impl Peer {
             let absent = self.other_voters().filter(|id| self.contacts.address(*id).is_none());
             warn!(
                 absent = ?Vec::from_iter(absent),
-                "the first election needs every founder; start all of them. If one is rejected, it has another store than before: \
-                stop all, and start over from empty stores or from one backup"
+                "the first election needs every founder; start all of them. If one exits, its message says why"
             );
         }
     }
 
-    /// Handles a fence, or a message from an older group that is related to this one. Returns whether it was either.
-    pub(super) fn handle_fencing(
-        &mut self,
-        from: MemberId,
-        stores: &Stores,
-        control: Option<&Control>,
-    ) -> Result<bool, RaftError> {
-        let (own, known) = (self.node.raft.id, &self.outbox.stores);
-        let directory = match control {
-            Some(Control::Gossip { directory, .. }) => Some(directory),
-            Some(Control::Chunk(_) | Control::ChunkAck(_)) | None => None,
-        };
-        if directory.and_then(Directory::newest) == Some(FENCE_INDEX) {
-            let is_meant = stores.by_member.get(&own) == known.by_member.get(&own);
-            return if is_meant { Err(RaftError::Superseded(from)) } else { Ok(true) };
-        }
-        // A backup that is restored at one member of a running group must not end that group.
-        if self.needs_all_founders() || !are_related(known.group, stores.group) {
-            return Ok(false);
-        }
-        // Nor must the store of a member that the group has removed.
-        let is_replaced = self.founding.origin.zip(directory).is_some_and(|(origin, directory)| {
-            !directory.is_removed(own) && origin.replaces(stores.group, directory.newest())
-        });
-        if !is_replaced {
-            // Of two related groups with data, only the newer may outvote a member of the other.
-            let is_newer = directory.and_then(Directory::newest) > self.directory.newest();
-            return Ok(stores.group != known.group && stores.has_entries && !is_newer);
-        }
-        if self.persistence.has_started() {
-            self.contacts.warn_once(from.0, "it is of the group from before the recovery");
-            self.outbox.push(Output::Reply(from, fence(own, from.0, stores)));
-        }
-        Ok(true)
+    /// A store that was just recovered gives its old group two election timeouts to show that it still serves.
+    pub(super) fn listens_for_old_group(&self) -> bool {
+        self.now < 2 * self.election_timeout()
+            && !self.needs_all_founders()
+            && self.founding.origin.is_some_and(|origin| origin.index == self.node.store().last())
     }
 
     fn other_voters(&self) -> impl Iterator<Item = u64> {
         self.voters().members.voters.iter().copied().filter(|id| *id != self.node.raft.id)
     }
-}
-
-/// It repeats the receiver's own stores, with which it passes that member's checks. Up to release 0.1.2 a removed member
-/// goes on voting, but ends at a heartbeat that commits more than its log has.
-fn fence(from: u64, to: u64, stores: &Stores) -> Vec<u8> {
-    let mut directory = Directory::default();
-    directory.update(to, FENCE_INDEX, &Record::Removed);
-    let (msg_type, commit) = (MessageType::MsgHeartbeat, FENCE_INDEX);
-    let heartbeat = Message { msg_type, from, to, term: 1, commit, ..Message::default() };
-    codec::encode(stores, Some(&Control::Gossip { address: None, directory }), Some(&heartbeat))
 }

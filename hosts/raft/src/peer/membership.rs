@@ -108,6 +108,7 @@ impl Peer {
             committed: LogIndex(self.node.raft.raft_log.committed),
             members: BTreeSet::from_iter(voters.all()).into_iter().map(entry).collect(),
             retired: retired.into_iter().map(MemberId).collect(),
+            stores: self.outbox.stores.ids().collect(),
         }
     }
 
@@ -127,6 +128,8 @@ impl Peer {
             applied: self.applied,
             members: self.members().unwrap_or_default(),
             state: Some(state),
+            last_term: Some(Term(self.node.raft.raft_log.last_term())),
+            last_index: Some(LogIndex(self.node.raft.raft_log.last_index())),
         }
     }
 
@@ -168,15 +171,15 @@ impl Peer {
     /// Followers exchange no Raft messages, so without this they would not know each other's stores.
     pub(super) fn gossip(&mut self) {
         let own = self.node.raft.id;
-        let mut targets: BTreeSet<u64> = self.contacts.take_gossip_targets().collect();
-        targets.extend(self.voters().all());
-        // A removed learner may know no member to ask.
-        targets.extend(self.directory.removed());
+        let mut targets: BTreeSet<u64> = self.voters().all().collect();
+        // Before its first snapshot a learner knows only the directory, and a removed one may know no member to ask.
+        targets.extend(self.directory.iter().map(|(member, ..)| member));
         targets.remove(&own);
         let address = self.contacts.address(own).map(str::to_owned);
         let gossip = Control::Gossip { address, directory: self.directory.clone() };
+        let message = codec::encode_with_card(&self.outbox.stores, Some(&gossip), &self.card(None));
         for to in targets {
-            self.outbox.send_control(to, &gossip);
+            self.outbox.push(Output::Send(MemberId(to), message.clone()));
         }
     }
 
@@ -241,7 +244,7 @@ impl Peer {
             }
             (Record::Removed, true) => {
                 warn!(
-                    "removed from the group; stop this member once the others have a leader, and delete its store"
+                    "removed from the group; once the others have a leader, stop this member and delete its store"
                 );
             }
             _ => {}

@@ -9,6 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tracing::{debug, warn};
 
+use self::admission::Admission;
 pub(crate) use self::bootstrap::unapplied;
 use self::bootstrap::{INITIAL_BASE, bootstrap, reconcile};
 use self::contacts::Contacts;
@@ -26,14 +27,15 @@ use self::snapshot_sender::SnapshotSender;
 use crate::codec::{self, Chunk, Control, Envelope};
 use crate::config::Limits;
 use crate::directory::Directory;
-use crate::identity::Mismatch;
 use crate::knobs;
 use crate::storage::cache::Cache;
 use crate::storage::disk::{Batch, Saved};
 use crate::storage::snapshot::{JobResult, Spools};
 use crate::{RaftError, Settings};
 
+mod admission;
 mod bootstrap;
+mod compat;
 mod contacts;
 mod election;
 mod founding;
@@ -48,6 +50,7 @@ mod snapshot_receiver;
 mod snapshot_sender;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 /// A time since the start of the peer, or a duration, in ticks.
 pub(crate) type Tick = u64;
@@ -71,6 +74,8 @@ pub(crate) struct Peer {
     persistence: Persistence,
     outbox: Outbox,
     contacts: Contacts,
+    admission: Admission,
+    next_gossip: Tick,
     directory: Directory,
     /// The batch with the current configuration.
     voters_batch: u64,
@@ -140,6 +145,8 @@ impl Peer {
             persistence,
             outbox: Outbox::new(stores),
             contacts: Contacts::default(),
+            admission: Admission::default(),
+            next_gossip: 0,
             directory: directory.clone(),
             voters_batch: 0,
             election: ElectionTimer::new(random),
@@ -151,6 +158,7 @@ impl Peer {
             disk_stalls: 0,
             largest_message: 0,
         };
+        peer.announce_stores();
         match first_event {
             // The leases must not know of a log that a power loss could take away.
             Some(event) if is_new => peer.persistence.defer().event = Some(event),
@@ -183,7 +191,9 @@ impl Peer {
                 "saving the Raft log takes longer than an election timeout; check the disk"
             );
         }
-        if self.persistence.has_started() && now.is_multiple_of(timeout.div_ceil(3)) {
+        self.update_standing();
+        if self.persistence.has_started() && now >= self.next_gossip {
+            self.next_gossip = now + timeout.div_ceil(3);
             self.gossip();
         }
         if now.is_multiple_of(10 * timeout) {
@@ -197,8 +207,7 @@ impl Peer {
             .take_if(|at| now - *at >= knobs::IDLE_CHECKPOINT_TICKS.get() as u64 && !would_probe)
             .is_some()
         {
-            // A batch without entries is a checkpoint.
-            self.persistence.write();
+            self.persistence.suggest_checkpoint();
         }
         self.receiver.handle_tick(&self.node);
         if self.leads() {
@@ -216,7 +225,7 @@ impl Peer {
             }
         } else if self.persistence.has_term(term) || self.node.raft.leader_id != INVALID_ID {
             // An election takes no time while this member's own vote waits for the disk.
-            let may_campaign = self.may_campaign();
+            let may_campaign = self.may_campaign() && !self.listens_for_old_group();
             self.election.handle_tick(
                 &mut self.node,
                 self.persistence.last_duration(),
@@ -250,33 +259,15 @@ impl Peer {
     /// This member has lost some of its log or is of a different group, so it must not vote again.
     pub(crate) fn handle_message(&mut self, from: MemberId, bytes: &[u8]) -> Result<(), RaftError> {
         self.largest_message = self.largest_message.max(bytes.len() as u64);
-        let Some(Envelope { stores, protocol, control, message }) = codec::decode(bytes) else {
+        let Some(envelope) = codec::decode(bytes) else {
             debug!(member = from.0, "dropped a malformed message");
             return Ok(());
         };
-        if self.handle_fencing(from, &stores, control.as_ref())? {
+        if !self.admit(from, &envelope)? {
             return Ok(());
         }
-        let (own, known) = (self.settings.member, &mut self.outbox.stores);
-        match known.learn(own.0, from.0, &stores) {
-            Ok(true) => self.persistence.write().stores = Some(known.clone()),
-            Ok(false) => {}
-            Err(mut mismatch) => {
-                // Founders without data cannot outvote one with it.
-                if mismatch == Mismatch::OtherGroup && known.has_entries && !stores.has_entries {
-                    mismatch = Mismatch::OtherStore;
-                }
-                let voters = &self.node.store().voters;
-                return self.contacts.handle_mismatch(
-                    own,
-                    from,
-                    mismatch,
-                    voters,
-                    known.has_entries,
-                );
-            }
-        }
-        self.contacts.handle_accepted(from.0, protocol);
+        let own = self.settings.member;
+        let Envelope { control, message, .. } = envelope;
         match control {
             Some(Control::Gossip { address, directory }) => {
                 self.contacts.handle_address(from.0, address);
@@ -300,6 +291,7 @@ impl Peer {
 
     /// The transport has lost messages to this member.
     pub(crate) fn handle_unreachable(&mut self, member: MemberId) {
+        self.contacts.handle_unreachable(member.0);
         self.node.report_unreachable(member.0);
     }
 
@@ -439,6 +431,11 @@ impl Peer {
     /// What raft-rs refuses, such as a response from a removed member, counts as lost.
     fn step(&mut self, message: Message) -> Result<(), RaftError> {
         use MessageType as Type;
+        if self.is_waiting()
+            && matches!(message.msg_type, Type::MsgRequestPreVote | Type::MsgRequestVote)
+        {
+            return Ok(());
+        }
         let last = self.node.raft.raft_log.last_index();
         let (is_restoring, needs_all) = (self.is_restoring(), self.needs_all_founders());
         let leader = self.leader.as_mut().filter(|leader| leader.term == message.term);
@@ -452,7 +449,11 @@ impl Peer {
             }
             (Type::MsgHeartbeat, _) => self.step_heartbeat(message),
             (Type::MsgAppendResponse, Some(_)) if message.index > last && !message.reject => {
-                self.contacts.warn_once(message.from, "it has entries that the group has lost");
+                self.contacts.warn(
+                    self.now,
+                    message.from,
+                    "it has entries that the group has lost; replace it",
+                );
             }
             (Type::MsgAppendResponse | Type::MsgHeartbeatResponse, Some(leader)) => {
                 let from = message.from;
@@ -664,7 +665,7 @@ impl Peer {
     fn may_campaign(&self) -> bool {
         let is_saved =
             self.persistence.is_idle() && self.node.raft.raft_log.unstable_entries().is_empty();
-        self.node.raft.promotable() && is_saved && !self.is_restoring()
+        self.node.raft.promotable() && is_saved && !self.is_restoring() && !self.is_waiting()
     }
 
     /// From the start of a snapshot installation until the restarted log is durable.

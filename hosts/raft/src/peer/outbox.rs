@@ -7,7 +7,7 @@ use lessor::driver::LogEvent;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::codec::{self, Control};
-use crate::identity::Stores;
+use crate::identity::{Store, Stores};
 use crate::storage::disk::Batch;
 use crate::storage::snapshot::Job;
 
@@ -16,8 +16,12 @@ pub(crate) enum Output {
     Send(MemberId, Vec<u8>),
     /// Entries or snapshot data, behind which a heartbeat must not wait.
     SendBulk(MemberId, Vec<u8>),
-    /// For the sender of the last message, which is not of this group.
+    /// For the sender of the last message, which was refused.
     Reply(MemberId, Vec<u8>),
+    /// The sender of the last message is this member, so its address can be trusted.
+    Accepted(MemberId),
+    /// This member has this store.
+    Store(MemberId, Store),
     /// One at a time; call `handle_saved` when it is durable.
     Save(Box<Batch>),
     /// Run it and call `handle_job`.

@@ -59,7 +59,15 @@ impl Persistence {
     /// The next batch, for a change that must be saved.
     pub(super) fn write(&mut self) -> &mut Batch {
         self.required = self.open_number;
+        self.open.is_optional = false;
         &mut self.open
+    }
+
+    /// Asks for a batch without entries, which is a checkpoint. The store may skip it, with the lazy changes.
+    pub(super) fn suggest_checkpoint(&mut self) {
+        if self.required < self.open_number {
+            self.write().is_optional = true;
+        }
     }
 
     /// The batch with the latest [`write`](Self::write).

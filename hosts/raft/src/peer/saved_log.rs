@@ -1,4 +1,4 @@
-//! What a member would start with, for the simulator to compare with its model.
+//! What a member would start with, for `status` and for the simulator.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,10 @@ use crate::storage::journal_file::JournalFile;
 /// The Raft log of a store and its journal.
 #[derive(Debug)]
 pub struct SavedLog {
+    /// The member that has written it.
+    pub member: MemberId,
+    /// Whether it refuses to start.
+    pub is_barred: bool,
     /// The entries up to this one are compacted.
     pub base: LogIndex,
     /// Those after it.
@@ -51,6 +55,8 @@ impl SavedLog {
             }
         }
         Ok(Some(Self {
+            member: saved.member,
+            is_barred: saved.refused.is_some(),
             base: LogIndex(saved.base.0),
             entries: saved.entries.iter().map(decode_entry).collect::<Result<_, _>>()?,
             last: (Term(term), LogIndex(index)),

@@ -121,6 +121,7 @@ impl World {
     /// Crashes a process, and restarts it from its disk.
     fn restart(&mut self, member: u64) {
         let machine = self.machines.get_mut(&member).unwrap();
+        machine.settings.seed += 1;
         machine.saving = None;
         self.checker.start(MemberId(member), LogIndex(machine.durable));
         let saved = disk::load(&machine.database, None).unwrap();
@@ -140,7 +141,10 @@ impl World {
                     self.network.push((member, to.0, message));
                 }
                 Output::Job(job) => machine.jobs.push_back(*job),
-                Output::Address(..) | Output::Disconnect(_) => {}
+                Output::Address(..)
+                | Output::Disconnect(_)
+                | Output::Accepted(_)
+                | Output::Store(..) => {}
                 Output::Save(batch) => machine.saving = Some(batch),
                 Output::Event(event) => {
                     let before = self.checker.applied(MemberId(member));

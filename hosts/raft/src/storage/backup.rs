@@ -87,7 +87,7 @@ pub fn strip_log(store: RedbBackend) -> Result<LogIndex, LogError> {
 /// The ID of the group that a store is in, or has left; 0 if there is none.
 pub(crate) fn last_group(database: &Database) -> Result<u64, LogError> {
     let left = Origin::load(database)?.map_or(0, |origin| origin.parent);
-    Ok(disk::saved_stores(database).map_or(left, |stores| stores.group))
+    Ok(disk::saved_stores(database)?.map_or(left, |stores| stores.group))
 }
 
 /// A store that gets its name only when it is complete, and never replaces a file. Writes append.

@@ -7,7 +7,7 @@
 //! | `base` | index and term of the last compacted entry | 1 |
 //! | `hard-state`, `voters` | protobuf of raft-rs | 1 |
 //! | `stores` | [`Stores`], postcard | 1 |
-//! | `refused` | why the store must not rejoin its group | 1 |
+//! | `refused` | why the store must not rejoin its group, until the operator resumes it | 1 |
 //! | `state` | a snapshot that the leases may lack; later formats read it and write none | 1 |
 //! | `directory` | [`Directory`], postcard | 2 |
 //! | `installing` | metadata of the snapshot that is being installed | 2 |
@@ -26,10 +26,12 @@ use redb::{
 
 use super::journal::{self, Label, ReadError};
 use super::journal_file::JournalFile;
+use super::lineage::Lineage;
 use super::origin::Origin;
 use crate::RaftError;
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
+use crate::error::HALF_LEFT;
 use crate::identity::Stores;
 use crate::knobs;
 
@@ -68,11 +70,14 @@ pub(crate) struct Batch {
     pub(crate) voters: Option<Voters>,
     pub(crate) stores: Option<Stores>,
     pub(crate) directory: Option<Directory>,
+    pub(crate) lineage: Option<Lineage>,
     /// Compacts all entries up to this one.
     pub(crate) base: Option<(u64, u64)>,
     /// `Some(None)` deletes the key.
     pub(crate) installing: Option<Option<SnapshotMetadata>>,
     pub(crate) drops_inline_snapshot: bool,
+    /// Nothing depends on this batch, so the store may skip it.
+    pub(crate) is_optional: bool,
     /// Drops all entries before appending.
     clears: bool,
     entries: Vec<Entry>,
@@ -122,6 +127,8 @@ impl Batch {
             voters: None,
             stores: None,
             directory: None,
+            lineage: None,
+            is_optional: _,
             base: None,
             installing: None,
             drops_inline_snapshot: false,
@@ -161,6 +168,24 @@ pub(crate) fn bar(database: &Database, why: &str) -> Result<(), RaftError> {
     })
 }
 
+/// Lifts a bar, and makes the store newer than any copy of it. Returns whether there was one.
+pub(crate) fn lift_bar(database: &Database) -> Result<bool, RaftError> {
+    let Some(meta) = open_meta(database)? else { return Ok(false) };
+    let Some(why) = optional(&meta, "refused", text)? else { return Ok(false) };
+    if why == HALF_LEFT {
+        return Err(RaftError::barred(why));
+    }
+    let mut stores: Stores = required(&meta, "stores", record)?;
+    stores.outdate_copies(required(&meta, "member", number)?);
+    commit(database, |write| {
+        let mut meta = write.open_table(META)?;
+        meta.remove("refused")?;
+        meta.insert("stores", &*to_postcard(&stores))?;
+        Ok(())
+    })?;
+    Ok(true)
+}
+
 /// Returns when the batch is durable, with the label of the journal that takes the entries after it.
 pub(crate) fn save(
     database: &Database,
@@ -170,6 +195,7 @@ pub(crate) fn save(
 ) -> Result<(), RaftError> {
     commit(database, |write| {
         write_meta(write, member, batch, journal)?;
+        batch.lineage.iter().try_for_each(|lineage| lineage.save(write))?;
         write_entries(write, batch)
     })
 }
@@ -279,21 +305,12 @@ pub(crate) fn load_with(
     journal: Option<&dyn JournalFile>,
     on_damage: &mut dyn FnMut(RaftError) -> Result<(), RaftError>,
 ) -> Result<Option<Saved>, RaftError> {
-    let read = database.begin_read().map_err(failed)?;
-    let meta = match read.open_table(META) {
-        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
-        meta => meta.map_err(failed)?,
-    };
-    let format = optional(&meta, "format", number)?.unwrap_or(1);
-    if format > FORMAT {
-        return Err(RaftError::Unsupported(format!(
-            "Raft log format {format}, only up to {FORMAT}"
-        )));
-    }
+    let Some(meta) = open_meta(database)? else { return Ok(None) };
     let base = required(&meta, "base", |bytes| {
         let (index, term) = bytes.split_at_checked(8)?;
         number(index).zip(number(term))
     })?;
+    let read = database.begin_read().map_err(failed)?;
     let mut entries = read_rows(&read.open_table(ENTRIES).map_err(failed)?, base.0)?;
     let label = optional(&meta, "journal", record)?;
     let journalled = label.map(|label| read_journal(journal, label, on_damage)).transpose()?;
@@ -302,7 +319,7 @@ pub(crate) fn load_with(
     }
     Ok(Some(Saved {
         member: MemberId(required(&meta, "member", number)?),
-        refused: optional(&meta, "refused", |why| Some(String::from_utf8_lossy(why).into()))?,
+        refused: optional(&meta, "refused", text)?,
         base,
         entries,
         hard_state: required(&meta, "hard-state", message)?,
@@ -320,13 +337,27 @@ pub(crate) fn load_with(
 
 /// How many starts of `member` a store has saved, or `None` if it has no readable log.
 pub fn saved_starts(database: &Database, member: MemberId) -> Option<u32> {
-    Some(saved_stores(database)?.starts_of(member.0))
+    Some(saved_stores(database).ok()??.starts_of(member.0))
 }
 
-/// `None` if it has no readable log.
-pub(crate) fn saved_stores(database: &Database) -> Option<Stores> {
-    let meta = database.begin_read().ok()?.open_table(META).ok()?;
-    required(&meta, "stores", record).ok()
+/// `None` if the store has no log.
+pub(crate) fn saved_stores(database: &Database) -> Result<Option<Stores>, RaftError> {
+    open_meta(database)?.map(|meta| required(&meta, "stores", record)).transpose()
+}
+
+/// `None` if the store has no log.
+fn open_meta(database: &Database) -> Result<Option<Meta>, RaftError> {
+    let meta = match database.begin_read().map_err(failed)?.open_table(META) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+        meta => meta.map_err(failed)?,
+    };
+    let format = optional(&meta, "format", number)?.unwrap_or(1);
+    if format > FORMAT {
+        return Err(RaftError::Unsupported(format!(
+            "Raft log format {format}, only up to {FORMAT}"
+        )));
+    }
+    Ok(Some(meta))
 }
 
 fn read_rows(table: &redb::ReadOnlyTable<u64, &[u8]>, base: u64) -> Result<Vec<Entry>, RaftError> {
@@ -392,9 +423,11 @@ fn extend(entries: &mut Vec<Entry>, base: u64, run: Vec<Entry>) -> Result<(), Ra
 
 /// Replaces the log of any member by a note of its origin.
 pub(crate) fn delete(database: &Database, origin: &Origin) -> Result<(), RaftError> {
+    let lineage = Lineage::after_leaving(database, origin.index)?;
     commit(database, |write| {
         write.delete_table(META)?;
         write.delete_table(ENTRIES)?;
+        lineage.save(write)?;
         origin.save(write)
     })
 }
@@ -418,6 +451,10 @@ fn required<T>(meta: &Meta, key: &str, decode: fn(&[u8]) -> Option<T>) -> Result
 
 fn number(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_le_bytes)
+}
+
+fn text(bytes: &[u8]) -> Option<String> {
+    Some(String::from_utf8_lossy(bytes).into())
 }
 
 fn message<T: Message>(bytes: &[u8]) -> Option<T> {

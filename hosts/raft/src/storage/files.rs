@@ -39,6 +39,8 @@ pub trait FileSystem: Debug + Send + Sync {
     fn resolve(&self, path: &Path) -> PathBuf;
     /// Where the snapshots of a store are spooled; `None` for memory.
     fn spool_directory<'a>(&self, store: &'a Path) -> Option<&'a Path>;
+    /// The space that is left in a directory, if the file system tells.
+    fn free_bytes(&self, directory: &Path) -> Option<u64>;
     /// The size of a new journal, in whole blocks of 4 KiB.
     fn journal_bytes(&self) -> u64;
 }
@@ -114,6 +116,18 @@ impl FileSystem for SystemFiles {
 
     fn spool_directory<'a>(&self, store: &'a Path) -> Option<&'a Path> {
         Some(directory_of(store))
+    }
+
+    #[cfg(unix)]
+    fn free_bytes(&self, directory: &Path) -> Option<u64> {
+        // A file system without a size, such as ramfs, reports no blocks at all.
+        let usage = rustix::fs::statvfs(directory).ok().filter(|usage| usage.f_blocks > 0)?;
+        Some(usage.f_bavail.saturating_mul(usage.f_frsize))
+    }
+
+    #[cfg(not(unix))]
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        None
     }
 
     /// Room for 1,024 small records, so that checkpoints stay out of the 99th percentile.

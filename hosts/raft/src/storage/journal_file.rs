@@ -10,6 +10,7 @@ use lessor::backend::{IsAt, OpenFile};
 use redb::StorageBackend;
 use tracing::warn;
 
+use super::disk::journal_failed;
 use super::files::FileSystem;
 use super::spool::directory_of;
 use crate::{OpenError, RaftError, lock};
@@ -26,6 +27,10 @@ pub trait JournalFile: Display + Send + Sync {
     /// Whether the created file was deleted, renamed or replaced, so that a restart would not find it.
     fn is_unlinked(&self) -> bool {
         false
+    }
+    /// Whether its file system has so many bytes free.
+    fn has_room(&self, _bytes: u64) -> bool {
+        true
     }
 }
 
@@ -86,6 +91,10 @@ impl JournalFile for BesideStore {
         })
     }
 
+    fn has_room(&self, bytes: u64) -> bool {
+        self.files.free_bytes(directory_of(&self.store)).is_none_or(|free| free >= bytes)
+    }
+
     fn remove(&self) -> io::Result<()> {
         self.files.remove(&self.path)
     }
@@ -101,7 +110,12 @@ impl Display for BesideStore {
 /// This blocks.
 pub fn reject_orphaned_journal(files: &Arc<dyn FileSystem>, store: &Path) -> Result<(), OpenError> {
     let journal = BesideStore::new(files.clone(), store, None);
-    if let (Ok(false), Ok(true)) = (files.exists(store), files.exists(&journal.path)) {
+    let failed = |error| OpenError::Log {
+        path: store.to_owned(),
+        error: journal_failed(&journal, &error).into(),
+    };
+    // An error about the store's own path is left to the attempt to open it, which explains it better.
+    if matches!(files.exists(store), Ok(false)) && files.exists(&journal.path).map_err(failed)? {
         let error = RaftError::StoreMissing { journal: journal.to_string() };
         return Err(OpenError::Log { path: store.to_owned(), error: error.into() });
     }

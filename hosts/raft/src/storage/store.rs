@@ -16,6 +16,9 @@ use super::journal::{Journal, Label};
 use super::journal_file::JournalFile;
 use crate::{RaftError, lock};
 
+/// What a checkpoint may write: the journal's entries, and the unsynced pages in a cache of the default size.
+const CHECKPOINT_BYTES: u64 = 32 << 20;
+
 /// Its methods block.
 pub(crate) struct Store {
     database: Arc<Database>,
@@ -51,7 +54,7 @@ impl Store {
             Some(Saved { member: stored, .. }) if stored != member => {
                 return Err(RaftError::WrongMember { stored, configured: member });
             }
-            Some(Saved { refused: Some(why), .. }) => return Err(RaftError::Barred(why)),
+            Some(Saved { refused: Some(why), .. }) => return Err(RaftError::barred(why)),
             saved => saved,
         };
         let journalled = saved.as_mut().and_then(|saved| saved.journalled.take());
@@ -59,13 +62,20 @@ impl Store {
         Ok((Self { database, member, file, state }, saved))
     }
 
-    /// Bars the store from its group: reopened often enough, an old copy could pass for a newer one.
+    /// Bars the store from its group. Otherwise a restart would serve whenever the objecting peer is unreachable, and an
+    /// old copy that is reopened often enough would pass for a newer one.
     pub(crate) fn bar(&self, why: &str) -> Result<(), RaftError> {
         disk::bar(&self.database, why)
     }
 
     /// Returns when the batch is durable.
     pub(crate) fn save(&self, batch: Batch) -> Result<(), RaftError> {
+        // A failed write ends the member, which on a full disk can still serve reads and renews.
+        if batch.is_optional
+            && self.file.as_ref().is_some_and(|file| !file.has_room(CHECKPOINT_BYTES))
+        {
+            return Ok(());
+        }
         // Before the write, which would hide it.
         self.drop_journal_if("overwritten", |journal, _| journal.is_overwritten())?;
         self.write(batch)?;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use lessor::MemberId;
-use tokio::sync::mpsc;
+use tokio::sync::{SetOnce, mpsc};
 use tokio::task::yield_now;
 use tracing::warn;
 
 use super::admission::{Admission, Class, Slot};
 use super::frame::Connection;
-use super::handshake::{Endpoint, Hello};
+use super::handshake::{Callee, Endpoint, Hello};
 use super::platform::{Listener, Stream, Task};
 use super::rpc::server::{self, Service};
 use crate::knobs;
@@ -23,6 +23,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct Acceptor {
     pub(super) endpoint: Endpoint,
     pub(super) own: Hello,
+    /// Known once the log has started.
+    pub(super) store: Arc<SetOnce<Callee>>,
     pub(super) inbox: mpsc::Sender<(MemberId, Inbound)>,
     pub(super) service: Arc<OnceLock<Service>>,
     /// The last reasons that were logged. A refused peer redials ten times a second.
@@ -71,22 +73,35 @@ impl Acceptor {
     }
 
     async fn serve(self: Arc<Self>, stream: Stream, slot: Slot) {
+        let mut own = self.own.clone();
+        own.callee = self.store.get().copied();
         let accept = self.endpoint.accept(
             stream,
-            &self.own,
+            &own,
             || slot.set_class(Class::Handshaking),
             |why| self.log_refusal(why),
         );
         let Ok((connection, hello)) = accept.await else { return };
+        // The handshake may have come before this member knew its store.
+        let is_misdirected =
+            async { own.callee.is_none() && !hello.is_for(*self.store.wait().await) };
+        tokio::select! {
+            biased;
+            true = is_misdirected => {}
+            () = self.serve_accepted(connection, &hello, &slot) => {}
+        }
+    }
+
+    async fn serve_accepted(&self, connection: Connection, hello: &Hello, slot: &Slot) {
         if hello.is_rpc {
             slot.set_class(if hello.is_admin() { Class::Admin } else { Class::Forwarding });
-            return server::serve(connection, &self.service, &slot).await;
+            return server::serve(connection, &self.service, slot).await;
         }
         slot.set_class(Class::Lane);
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
             let address = Arc::<str>::from(&*hello.address);
-            let mut next = Ok(Inbound::Address(hello.address));
+            let mut next = Ok(Inbound::Address(hello.address.clone()));
             while let Ok(inbound) = next
                 && self.inbox.send((hello.from, inbound)).await.is_ok()
             {

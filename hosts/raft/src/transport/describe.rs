@@ -5,7 +5,7 @@ use raft::eraftpb::{self, ConfChange, EntryType, Message, MessageType};
 
 use super::handshake::Hello;
 use super::rpc::{Call, Reply};
-use crate::codec::{self, Chunk, ChunkAck, Control, Envelope};
+use crate::codec::{self, Chunk, ChunkAck, Control, Envelope, Notice};
 
 /// Describes one direction of a connection. It must get every byte, in order.
 #[derive(Debug)]
@@ -81,13 +81,17 @@ impl Frame {
 /// Describes a message that a member gave to its [`Transport`](super::Transport).
 #[must_use]
 pub fn describe_message(bytes: &[u8]) -> String {
-    let Some(Envelope { control, message, .. }) = codec::decode(bytes) else {
+    let Some(Envelope { control, card, message, .. }) = codec::decode(bytes) else {
         return malformed(bytes);
     };
     match (message.as_ref().map(raft_message), control.as_ref().map(control_message)) {
         (Some(message), Some(control)) => format!("{message}, with {control}"),
         (Some(text), None) | (None, Some(text)) => text,
-        (None, None) => "store identities".to_owned(),
+        (None, None) => match card.and_then(|card| card.notice) {
+            Some(Notice::Refusal(_)) => "refusal of the receiver's store".to_owned(),
+            Some(Notice::Rival(_)) => "notice of a later start of the receiver's store".to_owned(),
+            None => "store identities".to_owned(),
+        },
     }
 }
 

@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lessor::MemberId;
 
 use super::frame::Connection;
-use super::handshake::{Endpoint, HANDSHAKE_TIMEOUT, Hello};
+use super::handshake::{Callee, Endpoint, HANDSHAKE_TIMEOUT, Hello, Refusal};
 use super::platform::timeout;
 use crate::lock;
 
@@ -22,6 +22,9 @@ pub(super) struct Dialer {
     pub(super) endpoint: Endpoint,
     pub(super) own: Hello,
     addresses: Mutex<BTreeMap<MemberId, BTreeMap<Source, String>>>,
+    stores: Mutex<BTreeMap<MemberId, Callee>>,
+    /// For each member that cannot be reached, an address of it at which a process with another store responds.
+    occupied: Mutex<BTreeMap<MemberId, String>>,
 }
 
 /// Where an address is from, in the order in which they are dialled. The handshake verifies who responds.
@@ -37,18 +40,45 @@ pub(super) enum Source {
 
 impl Dialer {
     pub(super) fn new(endpoint: Endpoint, own: Hello) -> Self {
-        Self { endpoint, own, addresses: Mutex::default() }
+        Self {
+            endpoint,
+            own,
+            addresses: Mutex::default(),
+            stores: Mutex::default(),
+            occupied: Mutex::default(),
+        }
     }
 
     pub(super) fn learn(&self, member: MemberId, source: Source, address: String) {
         lock(&self.addresses).entry(member).or_default().insert(source, address);
     }
 
+    /// Returns the store that was expected before.
+    pub(super) fn expect(&self, member: MemberId, callee: Callee) -> Option<u32> {
+        lock(&self.stores).insert(member, callee).map(|earlier| earlier.store)
+    }
+
+    pub(super) fn knows_store(&self, member: MemberId) -> bool {
+        lock(&self.stores).contains_key(&member)
+    }
+
+    pub(super) fn occupied_address(&self, member: MemberId) -> Option<String> {
+        lock(&self.occupied).get(&member).cloned()
+    }
+
     /// The first completed handshake wins. Fails when all attempts have, or after the timeout of the first.
     pub(super) async fn connect(&self, to: MemberId, is_rpc: bool) -> io::Result<Connection> {
-        let hello = &self.own.to(to, is_rpc);
+        let mut hello = self.own.to(to, is_rpc);
+        // Each message names its sender's stores, but a forwarded request does not, so it must not even reach a copy.
+        let callee = lock(&self.stores).get(&to).copied();
+        hello.callee = callee.map(|it| Callee { start: it.start.filter(|_| is_rpc), ..it });
+        let hello = &hello;
         let dial = |address: String| async move {
-            (self.endpoint.connect(&address, hello).await, address)
+            let result = self.endpoint.connect(&address, hello).await;
+            if !is_rpc {
+                self.track_occupant(to, &address, result.as_ref().err());
+            }
+            (result, address)
         };
         let (mut attempts, mut waiting) = (FuturesUnordered::new(), VecDeque::new());
         let mut failures = BTreeMap::new();
@@ -80,8 +110,17 @@ impl Dialer {
         Err(io::Error::other(failures.collect::<Vec<_>>().join("; ")))
     }
 
+    fn track_occupant(&self, member: MemberId, address: &str, error: Option<&io::Error>) {
+        let mut occupied = lock(&self.occupied);
+        if error.and_then(Refusal::of).is_some_and(Refusal::is_other_store) {
+            occupied.insert(member, address.to_owned());
+        } else if error.is_none() || occupied.get(&member).is_some_and(|it| it == address) {
+            occupied.remove(&member);
+        }
+    }
+
     /// Each address once, the preferred one first.
-    fn addresses(&self, member: MemberId) -> VecDeque<String> {
+    pub(super) fn addresses(&self, member: MemberId) -> VecDeque<String> {
         let mut distinct = VecDeque::new();
         for address in lock(&self.addresses).get(&member).into_iter().flat_map(BTreeMap::values) {
             if !distinct.contains(address) {

@@ -10,16 +10,17 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::frame::Connection;
 use super::platform::{Platform, Stream, timeout};
-use crate::codec::{NEWEST_PROTOCOL, OLDEST_PROTOCOL, to_postcard};
+use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
 
 const MAGIC: &[u8] = b"lessor-raft\0";
 const MAX_HANDSHAKE_BYTES: u32 = 1_024;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The waits before each repetition of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
-/// The beginnings of two refusals. Callers match them, so they are part of the protocol.
+/// The beginnings of three refusals. Callers match them, so they are part of the protocol.
 const OTHER_PROTOCOL: &str = "protocol ";
 const OTHER_GROUP: &str = "this is a member of the group ";
+const OTHER_STORE: &str = "another store ";
 
 /// A member's reason for refusing a connection. It comes inside an [`io::Error`].
 #[derive(Clone, Debug, thiserror::Error)]
@@ -43,6 +44,10 @@ impl Refusal {
     #[must_use]
     pub fn is_other_protocol(&self) -> bool {
         self.0.starts_with(OTHER_PROTOCOL)
+    }
+
+    pub(super) fn is_other_store(&self) -> bool {
+        self.0.starts_with(OTHER_STORE)
     }
 }
 
@@ -71,12 +76,31 @@ pub(crate) struct Hello {
     pub(super) address: String,
     /// Whether calls follow, instead of Raft messages.
     pub(super) is_rpc: bool,
+    /// Whom the caller expects, if it knows. Protocol 7 appends it to the frame, where earlier ones ignore it.
+    #[serde(skip)]
+    pub(super) callee: Option<Callee>,
+}
+
+/// What a member's store has drawn. Names and member IDs may be equal in two groups, but these are not.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Callee {
+    pub(super) store: u32,
+    /// Its last start, which tells it from a copy. `None` accepts any.
+    pub(super) start: Option<u32>,
 }
 
 impl Hello {
     pub(crate) fn of_member(group: &str, member: MemberId, address: &str) -> Self {
         let (group, address) = (group.to_owned(), address.to_owned());
-        Self { protocol: OLDEST_PROTOCOL, group, from: member, to: member, address, is_rpc: false }
+        Self {
+            protocol: OLDEST_PROTOCOL,
+            group,
+            from: member,
+            to: member,
+            address,
+            is_rpc: false,
+            callee: None,
+        }
     }
 
     pub(crate) fn of_admin(protocol: u16, group: &str, to: MemberId) -> Self {
@@ -92,11 +116,18 @@ impl Hello {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        [MAGIC, &to_postcard(self)].concat()
+        let callee = self.callee.as_ref().map(to_postcard).unwrap_or_default();
+        [MAGIC, &to_postcard(self), &callee].concat()
     }
 
     pub(super) fn decode(frame: &[u8]) -> Option<Self> {
-        postcard::from_bytes(frame.strip_prefix(MAGIC)?).ok()
+        let (hello, rest) = postcard::take_from_bytes(frame.strip_prefix(MAGIC)?).ok()?;
+        Some(Self { callee: postcard::from_bytes(rest).ok(), ..hello })
+    }
+
+    /// Whether the caller means the process with this store.
+    pub(super) fn is_for(&self, own: Callee) -> bool {
+        self.callee.is_none_or(|it| it.store == own.store && it.start.or(own.start) == own.start)
     }
 
     /// Decodes the hello of a caller of this member, or says why it is refused.
@@ -105,12 +136,12 @@ impl Hello {
             return Err("the handshake is not that of lessor-raft; check the address".into());
         };
         let protocol: u16 = postcard::from_bytes(bytes).unwrap_or_default();
-        if !(OLDEST_PROTOCOL..=NEWEST_PROTOCOL).contains(&protocol) {
+        if !(OLDEST_PROTOCOL..=PROTOCOL).contains(&protocol) {
             return Err(format!(
-                "{OTHER_PROTOCOL}{protocol} is not supported, only {OLDEST_PROTOCOL} to {NEWEST_PROTOCOL}; upgrade the older side"
+                "{OTHER_PROTOCOL}{protocol} is not supported, only {OLDEST_PROTOCOL} to {PROTOCOL}; upgrade the older side"
             ));
         }
-        let hello: Self = postcard::from_bytes(bytes).map_err(|_| "malformed handshake")?;
+        let hello = Self::decode(frame).ok_or("malformed handshake")?;
         let Self { group, from: own, .. } = self;
         if hello.group != *group {
             return Err(format!(
@@ -127,13 +158,19 @@ impl Hello {
         if hello.from == *own {
             return Err(format!("this is member {own} too; give each member its own ID"));
         }
+        if self.callee.is_some_and(|store| !hello.is_for(store)) {
+            return Err(format!(
+                "{OTHER_STORE}of member {own} is expected by member {} at {:?}; if it is of another group, check the addresses",
+                hello.from, hello.address
+            ));
+        }
         Ok(hello)
     }
 }
 
 impl fmt::Display for Hello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { protocol, group, from, to, address, is_rpc } = self;
+        let Self { protocol, group, from, to, address, is_rpc, .. } = self;
         write!(f, "handshake for {} of ", if *is_rpc { "RPCs" } else { "Raft messages" })?;
         match from {
             MemberId(0) => f.write_str("an admin client"),

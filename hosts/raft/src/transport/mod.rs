@@ -10,6 +10,7 @@ mod dialer;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 mod outbound;
+mod outsiders;
 #[cfg(feature = "tls")]
 pub(crate) mod pem;
 pub(crate) mod platform;
@@ -37,11 +38,23 @@ pub trait Transport: Send + 'static {
         self.send(to, message);
     }
 
-    /// Sends a message to the process from which the last one came. That is a member from before a recovery, whose ID
-    /// may belong to another by now. The default is [`send`](Self::send).
+    /// Sends a message to the process from which the last one came. That process was refused, and its ID may belong
+    /// to another. The default is [`send`](Self::send).
     #[doc(hidden)]
     fn reply_to_last_sender(&mut self, to: MemberId, message: Vec<u8>) {
         self.send(to, message);
+    }
+
+    /// Notes that the last message did come from this member. Not a stable API.
+    #[doc(hidden)]
+    fn accept_last_sender(&mut self, member: MemberId) {
+        let _ = member;
+    }
+
+    /// Takes what a member's store has drawn at its creation and at its last start. Not a stable API.
+    #[doc(hidden)]
+    fn set_store(&mut self, member: MemberId, store: u32, start: u32) {
+        let _ = (member, store, start);
     }
 
     /// Whether a large message to this member is still in flight. A snapshot for a member of protocol 4, which is one

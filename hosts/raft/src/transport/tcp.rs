@@ -7,14 +7,15 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use lessor::MemberId;
-use tokio::sync::mpsc;
+use tokio::sync::{SetOnce, mpsc};
 use tracing::warn;
 
 use super::Transport;
 use super::acceptor::{Acceptor, Inbound};
 use super::dialer::{Dialer, Source};
-use super::handshake::{Endpoint, Hello, Security};
+use super::handshake::{Callee, Endpoint, Hello, Security};
 use super::outbound::Lane;
+use super::outsiders::Outsiders;
 use super::platform::{Task, TokioPlatform};
 use super::port::PortGuard;
 use super::rpc::forward::Route;
@@ -31,8 +32,10 @@ pub struct Tcp {
     inbox: mpsc::Receiver<(MemberId, Inbound)>,
     /// The address of the last message's sender.
     last_sender: Arc<str>,
-    /// Those in flight, by address.
-    replies: BTreeMap<Arc<str>, Task>,
+    outsiders: Outsiders,
+    /// The last unverified address that was logged for each member.
+    claimed: BTreeMap<MemberId, String>,
+    own_store: Arc<SetOnce<Callee>>,
     pub(crate) route: Arc<Route>,
     /// Serves calls, once the member is open.
     pub(crate) service: Arc<OnceLock<Service>>,
@@ -75,9 +78,11 @@ impl Tcp {
         let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
         let ((sender, inbox), service) =
             (mpsc::channel(knobs::UNREAD_MESSAGES.get()), Arc::new(OnceLock::new()));
+        let own_store = Arc::new(SetOnce::new());
         let acceptor = Arc::new(Acceptor {
             endpoint,
             own,
+            store: own_store.clone(),
             inbox: sender,
             service: service.clone(),
             refusals: Mutex::default(),
@@ -90,7 +95,9 @@ impl Tcp {
             peers: BTreeMap::new(),
             inbox,
             last_sender: Arc::default(),
-            replies: BTreeMap::new(),
+            outsiders: Outsiders::default(),
+            claimed: BTreeMap::new(),
+            own_store,
             service,
         };
         for (peer, address) in others {
@@ -111,6 +118,27 @@ impl Tcp {
             );
         }
         self.dialer.learn(peer, source, address);
+        self.open_lanes(peer);
+    }
+
+    /// A joiner sends nothing until it is dialled, so its handshake must do. Any other address counts only once a
+    /// message from there is accepted.
+    fn handle_handshake(&mut self, from: MemberId, address: String) {
+        if !self.dialer.knows_store(from) {
+            self.learn(from, Source::Announced, address);
+        } else if self.dialer.addresses(from).contains(&address) {
+            self.open_lanes(from);
+        } else if self.claimed.get(&from) != Some(&address) {
+            warn!(
+                member = from.0,
+                address,
+                "a process at a new address has a member's ID; it is ignored unless that member has moved"
+            );
+            self.claimed.insert(from, address);
+        }
+    }
+
+    fn open_lanes(&mut self, peer: MemberId) {
         let lane = |name| Lane::open(&self.dialer, peer, name);
         self.peers
             .entry(peer)
@@ -120,6 +148,9 @@ impl Tcp {
 
 impl Transport for Tcp {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
+        if let Some(address) = self.dialer.occupied_address(to) {
+            self.outsiders.send(&self.dialer, to, &address, message.clone());
+        }
         if message.len() > knobs::MAX_CONTROL_BYTES.get() {
             self.send_bulk(to, message);
         } else if let Some(lanes) = self.peers.get(&to) {
@@ -140,9 +171,7 @@ impl Transport for Tcp {
                     self.last_sender = address;
                     return (from, message);
                 }
-                Some((from, Inbound::Address(address))) => {
-                    self.learn(from, Source::Announced, address);
-                }
+                Some((from, Inbound::Address(address))) => self.handle_handshake(from, address),
                 None => pending().await,
             }
         }
@@ -151,20 +180,22 @@ impl Transport for Tcp {
     fn reply_to_last_sender(&mut self, to: MemberId, message: Vec<u8>) {
         // This host may reach it only at a configured address.
         self.send(to, message.clone());
-        self.replies.retain(|_, task| !task.is_finished());
-        let (dialer, address) = (self.dialer.clone(), self.last_sender.clone());
-        let send = async move {
-            let hello = dialer.own.to(to, false);
-            if let Ok(mut connection) = dialer.endpoint.connect(&address, &hello).await
-                && connection.writer.send(&message).await.is_ok()
-            {
-                // Until the peer closes: a reset could discard the message.
-                let _ = connection.reader.next().await;
-            }
-        };
-        if self.replies.len() < MAX_PEERS {
-            let spawn = || Task::spawn(&*self.dialer.endpoint.platform, send);
-            self.replies.entry(self.last_sender.clone()).or_insert_with(spawn);
+        self.outsiders.send(&self.dialer, to, &self.last_sender, message);
+    }
+
+    fn accept_last_sender(&mut self, member: MemberId) {
+        self.learn(member, Source::Announced, self.last_sender.to_string());
+    }
+
+    fn set_store(&mut self, member: MemberId, store: u32, start: u32) {
+        let callee = Callee { store, start: Some(start) };
+        if member == self.dialer.own.from {
+            let _ = self.own_store.set(callee);
+        } else if self.dialer.expect(member, callee) != Some(store)
+            && self.peers.remove(&member).is_some()
+        {
+            // The handshakes of the old lanes have not verified this store.
+            self.open_lanes(member);
         }
     }
 

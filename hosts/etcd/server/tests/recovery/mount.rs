@@ -139,6 +139,10 @@ impl FileSystem for Process {
         None
     }
 
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        None
+    }
+
     fn journal_bytes(&self) -> u64 {
         (self.world().pick(&[2, 16, 64, 128]) * PAGE) as u64
     }

@@ -50,6 +50,9 @@ pub(crate) struct RosterRecord {
     /// ID, whether it votes, its address, and whether its store is known.
     members: Vec<(MemberId, bool, Option<String>, bool)>,
     retired: Vec<MemberId>,
+    /// Protocol 7 appends them to the frame.
+    #[serde(skip)]
+    stores: Vec<u32>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,6 +67,9 @@ pub(crate) struct StatusRecord {
     /// Protocol 5 appends it to the frame, where protocol 4 ignores it.
     #[serde(skip)]
     state: Option<MemberState>,
+    /// The end of the log, which protocol 7 appends after the state.
+    #[serde(skip)]
+    last: Option<(Term, LogIndex)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,32 +94,52 @@ impl Call {
 
 impl Reply {
     pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
-        if let Self::Status(Some(StatusRecord { state: Some(state), .. })) = self {
-            return to_postcard(&(id, self, state));
+        let mut frame = to_postcard(&(id, self));
+        if let Self::Status(Some(status)) = self {
+            frame.extend(status.state.iter().flat_map(to_postcard));
+            frame.extend(status.last.iter().flat_map(to_postcard));
+        } else if let Self::Roster(Some(roster)) = self
+            && !roster.stores.is_empty()
+        {
+            frame.extend(to_postcard(&roster.stores));
         }
-        to_postcard(&(id, self))
+        frame
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Option<(u64, Self)> {
         let ((id, mut reply), rest) = postcard::take_from_bytes(frame).ok()?;
         if let Self::Status(Some(status)) = &mut reply {
             status.state = postcard::from_bytes(rest).ok();
+            status.last = postcard::from_bytes(rest).ok().map(|(_, last): (MemberState, _)| last);
+        } else if let Self::Roster(Some(roster)) = &mut reply {
+            roster.stores = postcard::from_bytes(rest).unwrap_or_default();
         }
         Some((id, reply))
     }
 }
 
 impl From<Status> for StatusRecord {
-    fn from(Status { member, leader, term, committed, applied, members, state }: Status) -> Self {
+    fn from(
+        Status { member, leader, term, committed, applied, members, state, last_term, last_index }: Status,
+    ) -> Self {
         let members =
             members.iter().map(|of| (of.member, of.votes, of.is_heard, of.behind)).collect();
-        Self { member, leader, term, committed, applied, members, state }
+        Self {
+            member,
+            leader,
+            term,
+            committed,
+            applied,
+            members,
+            state,
+            last: last_term.zip(last_index),
+        }
     }
 }
 
 impl From<StatusRecord> for Status {
     fn from(
-        StatusRecord { member, leader, term, committed, applied, members, state }: StatusRecord,
+        StatusRecord { member, leader, term, committed, applied, members, state, last }: StatusRecord,
     ) -> Self {
         let members = members.into_iter().map(|(member, votes, is_heard, behind)| GroupMember {
             member,
@@ -121,19 +147,32 @@ impl From<StatusRecord> for Status {
             is_heard,
             behind,
         });
-        Self { member, leader, term, committed, applied, members: members.collect(), state }
+        let (last_term, last_index) = last.unzip();
+        Self {
+            member,
+            leader,
+            term,
+            committed,
+            applied,
+            members: members.collect(),
+            state,
+            last_term,
+            last_index,
+        }
     }
 }
 
 impl From<Roster> for RosterRecord {
-    fn from(Roster { member, leader, committed, members, retired }: Roster) -> Self {
+    fn from(Roster { member, leader, committed, members, retired, stores }: Roster) -> Self {
         let members = members.into_iter().map(|of| (of.member, of.votes, of.address, of.has_store));
-        Self { member, leader, committed, members: members.collect(), retired }
+        Self { member, leader, committed, members: members.collect(), retired, stores }
     }
 }
 
 impl From<RosterRecord> for Roster {
-    fn from(RosterRecord { member, leader, committed, members, retired }: RosterRecord) -> Self {
+    fn from(
+        RosterRecord { member, leader, committed, members, retired, stores }: RosterRecord,
+    ) -> Self {
         let entry =
             |(member, votes, address, has_store)| RosterEntry { member, votes, address, has_store };
         Self {
@@ -142,6 +181,7 @@ impl From<RosterRecord> for Roster {
             committed,
             members: members.into_iter().map(entry).collect(),
             retired,
+            stores,
         }
     }
 }
