@@ -13,8 +13,8 @@ step_recovery() {
         /^#/ { sub(/^#+ /, ""); gsub(/ /, "-"); heading = tolower($0); count = 0 }' docs/RECOVERY.md
     # `recovery_page` in hosts/raft/cli/tests runs all of these.
     rm "$page"/a-group-in-your-own-program-*
-    # The first four are the life of one cluster.
-    for situation in lost_disk lost_majority lost_journal lost_cluster keys_of_etcd; do
+    # The first five are the life of one cluster.
+    for situation in lost_disk mistaken_force lost_majority lost_journal lost_cluster keys_of_etcd; do
         "recover_$situation"
     done
     for block in "$page"/*.sh; do
@@ -104,6 +104,26 @@ recover_lost_disk() {
     check_serves 3 newer
 }
 
+recover_mistaken_force() {
+    local member
+    stop_all
+    start_block 2 force-a-new-cluster-2
+    await 120 'the forced member' is_healthy 2
+    for member in 1 3; do start_member $member; done
+    for member in 1 3; do await_exit $member 'lessor-raft resume'; done
+    stop 2
+    for member in 1 3; do
+        run_block $member resume-a-member-1
+        [ ! -e "$work/data-$member/removed" ] || fail "the example unit would not start member $member"
+        start_member $member
+    done
+    check_serves 1 newer
+    start_member 2
+    await_exit 2 'its old group still serves'
+    run_block 2 replace-a-member-1
+    add_by_page 2
+}
+
 recover_lost_majority() {
     local member
     check_serves 1 newer
@@ -111,14 +131,15 @@ recover_lost_majority() {
     # The survivor lacks this revision.
     check_serves 2 newer
     stop_all
+    run_block 1 force-a-new-cluster-1
     # It succeeds only if the member had time for a checkpoint.
     expect '--force-new-cluster|restored at' "$bin/lessor-raft" restore "$work/data-1/lessor.redb" "$work/copy.redb"
-    start_block 1 force-a-new-cluster-1
+    start_block 1 force-a-new-cluster-2
     check_serves 1 newer
     restart 1
     for member in 2 3; do start_member $member; done
     for member in 2 3; do
-        await_exit $member 'this member was removed'
+        await_exit $member 'by a recovered one'
         [ -e "$work/data-$member/removed" ] || fail "the example unit would restart member $member"
     done
     for member in 2 3; do add_by_page $member; done
@@ -164,7 +185,7 @@ recover_keys_of_etcd() {
     start_cluster lessor 1
     stop 1 TERM
     clusters[1]=$all
-    start_block 1 force-a-new-cluster-1
+    start_block 1 force-a-new-cluster-2
     await 120 'the new cluster' is_healthy 1
     restart 1
     add_by_page 2

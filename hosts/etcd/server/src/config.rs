@@ -15,8 +15,8 @@ use lessor_raft::{Admin, ClientListener, Security, Tls, member_id};
 use crate::compactor::Retention;
 use crate::data_dir::{DataDir, FORCED, STORE};
 use crate::flags::{Args, ClusterState, DEFAULT_MAX_STREAMS, Url};
-use crate::peer_access;
 use crate::tls::ClientTls;
+use crate::{Failure, peer_access};
 
 /// Between two health probes, unless [`Config::probe_interval`] is longer.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -59,7 +59,17 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn new(
+        args: Args,
+        platform: Arc<dyn Platform>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Failure> {
+        let data_dir = data_dir(&args, &*platform, warnings)?;
+        Self::with_data_dir(args, data_dir, platform, warnings).map_err(Failure::flags)
+    }
+
+    fn with_data_dir(
         mut args: Args,
+        data_dir: DataDir,
         platform: Arc<dyn Platform>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, String> {
@@ -94,7 +104,6 @@ impl Config {
             return Err("--salvage takes the member out of its cluster; add --force-new-cluster, or remove it".to_owned());
         }
 
-        let data_dir = data_dir(&args, &*platform, warnings)?;
         for path in [&args.cert_file, &args.peer_cert_file].into_iter().flatten() {
             let checked = PemFile::read(path).and_then(|file| file.check_validity());
             warnings.extend(checked.err().map(|error| error.to_string()));
@@ -104,6 +113,7 @@ impl Config {
         (raft.listen, raft.security, raft.joins) = (Some(listen.address.clone()), security, joins);
         raft.group = args.initial_cluster_token.clone().map_or_else(|| data_dir.token(), Ok)?;
         (raft.requires_all_founders, raft.store) = (args.require_all_founders, with_tables);
+        raft.recovery_tag = args.min_revision;
         // Reads are served from memory.
         raft.cache_bytes = 4 << 20;
         set_timing(&mut raft, &args)?;
@@ -227,36 +237,37 @@ fn data_dir(
     args: &Args,
     platform: &dyn Platform,
     warnings: &mut Vec<String>,
-) -> Result<DataDir, String> {
+) -> Result<DataDir, Failure> {
     let path = args.data_dir.clone().unwrap_or_else(|| format!("{}.lessor", args.name).into());
     let directory = DataDir { files: platform.files(), path };
-    let (shown, has_store) = (directory.path.display(), directory.has(STORE));
-    if directory.has("member/snap") {
-        return Err(format!(
+    let shown = directory.path.display();
+    let has_store = directory.has(STORE)?;
+    if directory.has("member/snap")? {
+        return Err(Failure::flags(format!(
             "{shown} has etcd's data files, which cannot be read; use another --data-dir"
-        ));
+        )));
     }
     // A store knows its members.
     let joins = args.initial_cluster_state == ClusterState::Existing;
     if joins && args.initial_cluster.is_empty() && !has_store {
-        return Err(format!(
+        return Err(Failure::flags(format!(
             "--initial-cluster-state=existing finds no store in {shown}; list all members in --initial-cluster, or set --data-dir"
-        ));
+        )));
     }
     let of_etcd = format!("{}.etcd", args.name);
     if args.data_dir.is_none() && Path::new(&of_etcd).exists() {
         warnings.push(format!("etcd's data in {of_etcd} cannot be read; using {shown}"));
     }
     if args.force_new_cluster && !has_store {
-        return Err(format!(
+        return Err(Failure::flags(format!(
             "--force-new-cluster finds no store in {shown}; set --data-dir, or if it is lost run `lessor-raft restore` on a backup"
-        ));
+        )));
     }
-    if args.force_new_cluster && directory.has(FORCED) {
-        return Err(format!(
+    if args.force_new_cluster && directory.has(FORCED)? {
+        return Err(Failure::flags(format!(
             "the last start had --force-new-cluster too, and another would drop the members added since; remove the \
             flag, or to recover once more delete {shown}/{FORCED}"
-        ));
+        )));
     }
     Ok(directory)
 }

@@ -8,11 +8,11 @@ use lessor_raft::simulation::FileSystem;
 
 pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";
-/// Exists from a start with `--force-new-cluster` until one without.
+/// Exists from a successful start with `--force-new-cluster` until one without.
 pub(crate) const FORCED: &str = "forced";
 /// Exists from the first start of a member that joins until it is healthy, so that no restart makes it a founder.
 pub(crate) const JOINING: &str = "joining";
-/// Exists after an exit as a removed member. It tells a service manager not to restart it; the server never reads it.
+/// Exists after an exit as a removed or superseded member. It tells a service manager not to restart it; the server never reads it.
 pub(crate) const REMOVED: &str = "removed";
 /// Format 1 is `1`, a space, the token and a newline. The default token has no file.
 const TOKEN: &str = "cluster-token";
@@ -27,8 +27,17 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.files.exists(&self.path.join(name)).unwrap_or(false)
+    pub(crate) fn has(&self, name: &str) -> Result<bool, String> {
+        let path = self.path.join(name);
+        match self.files.exists(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+            found => found.map_err(|error| {
+                format!(
+                    "cannot look for {}: {error}; check the disk and --data-dir",
+                    path.display()
+                )
+            }),
+        }
     }
 
     pub(crate) fn read(&self, name: &str) -> Result<Option<String>, String> {
@@ -64,7 +73,7 @@ impl DataDir {
 
     /// The token of a start without `--initial-cluster-token`.
     pub(crate) fn token(&self) -> Result<String, String> {
-        let stored = if self.has(STORE) { self.read(TOKEN)? } else { None };
+        let stored = if self.has(STORE)? { self.read(TOKEN)? } else { None };
         let token = stored.as_deref().map_or(Some(DEFAULT_TOKEN), parse_token);
         token.map(str::to_owned).ok_or_else(|| {
             let path = self.path.join(TOKEN);

@@ -177,7 +177,8 @@ pub async fn run(
 fn configure(platform: Arc<dyn Platform>, flags: &str) -> Result<Config, String> {
     let args = Args::try_parse_from(["lessor-server"].into_iter().chain(flags.split_whitespace()));
     let mut config =
-        Config::new(args.map_err(|error| error.to_string())?, platform, &mut Vec::new())?;
+        Config::new(args.map_err(|error| error.to_string())?, platform, &mut Vec::new())
+            .map_err(|failure| failure.message)?;
     // They need threads.
     config.node.blocking_reads = 0;
     Ok(config)

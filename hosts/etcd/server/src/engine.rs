@@ -122,8 +122,8 @@ pub(crate) fn open_failure(error: &OpenError) -> String {
 fn advice(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::Replace => {
-            "if a majority runs, replace this member: remove it from the cluster, start it with an empty --data-dir, and \
-            add it again; if no member can be recovered, run `lessor-raft restore` on a backup"
+            "if the other members have a leader, replace this one: remove it from the cluster, start it with an empty \
+            --data-dir, and add it again; otherwise keep its files, and if no member can be recovered, run `lessor-raft restore` on a backup"
         }
         Remedy::Reconfigure => "check --name, --data-dir and --initial-cluster",
         Remedy::Upgrade => "run a newer release",

@@ -26,8 +26,8 @@ type Replies = BTreeMap<MemberId, io::Result<Roster>>;
 /// Replaces the IDs in the configuration, which come from names, by the actual ones.
 pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     let (first, path) = (config.raft.member, config.directory().join(FILE));
-    let id = if config.data_dir.has(STORE) {
-        if config.data_dir.has(JOINING) && config.raft.members.len() > 1 {
+    let id = if config.data_dir.has(STORE)? {
+        if config.data_dir.has(JOINING)? && config.raft.members.len() > 1 {
             config.raft.joins = true;
             let replies = ask_others(config).await;
             use_actual_ids(config, &replies);
@@ -116,10 +116,14 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     };
     let id = choose(&roster, first, &address).map_err(|lost| {
         let name = &config.own.name;
+        let restart = if replies.values().flatten().all(|roster| roster.committed.0 <= 1) {
+            ". If `lessor-raft status` shows the last index 1 at all other members, the cluster has no data, and can start over from empty data directories"
+        } else {
+            ""
+        };
         format!(
             "member {name:?} (ID {lost}, in hexadecimal {:x}) has lost its store, and must not vote again; remove \
-            it with `lessor-raft member remove` or `etcdctl member remove`, then start it and add it again. If the \
-            cluster has never had a leader, empty all data directories instead",
+            it with `lessor-raft member remove` or `etcdctl member remove`, then start it and add it again{restart}",
             lost.0
         )
     })?;
@@ -143,8 +147,7 @@ async fn ask_others(config: &Config) -> Replies {
 }
 
 fn newest(replies: &Replies) -> Option<&Roster> {
-    let rosters = replies.values().flatten().filter(|roster| !roster.members.is_empty());
-    rosters.max_by_key(|roster| roster.committed)
+    Roster::prevailing(replies.values().flatten())
 }
 
 /// A peer that has been replaced refuses a connection to its first ID.
@@ -153,7 +156,11 @@ fn use_actual_ids(config: &mut Config, replies: &Replies) {
     for (first, reply) in replies.iter().filter(|(first, _)| roster.get(**first).is_none()) {
         let listed = roster.at(&members[first]).map(|entry| entry.member);
         // A cluster that has just been recovered lists no addresses yet.
-        let actual = listed.or(reply.as_ref().ok().map(|own| own.member));
+        let actual = listed.or(reply
+            .as_ref()
+            .ok()
+            .filter(|own| !own.is_other_group(roster))
+            .map(|own| own.member));
         if let Some(id) = actual.filter(|id| is_replacement_id(*id))
             && let Some(address) = members.remove(first)
         {

@@ -23,6 +23,7 @@ mod identity;
 pub mod knobs;
 mod lifecycle;
 mod listener;
+mod log_queue;
 mod logging;
 mod monitor;
 mod native;

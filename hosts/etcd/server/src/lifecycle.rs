@@ -30,7 +30,7 @@ pub(crate) async fn prepare(config: &mut Config) -> Result<(), Failure> {
     reject_orphaned_journal(&directory.files, &config.raft.path)
         .map_err(|error| error.to_string())?;
     identity::resolve(config).await?;
-    if !config.data_dir.has(STORE) {
+    if !config.data_dir.has(STORE)? {
         config.data_dir.save_token(&config.raft.group)?;
     }
     if config.forces_new_cluster {
@@ -49,20 +49,27 @@ fn force_new_cluster(config: &Config) -> Result<(), String> {
     let left = recovery.leave_with_backend(&config.raft.path, with_tables, wrap);
     let left = left.map_err(|error| open_failure(&error))?;
     warn!("{left}");
-    config.data_dir.set(FORCED, Some(""))
+    Ok(())
 }
 
 impl Running {
     pub(crate) async fn open(config: Config, process: Process) -> Result<Self, Failure> {
-        let is_new = !config.data_dir.has(STORE);
+        let is_new = !config.data_dir.has(STORE)?;
         if !config.forces_new_cluster {
             // Only the store needs to be writable.
             let _ = config.data_dir.set(FORCED, None);
         }
         let engine = Engine::open(&config).await;
         let engine = engine.map_err(|error| {
-            identity::explain(&config, &error).unwrap_or_else(|| open_failure(&error))
+            identity::explain(&config, &error)
+                .unwrap_or_else(|| naming_store(&open_failure(&error), &config))
         })?;
+        // Until now the force could fail, and must be repeatable.
+        if config.forces_new_cluster
+            && let Err(error) = config.data_dir.set(FORCED, Some(""))
+        {
+            return Err(engine.stop().await.err().unwrap_or(error).into());
+        }
         let _ = config.data_dir.set(REMOVED, None);
         let status = match engine.group.status().await {
             Ok(status) => status,
@@ -97,6 +104,13 @@ impl Running {
             Ok(())
         };
         cleaned.unwrap_or_else(|error| warn!("{error}"));
-        stopped.map_err(Failure::from).and(ended)
+        stopped.map_err(|error| naming_store(&error, &service.config).into()).and(ended)
     }
+}
+
+/// Makes the advice to resume a store a command that can be pasted into a shell.
+fn naming_store(message: &str, config: &Config) -> String {
+    let path = std::path::absolute(&config.raft.path).unwrap_or_else(|_| config.raft.path.clone());
+    let quoted = path.display().to_string().replace('\'', r"'\''");
+    message.replace("resume STORE`", &format!("resume '{quoted}'`"))
 }

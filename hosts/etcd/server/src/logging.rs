@@ -11,9 +11,13 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, fmt};
 
-pub(crate) fn install(level: Level, outputs: &[String]) -> Result<(), String> {
-    let writers = outputs.iter().map(|output| writer(output)).collect::<Result<Vec<_>, _>>()?;
-    let writer = writers.into_iter().reduce(|all, next| BoxMakeWriter::new(all.and(next)));
+use crate::log_queue::LogQueue;
+
+/// Returns the queue of each output. Drain them before the process exits.
+pub(crate) fn install(level: Level, outputs: &[String]) -> Result<Vec<LogQueue>, String> {
+    let queues = outputs.iter().map(|output| open(output)).collect::<Result<Vec<_>, _>>()?;
+    let writers = queues.iter().cloned().map(|queue| BoxMakeWriter::new(move || queue.clone()));
+    let writer = writers.reduce(|all, next| BoxMakeWriter::new(all.and(next)));
     let text = fmt::layer()
         .with_writer(writer.expect("it has a default"))
         .with_target(false)
@@ -22,15 +26,15 @@ pub(crate) fn install(level: Level, outputs: &[String]) -> Result<(), String> {
         .with(text.with_filter(LevelFilter::from_level(level)))
         .with(BadAuthority.with_filter(Targets::new().with_target("h2::server", Level::DEBUG)))
         .init();
-    Ok(())
+    Ok(queues)
 }
 
-fn writer(output: &str) -> Result<BoxMakeWriter, String> {
+fn open(output: &str) -> Result<LogQueue, String> {
     Ok(match output {
         // Under systemd, standard error is the journal.
-        "stderr" | "default" | "systemd/journal" => BoxMakeWriter::new(std::io::stderr),
-        "stdout" => BoxMakeWriter::new(std::io::stdout),
-        path => BoxMakeWriter::new(File::options().append(true).create(true).open(path).map_err(
+        "stderr" | "default" | "systemd/journal" => LogQueue::new(std::io::stderr()),
+        "stdout" => LogQueue::new(std::io::stdout()),
+        path => LogQueue::new(File::options().append(true).create(true).open(path).map_err(
             |error| {
                 format!("--log-outputs: cannot open {path}: {error}; name another file, or stderr")
             },

@@ -51,7 +51,7 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
         let is_removed = status.state == Some(MemberState::Removed);
         service.set_status(status);
         if is_removed {
-            let message = "this member was removed from the cluster; delete its data directory";
+            let message = "this member was removed from the cluster; once `lessor-raft status` shows a leader among the others, delete its data directory";
             return Err(message.to_owned().into());
         }
         if has_leader {
@@ -66,7 +66,9 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
 async fn check_token(service: &Service, engine: &Engine) -> Failure {
     loop {
         sleep(TOKEN_INTERVAL).await;
-        if let Ok(roster) = engine.group.roster().await
+        // Once the cluster has accepted the token, a refusal can only come from another cluster.
+        if !service.was_healthy()
+            && let Ok(roster) = engine.group.roster().await
             && roster.leader.is_none()
             && let Err(failure) = identity::check_token(&service.config, &roster).await
         {

@@ -8,6 +8,7 @@ use tracing::{error, warn};
 
 use crate::config::Config;
 use crate::listener::Listeners;
+use crate::log_queue::LogQueue;
 use crate::recorder::Metrics;
 use crate::series::Statistics;
 use crate::service::{Process, Service};
@@ -19,32 +20,34 @@ pub fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system provides threads");
     let platform = Arc::new(runtime.block_on(async { TokioPlatform::current() }));
     let mut warnings = Vec::new();
-    let config = flags::parse(&mut warnings).and_then(|args| {
-        logging::install(args.log_level, &args.log_outputs)?;
-        Config::new(args, platform, &mut warnings)
+    let configured = flags::parse(&mut warnings).map_err(Failure::flags).and_then(|args| {
+        let logs = logging::install(args.log_level, &args.log_outputs).map_err(Failure::flags)?;
+        Ok((Config::new(args, platform, &mut warnings)?, logs))
     });
-    let config = match config {
-        Ok(config) => config,
-        Err(message) => {
+    let (config, logs) = match configured {
+        Ok(configured) => configured,
+        Err(Failure { code, message }) => {
             eprintln!("lessor-server: {message}");
-            return ExitCode::from(2);
+            return ExitCode::from(code);
         }
     };
     warnings.iter().for_each(|warning| warn!("{warning}"));
     config.check_authorities();
-    let outcome = runtime.block_on(run(config));
+    let outcome = runtime.block_on(run(config, logs.clone()));
     // A commit may hang on the disk.
     runtime.shutdown_background();
-    outcome.map_or_else(
+    let code = outcome.map_or_else(
         |Failure { code, message }| {
             error!("{message}");
             ExitCode::from(code)
         },
         |()| ExitCode::SUCCESS,
-    )
+    );
+    logs.iter().for_each(LogQueue::drain);
+    code
 }
 
-async fn run(config: Config) -> Result<(), Failure> {
+async fn run(config: Config, logs: Vec<LogQueue>) -> Result<(), Failure> {
     let terminated = termination().map_err(|error| format!("cannot handle signals: {error}"))?;
     let metrics = Some(Metrics::new().install()?);
     let listeners = Listeners::bind(&config).await?;
@@ -58,7 +61,7 @@ async fn run(config: Config) -> Result<(), Failure> {
         }
     };
     let statistics = Statistics::register(metrics.as_ref());
-    let process = Process { metrics, statistics, is_real: true, ..Process::default() };
+    let process = Process { metrics, statistics, logs, is_real: true, ..Process::default() };
     serving::run(config, process, permits, accept, |_| {}, terminated).await
 }
 

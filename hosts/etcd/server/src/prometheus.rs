@@ -7,6 +7,7 @@ use lessor_etcd::{Node, Usage};
 use metrics::{counter, gauge, with_local_recorder};
 
 use crate::class::Class;
+use crate::log_queue::LogQueue;
 use crate::recorder::{GRANTED, LEASES};
 use crate::service::{ETCD_VERSION, Service};
 
@@ -57,6 +58,8 @@ fn set_gauges(service: &Service, node: &Node, sizes: Option<(Usage, u64)>) {
         gauge!(LEASES).set(usage.leases as f64);
         counter!(GRANTED).absolute(usage.granted);
     }
+    counter!("lessor_server_dropped_log_lines_total")
+        .absolute(service.process.logs.iter().map(LogQueue::dropped).sum());
     gauge!("lessor_server_quota_bytes").set(service.config.node.quota as f64);
     gauge!("lessor_server_revision").set(node.header().unwrap_or_default().revision as f64);
     gauge!("lessor_server_healthy").set(u8::from(service.health().is_ok()));

@@ -12,6 +12,7 @@ use crate::admission::Admission;
 use crate::class::Class;
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::log_queue::LogQueue;
 use crate::recorder::Metrics;
 use crate::renew_deadlines::RenewDeadlines;
 use crate::series::Statistics;
@@ -33,6 +34,7 @@ pub(crate) const FAREWELL: Duration = Duration::from_millis(50);
 pub(crate) struct Process {
     pub(crate) metrics: Option<Metrics>,
     pub(crate) statistics: Statistics,
+    pub(crate) logs: Vec<LogQueue>,
     pub(crate) defragmentations: Option<mpsc::UnboundedSender<Defragmented>>,
     /// Whether it runs on a real machine, of which it may use more than its platform offers.
     pub(crate) is_real: bool,

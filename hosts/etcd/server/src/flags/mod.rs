@@ -86,17 +86,13 @@ fn from_arguments(
         let value = is_boolean.and_then(|is_boolean| {
             value.or_else(|| if is_boolean { Some("true".into()) } else { words.next() })
         });
-        let Some(mut value) = value else {
+        let Some(value) = value else {
             let is_long = is_boolean.is_some() || ["help", "version"].contains(&name);
             rest.push(if is_long { format!("--{name}").into() } else { word });
             continue;
         };
         let long = argument.and_then(Arg::get_long).unwrap_or(name);
-        // As in etcd, a repeated allowlist replaces the earlier one.
-        let appends = argument.is_some_and(|it| is_list(it) && !args::is_allowlist(it));
-        if let Some(earlier) = settings.get(long).filter(|_| appends) {
-            value = [earlier.value.clone(), value].join(",".as_ref());
-        }
+        // As in etcd, a repeated flag replaces the earlier one, also if it is a list.
         settings.insert(long.to_owned(), Setting { shown: format!("--{name}"), value });
     }
     (settings, rest)

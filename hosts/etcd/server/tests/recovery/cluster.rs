@@ -25,6 +25,8 @@ pub(crate) struct Cluster {
     pub(crate) backups: Vec<Backup>,
     pub(crate) requires_all_founders: bool,
     token: &'static str,
+    /// A bystander has no clients, because they all check one history.
+    pub(crate) is_bystander: bool,
     /// Where the operator's commands run.
     pub(crate) console: Arc<Machine>,
 }
@@ -60,7 +62,30 @@ impl Cluster {
         let (requires_all_founders, token) = (world.one_in(2), world.pick(&["leases", "west"]));
         let (world, console) = (world.clone(), machine(&"console"));
         console.new_process();
-        Self { world, members, backups: Vec::new(), requires_all_founders, token, console }
+        Self {
+            world,
+            members,
+            backups: Vec::new(),
+            requires_all_founders,
+            token,
+            is_bystander: false,
+            console,
+        }
+    }
+
+    /// A bystander with the same names and token, on machines of its own.
+    pub(crate) fn namesake(&self, prefix: &str) -> Self {
+        let machine = |it: &Arc<Machine>| {
+            Machine::new(&self.world, &it.name, format!("{prefix}-{}", it.address))
+        };
+        Self {
+            world: self.world.clone(),
+            members: self.members.iter().map(machine).collect(),
+            backups: Vec::new(),
+            is_bystander: true,
+            console: self.console.clone(),
+            ..*self
+        }
     }
 
     pub(crate) fn others(&self, machine: &Machine) -> Vec<Arc<Machine>> {
@@ -74,7 +99,9 @@ impl Cluster {
     /// Starts a server, and a client of it.
     pub(crate) fn spawn(&self, machine: &Arc<Machine>, start: Start) {
         machine.start_server(self.flags(machine, start));
-        client::spawn(machine);
+        if !self.is_bystander {
+            client::spawn(machine);
+        }
     }
 
     /// Returns when the server has opened its store, or with its refusal.
@@ -126,8 +153,23 @@ impl Cluster {
         }
     }
 
+    pub(crate) async fn serves(&self, machine: &Arc<Machine>) -> Option<()> {
+        if self.is_bystander {
+            client::read(machine, &Keys::new()).await.map(drop)
+        } else {
+            client::write_and_read(machine).await
+        }
+    }
+
+    pub(crate) async fn must_exit(&self, machine: &Arc<Machine>, advice: &str) {
+        let has_exited = async || machine.process().error().filter(|error| error.contains(advice));
+        self.world
+            .eventually(Rule::Single, format!("{machine} to exit with {advice:?}"), has_exited)
+            .await;
+    }
+
     pub(crate) async fn must_serve(&self, machine: &Arc<Machine>) {
-        let serves = async || client::write_and_read(machine).await;
+        let serves = async || self.serves(machine).await;
         self.world.eventually(Rule::Recoverable, format!("{machine} to serve"), serves).await;
     }
 
@@ -223,6 +265,11 @@ impl Cluster {
         self.run_tool(machine, if salvages { "leave --salvage" } else { "leave" }, |recovery| {
             Recovery { salvages, ..recovery }.leave(STORE.as_ref(), |store| store).map(drop)
         })
+    }
+
+    /// `lessor-raft resume`.
+    pub(crate) fn resume(&self, machine: &Arc<Machine>) -> Result<(), String> {
+        self.run_tool(machine, "resume", |recovery| recovery.resume(STORE.as_ref()).map(drop))
     }
 
     fn run_tool(

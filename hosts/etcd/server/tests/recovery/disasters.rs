@@ -16,13 +16,12 @@ use crate::world::{Rule, World, lock};
 pub(crate) async fn run(world: &Arc<World>) {
     let mut cluster = Cluster::new(world);
     cluster.found().await;
-    cluster.settle().await;
-    if let Err(error) = cluster.back_up(&world.pick(&cluster.members)).await {
-        return world
-            .fail(Rule::Recoverable, format!("a healthy member refuses a backup: {error}"))
-            .await;
-    }
+    cluster.must_back_up().await;
     for _ in 0..=world.below(3) {
+        if cluster.members.len() > 1 && world.one_in(2) {
+            cluster.meet_bystander().await;
+            cluster.settle().await;
+        }
         if cluster.members.len() > 1 && world.one_in(8) {
             cluster.restore_at_one_by_mistake().await;
         }
@@ -75,7 +74,15 @@ pub(crate) async fn run(world: &Arc<World>) {
 }
 
 impl Cluster {
-    async fn found(&self) {
+    pub(crate) async fn must_back_up(&mut self) {
+        self.settle().await;
+        if let Err(error) = self.back_up(&self.world.pick(&self.members)).await {
+            let what = format!("a healthy member refuses a backup: {error}");
+            self.world.fail::<()>(Rule::Recoverable, what).await;
+        }
+    }
+
+    pub(crate) async fn found(&self) {
         let members = self.world.shuffled(&self.members);
         if self.requires_all_founders && members.len() > 1 && self.world.one_in(4) {
             self.world.note(
@@ -121,7 +128,7 @@ impl Cluster {
         }
     }
 
-    async fn settle(&self) -> Roster {
+    pub(crate) async fn settle(&self) -> Roster {
         for machine in &self.members {
             self.must_serve(machine).await;
         }
@@ -267,7 +274,8 @@ impl Cluster {
         let backup = self.world.pick(&self.backups);
         match self.world.below(6) {
             0 => self.restore_different_backups().await,
-            1 | 2 => self.restore_everywhere(&backup).await,
+            1 => self.restore_beside_empty_founders(machine, &backup).await,
+            2 => self.restore_everywhere(&backup).await,
             3 => {
                 self.give_up_all_but(backup.keys.clone());
                 self.spawn_joiners(machine);
@@ -298,6 +306,24 @@ impl Cluster {
         }
     }
 
+    /// The operator restores only one member at first. The others must not found an empty cluster.
+    async fn restore_beside_empty_founders(&self, machine: &Arc<Machine>, backup: &Backup) {
+        self.give_up_all_but(backup.keys.clone());
+        self.must_restore(backup, machine).await;
+        self.must_start(machine, Start::Usual).await;
+        for empty in self.others(machine) {
+            empty.wipe();
+            self.spawn(&empty, Start::Usual);
+        }
+        for empty in self.others(machine) {
+            self.must_exit(&empty, "the same backup").await;
+        }
+        for empty in self.others(machine) {
+            self.must_restore(backup, &empty).await;
+            self.must_start(&empty, Start::Usual).await;
+        }
+    }
+
     /// No cluster may form that lacks a key of either.
     async fn restore_different_backups(&self) {
         let (first, last) = (&self.backups[0], &self.backups[self.backups.len() - 1]);
@@ -319,7 +345,7 @@ impl Cluster {
         let id = id_of(&self.roster().await, &machine);
         self.must_restore(&self.world.pick(&self.backups), &machine).await;
         self.spawn(&machine, Start::Usual);
-        sleep(Duration::from_secs(4)).await;
+        self.must_keep_serving(&self.others(&machine), "one member was restored").await;
         self.replace(&machine, id).await;
     }
 
@@ -330,8 +356,9 @@ impl Cluster {
         self.crash(&machine).await;
         self.remove(&machine, id).await;
         sleep(Duration::from_secs(1)).await;
-        machine.start_server(self.flags(&machine, Start::Forced));
-        sleep(Duration::from_secs(3)).await;
+        self.force_alone(&machine);
+        self.must_keep_serving(&self.others(&machine), "a removed store was forced").await;
+        self.namesake("forced").must_serve(&machine).await;
         machine.process().kill();
         self.replace(&machine, id).await;
     }
@@ -376,23 +403,15 @@ impl Cluster {
         self.add(machine).await;
     }
 
-    async fn must_be_fenced(&self, old: &[Arc<Machine>]) {
+    pub(crate) async fn must_be_fenced(&self, old: &[Arc<Machine>]) {
         old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
         for machine in old {
-            let is_removed =
-                async || machine.process().error().filter(|error| error.contains("was removed"));
-            self.world
-                .eventually(
-                    Rule::Single,
-                    format!("the old member {machine} to exit as removed"),
-                    is_removed,
-                )
-                .await;
+            self.must_exit(machine, "by a recovered one").await;
         }
     }
 }
 
-fn id_of(roster: &Roster, machine: &Machine) -> MemberId {
+pub(crate) fn id_of(roster: &Roster, machine: &Machine) -> MemberId {
     roster.at(&machine.address).expect("the cluster has settled").member
 }
 

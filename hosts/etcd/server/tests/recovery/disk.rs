@@ -12,7 +12,7 @@ pub(crate) const SECTOR: usize = 512;
 
 type Names = BTreeMap<PathBuf, usize>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Disk {
     pub(crate) inodes: Vec<Inode>,
     pub(crate) names: Names,
@@ -20,7 +20,7 @@ pub(crate) struct Disk {
     unsynced: Vec<Names>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Inode {
     pub(crate) cache: Vec<u8>,
     durable: Vec<u8>,

@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, RngSeed, UnhandledPanic};
 
 use self::world::World;
 
+mod bystanders;
 mod client;
 mod cluster;
 mod damage;

@@ -128,6 +128,9 @@ impl Cluster {
     }
 
     pub(crate) fn give_up_all_but(&self, keys: Keys) {
+        if self.is_bystander {
+            return;
+        }
         self.world.note(format_args!("the recovery must keep {} keys", keys.len()));
         self.members
             .iter()

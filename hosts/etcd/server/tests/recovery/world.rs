@@ -25,6 +25,8 @@ pub(crate) enum Rule {
     Rising,
     /// A refusal changes nothing and names a command that works, and each procedure ends with a cluster that serves.
     Recoverable,
+    /// A healthy majority that the operator has not touched keeps serving.
+    Undisturbed,
 }
 
 pub(crate) struct World {

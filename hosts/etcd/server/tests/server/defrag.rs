@@ -127,27 +127,19 @@ async fn key_space_is_not_copied() {
 async fn full_disk_leaves_member_serving() {
     use tokio::process::Command;
 
+    use crate::process::on_small_disk;
+
     let mut server = Server::start("--enable-admin-api").await;
-    let directory = server.directory.path().to_owned();
     // The copy has holes in place of zeros, so a compaction needs room to move pages there.
-    let on_small_disk = |program| {
-        let script = "mkdir -p disk && mount -t tmpfs -o size=256m none disk && cd disk && \
-            cp -r --sparse=always ../default.lessor . && exec \"$0\" \"$@\"";
-        let mut command = Command::new("unshare");
-        command.args(["-rm", "sh", "-c", script, program]);
-        command.current_dir(&directory).env_clear().kill_on_drop(true);
-        command
-    };
-    if !on_small_disk("true").status().await.is_ok_and(|status| status.success()) {
-        return eprintln!("skipped: this user cannot mount a tmpfs");
-    }
+    let copy = "cp -r --sparse=always ../default.lessor .";
+    let Some(command) = on_small_disk(server.directory.path(), copy).await else { return };
     for (prefix, byte) in [("a", "\0"), ("b", "x")] {
         for key in 0..80 {
             put(&server, &format!("{prefix}{key}"), &byte.repeat(1_000_000), 0).await;
         }
     }
     server.signal("TERM").await;
-    server.spawn_with(on_small_disk(env!("CARGO_BIN_EXE_lessor-server"))).ready().await;
+    server.spawn_with(command).ready().await;
     let zeros = r#"{"key":"YQ==","range_end":"Yg=="}"#;
     eventually(async || server.post("kv/deleterange", zeros).await.0 == 200).await;
     put(&server, "c", "", 0).await;

@@ -122,3 +122,14 @@ async fn config_file_overrides_flags() {
     );
     assert_eq!(server.post("maintenance/defragment", "{}").await.0, 200);
 }
+
+#[tokio::test]
+async fn later_list_wins() {
+    let busy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut server = Server::new("http", &format!("--listen-peer-urls http://{}", free_address()));
+    server
+        .arguments
+        .insert(0, format!("--listen-client-urls=http://{}", busy.local_addr().unwrap()));
+    server.spawn().ready().await;
+    assert_eq!(server.http("GET /livez", "").await.0, 200);
+}

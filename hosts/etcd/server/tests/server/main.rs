@@ -1,10 +1,12 @@
 //! Runs the real program, on loopback ports of its own.
 
 mod admin;
+mod bystanders;
 mod client;
 mod cluster;
 mod config_file;
 mod defrag;
+mod environment;
 mod flags;
 mod imports;
 mod limits;

@@ -52,6 +52,25 @@ pub(crate) fn command(directory: &Path) -> Command {
     command
 }
 
+/// The server on a tmpfs of 256 MiB, in which the shell runs `prepare` first. `None` if this user cannot mount one.
+#[cfg(target_os = "linux")]
+pub(crate) async fn on_small_disk(directory: &Path, prepare: &str) -> Option<Command> {
+    let script = format!(
+        "mkdir -p disk && mount -t tmpfs -o size=256m none disk && cd disk && {prepare} && exec \"$0\" \"$@\""
+    );
+    let command = |program| {
+        let mut command = Command::new("unshare");
+        command.args(["-rm", "sh", "-c", &script, program]);
+        command.current_dir(directory).env_clear().kill_on_drop(true);
+        command
+    };
+    if !command("true").status().await.is_ok_and(|status| status.success()) {
+        eprintln!("skipped: this user cannot mount a tmpfs");
+        return None;
+    }
+    Some(command(env!("CARGO_BIN_EXE_lessor-server")))
+}
+
 impl Server {
     pub(crate) async fn start(arguments: &str) -> Self {
         let mut server =

@@ -12,11 +12,11 @@ use crate::cluster::{member, put, three};
 use crate::process::{Server, eventually, free_address, within};
 use crate::timing;
 
-const STORE: &str = "lessor.redb";
-const JOURNAL: &str = "lessor.redb.journal";
+pub(crate) const STORE: &str = "lessor.redb";
+pub(crate) const JOURNAL: &str = "lessor.redb.journal";
 const DAY: Ttl = Ttl::from_secs(86_400);
 
-fn file(server: &Server, name: &str) -> PathBuf {
+pub(crate) fn file(server: &Server, name: &str) -> PathBuf {
     server.directory.path().join(name)
 }
 
@@ -24,7 +24,7 @@ fn admin(address: &str) -> Admin {
     Admin::new(&Security::None, "leases", MemberId(1), address)
 }
 
-async fn put_keys(server: &Server, prefix: &str) {
+pub(crate) async fn put_keys(server: &Server, prefix: &str) {
     for key in 0..20 {
         put(server, &format!("{prefix}{key}"), "", 0).await;
     }

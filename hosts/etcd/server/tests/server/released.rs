@@ -97,7 +97,7 @@ fn server() -> Server {
     Server::new("http", &format!("--listen-peer-urls http://{} --data-dir .", free_address()))
 }
 
-fn unpack(fixture: &str, to: &Path) {
+pub(crate) fn unpack(fixture: &str, to: &Path) {
     let fixture = File::open(Path::new("tests/fixtures").join(fixture)).unwrap();
     std::io::copy(&mut GzDecoder::new(fixture), &mut File::create(to).unwrap()).unwrap();
 }
