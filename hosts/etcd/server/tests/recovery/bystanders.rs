@@ -19,7 +19,7 @@ impl Cluster {
     pub(crate) async fn meet_bystander(&mut self) {
         let machine = self.world.pick(&self.members);
         match self.world.below(5) {
-            0 => self.pass_address_to_namesake(&machine).await,
+            0 => Box::pin(self.pass_address_to_namesake(&machine)).await,
             1 => self.drill(&machine).await,
             2 => self.recover_one_by_mistake(&machine).await,
             3 => self.start_disk_copies().await,

@@ -19,7 +19,7 @@ pub(crate) async fn run(world: &Arc<World>) {
     cluster.must_back_up().await;
     for _ in 0..=world.below(3) {
         if cluster.members.len() > 1 && world.one_in(2) {
-            cluster.meet_bystander().await;
+            Box::pin(cluster.meet_bystander()).await;
             cluster.settle().await;
         }
         if cluster.members.len() > 1 && world.one_in(8) {

@@ -71,7 +71,7 @@ fn run(seed: u64, has_logs: bool) -> String {
         tokio::select! {
             biased;
             violation = world.violation() => Some(violation),
-            () = disasters::run(&world) => None,
+            () = Box::pin(disasters::run(&world)) => None,
         }
     };
     let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
