@@ -49,6 +49,8 @@ impl World {
         if !self.is_dead(member) {
             let clock = self.clock(member).read(self.now());
             self.emit_at(clock, member, Kind::Output(output));
+        } else if matches!(output, Output::Answer { .. }) {
+            self.machines.process_mut(member).record_late_response();
         }
     }
 

@@ -91,6 +91,9 @@ impl World {
         let Some(pending) = self.calls.get(call) else { return };
         let process = self.machines.process(pending.member);
         let died = !process.is_up() || process.number() != pending.process;
+        // A process that dies within a poll runs on until it yields. If it responds then, the crash takes the responses
+        // of that poll with it, as it would take those in a socket's buffer.
+        let answer = answer.filter(|_| !process.has_responded_late(pending.process));
         let is_lost = answer.is_some()
             && !died
             && self.faults.active().has(FaultKind::LoseAnswers, pending.member)

@@ -19,6 +19,8 @@ pub(crate) struct Process {
     resigned: bool,
     /// When its engine's last wait for a CPU ends.
     starved_until: Duration,
+    /// The number of the last process that has responded after its death, in the rest of a poll.
+    late_responder: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -85,6 +87,14 @@ impl Process {
 
     pub(super) fn exit(&mut self) {
         (self.state, self.paused) = (ProcessState::Down, None);
+    }
+
+    pub(crate) fn record_late_response(&mut self) {
+        self.late_responder = Some(self.number);
+    }
+
+    pub(crate) fn has_responded_late(&self, number: u64) -> bool {
+        self.late_responder == Some(number)
     }
 
     pub(crate) fn decommission(&mut self) {
