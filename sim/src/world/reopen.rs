@@ -111,8 +111,11 @@ impl World {
     ) -> Result<(), Broken> {
         let oracle = self.observers.oracle();
         let committed = oracle.last_committed();
-        if log.base >= committed || log.entries.iter().any(|it| Some(it) == oracle.entry(committed))
-        {
+        // Only founders know the voters before their first entry.
+        let has_joined = log.last.1.0 > 0 || self.deployment.voters().contains(&member);
+        let has_committed = log.base >= committed
+            || log.entries.iter().any(|it| Some(it) == oracle.entry(committed));
+        if has_joined && has_committed {
             let voters = log.voters_at(committed);
             if !self.deployment.changing().is_empty() || voters == *self.deployment.voters() {
                 return Ok(());
