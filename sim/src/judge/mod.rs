@@ -17,6 +17,7 @@ pub mod oracle;
 mod property;
 mod situation;
 mod violation;
+pub(crate) mod waiting;
 
 pub use self::checker::{Check, Checker, PropertyDef};
 pub(crate) use self::checkers::Registry;

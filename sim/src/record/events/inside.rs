@@ -28,7 +28,7 @@ impl EventLog {
         let Some(member) = at.member else { return };
         let inside = self.of(member);
         let (cause, leases) = (inside.process, inside.deadlines.forget());
-        inside.inbound.clear();
+        inside.inbound = Default::default();
         inside.input = None;
         inside.writing.ends();
         let n = self.push(at, cause, Body::Process { what: "down" });
@@ -114,8 +114,7 @@ impl EventLog {
         let (op, leases) = (text::name_of_request(request), text::leases_of_request(request));
         let inside = self.of(member);
         inside.why = op;
-        let asked = inside.inbound.iter().position(|(_, waits)| waits == request);
-        let call = asked.and_then(|position| inside.inbound.remove(position)).map(|(call, _)| call);
+        let call = inside.inbound.admit(request);
         if !self.shows(&leases) {
             return self.count(at, leases.first(), format!("in {op}"));
         }

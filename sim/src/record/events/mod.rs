@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lessor::{Confirmation, Entry, Instant, LeaseId, MemberId, Request, Ticket};
+use lessor::{Confirmation, Entry, Instant, LeaseId, MemberId, Ticket};
 use serde_json::{Value, json};
 
 use self::disk::Writing;
 use self::form::{Body, Number};
 use self::leases::Deadlines;
 use crate::judge::oracle::Oracle;
+use crate::judge::waiting::Waiting;
 use crate::judge::{Event, Property};
 use crate::model::State;
 use crate::model::clock::Clock;
@@ -129,7 +130,7 @@ struct Inside {
     touched: BTreeSet<LeaseId>,
     why: &'static str,
     /// Requests in flight to it or awaiting admission.
-    inbound: VecDeque<(u64, Request)>,
+    inbound: Waiting,
     /// Pending requests.
     tickets: BTreeMap<Ticket, Received>,
     questions: BTreeMap<Confirmation, u64>,

@@ -79,7 +79,7 @@ impl EventLog {
             Kind::Asked { call, by, request, again } => self.asked(at, *call, *by, request, *again),
             Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
                 if let Some(member) = at.member {
-                    self.of(member).inbound.push_back((*call, (*request).clone()));
+                    self.of(member).inbound.push(at.now, *call, request);
                 }
             }
             Kind::LostOnTheWay { call, request, answer, .. } => {
@@ -362,7 +362,7 @@ impl EventLog {
 
     fn gave_up(&mut self, at: &mut At, call: u64, request: &Request) {
         if let Some(member) = at.member {
-            self.of(member).inbound.retain(|(waits, _)| *waits != call);
+            self.of(member).inbound.remove_call(call);
         }
         let op = text::name_of_request(request);
         let Some(asked) = self.calls.remove(&call) else {

@@ -2,12 +2,13 @@
 //! permit is free. A cancelled request returns its permit. Renews need none, so that a slow disk
 //! cannot make leases expire.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::{MemberId, Request, Ticket};
 
 use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::waiting::{Waiting, is_renew};
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
@@ -17,21 +18,14 @@ pub(crate) struct Admission {
 #[derive(Debug, Default)]
 struct Queue {
     admitted: BTreeSet<Ticket>,
-    /// Requests sent but not admitted.
-    queued: VecDeque<Queued>,
+    waiting: Waiting,
+    /// When a permit last became free for a request that had to wait.
+    freed: Duration,
+    /// When a pause last ended.
+    resumed: Duration,
     stopping: bool,
     /// When starvation last ended.
     scheduled: Duration,
-}
-
-#[derive(Debug)]
-struct Queued {
-    call: u64,
-    request: Request,
-    /// Since when a permit has been free.
-    since: Duration,
-    /// Whether it may have been admitted instead of an identical request.
-    maybe_admitted: bool,
 }
 
 impl Invariant for Admission {
@@ -48,22 +42,16 @@ impl Invariant for Admission {
     ) -> Result<(), Broken> {
         let queue = self.members.entry(scene.member).or_default();
         match fact {
-            Fact::Sent { call, request } => {
-                let (call, request, since) = (*call, (*request).clone(), scene.now);
-                queue.queued.push_back(Queued { call, request, since, maybe_admitted: false });
-            }
-            Fact::Left { call, unknown: false, .. } => {
-                queue.queued.retain(|one| one.call != *call);
-            }
+            Fact::Sent { call, request } => queue.waiting.push(scene.now, *call, request),
+            Fact::Left { call, unknown: false, .. } => _ = queue.waiting.remove_call(*call),
             Fact::Left { call, request, unknown: true } | Fact::GivenUp { call, request } => {
-                let known = queue.queued.len();
-                queue.queued.retain(|one| one.call != *call);
-                if queue.queued.len() == known {
-                    queue.mark_ambiguous(request);
+                let was_waiting = queue.waiting.remove_call(*call);
+                if !was_waiting {
+                    queue.waiting.mark_ambiguous(request);
                 }
             }
             Fact::Came { ticket, request } => {
-                queue.admit(request);
+                queue.waiting.admit(request);
                 if is_renew(request) {
                     return checks.hold(&[Property::S9e]);
                 }
@@ -76,19 +64,19 @@ impl Invariant for Admission {
                 return checks.hold(&[Property::S9e]);
             }
             Fact::Forgot { ticket } | Fact::Told { ticket, .. } => {
-                let crowded = queue.admitted.len() + queue.queued.len() > permits(scene);
+                let crowded = queue.admitted.len() + queue.waiting.len() > permits(scene);
                 queue.admitted.remove(ticket);
                 // A cancelled call has held a permit since it was sent, which the count does not show.
                 if crowded || matches!(fact, Fact::Forgot { .. }) {
-                    queue.wait_from(scene.now, |request| !is_renew(request));
+                    queue.freed = scene.now;
                 }
             }
-            Fact::Resumed => queue.wait_from(scene.now, |_| true),
+            Fact::Resumed => queue.resumed = scene.now,
             Fact::Scheduled => queue.scheduled = scene.now,
             Fact::Stopping => queue.stopping = true,
             Fact::Timer { .. } => {
-                if let Some(Queued { request, since, .. }) = queue.first(scene)
-                    && let waits = scene.now.saturating_sub(*since)
+                if let Some((request, since)) = queue.first(scene)
+                    && let waits = scene.now.saturating_sub(since)
                     && waits > REORDER_WINDOW
                 {
                     let what = format!(
@@ -99,8 +87,8 @@ impl Invariant for Admission {
             }
             Fact::Opened { .. } | Fact::Replaced => *queue = Queue::default(),
             Fact::Stands { .. } => {
-                if let Some(Queued { request, since, .. }) = queue.first(scene)
-                    && let waits = scene.now.saturating_sub(queue.scheduled.max(*since))
+                if let Some((request, since)) = queue.first(scene)
+                    && let waits = scene.now.saturating_sub(queue.scheduled.max(since))
                     && waits > TOLERANCE
                 {
                     let what = format!(
@@ -120,42 +108,18 @@ impl Invariant for Admission {
 
 impl Queue {
     /// A request that is certainly waiting and must be admitted: any renew, or the head of the
-    /// queue if a permit is free.
-    fn first(&self, scene: &Scene<'_>) -> Option<&Queued> {
-        let is_full = self.admitted.len() >= permits(scene);
-        let mut line = self.queued.iter().filter(|one| !is_renew(&one.request));
-        let first = line.next().filter(|one| !one.maybe_admitted && !is_full);
-        let mut renews = self.queued.iter().filter(|one| is_renew(&one.request));
-        let renew = renews.find(|one| !one.maybe_admitted);
-        renew.or(first).filter(|_| !self.stopping)
+    /// queue if a permit is free. Also returns since when it could have been.
+    fn first(&self, scene: &Scene<'_>) -> Option<(&Request, Duration)> {
+        let has_permit = self.admitted.len() < permits(scene);
+        let renew = self.waiting.first_renew().map(|sent| (&sent.request, sent.at));
+        let head = self
+            .waiting
+            .head()
+            .filter(|_| has_permit)
+            .map(|sent| (&sent.request, sent.at.max(self.freed)));
+        let (request, since) = renew.or(head).filter(|_| !self.stopping)?;
+        Some((request, since.max(self.resumed)))
     }
-
-    /// Admits the first of the identical requests.
-    fn admit(&mut self, request: &Request) {
-        let first = self.queued.iter().position(|one| one.request == *request);
-        let came = first.and_then(|position| self.queued.remove(position));
-        if came.is_some_and(|one| one.maybe_admitted) {
-            // If it was admitted before, this is one of the others.
-            self.mark_ambiguous(request);
-        }
-    }
-
-    /// It is no longer known which of the identical requests are waiting.
-    fn mark_ambiguous(&mut self, request: &Request) {
-        let equal = self.queued.iter_mut().filter(|one| one.request == *request);
-        equal.for_each(|one| one.maybe_admitted = true);
-    }
-
-    /// Restarts the waiting time of requests that could not be admitted until now.
-    fn wait_from(&mut self, now: Duration, these: fn(&Request) -> bool) {
-        for one in self.queued.iter_mut().filter(|one| these(&one.request)) {
-            one.since = now.max(one.since);
-        }
-    }
-}
-
-fn is_renew(request: &Request) -> bool {
-    matches!(request, Request::Renew { .. })
 }
 
 fn permits(scene: &Scene<'_>) -> usize {
