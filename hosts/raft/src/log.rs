@@ -199,7 +199,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             Output::Reply(to, message) => self.transport.reply_to_last_sender(to, message),
             Output::Accepted(member) => self.transport.accept_last_sender(member),
             Output::Store(member, store) => {
-                self.transport.set_store(member, store.id, store.number)
+                self.transport.set_store(member, store.id, store.number);
             }
             Output::Address(member, address) => self.transport.set_address(member, address),
             Output::Disconnect(member) => self.transport.disconnect(member),

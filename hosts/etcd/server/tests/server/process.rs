@@ -65,7 +65,12 @@ pub(crate) async fn on_small_disk(directory: &Path, prepare: &str) -> Option<Com
         command
     };
     if !command("true").status().await.is_ok_and(|status| status.success()) {
-        eprintln!("skipped: this user cannot mount a tmpfs");
+        // The test harness would hide what a macro prints.
+        std::io::Write::write_all(
+            &mut std::io::stderr(),
+            b"\nskipped: this user cannot mount a tmpfs\n",
+        )
+        .unwrap();
         return None;
     }
     Some(command(env!("CARGO_BIN_EXE_lessor-server")))
