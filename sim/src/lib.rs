@@ -68,9 +68,9 @@ mod world;
 #[cfg(all(madsim, not(lessor_sim_no_cli)))]
 pub use self::cli::main;
 #[cfg(madsim)]
-#[doc(hidden)]
-pub use self::host::app::server;
-#[cfg(madsim)]
 pub use self::host::app::{Client, ClientError, Listener, RunStatus, Storage};
+#[cfg(madsim)]
+#[doc(hidden)]
+pub use self::host::app::{machine, server};
 #[cfg(madsim)]
 pub use self::simulation::{Failure, Simulation};

@@ -83,6 +83,10 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         progress.done();
         if replayed.verdict() != Verdict::Clean {
             progress.print_above(&failure_message(tool, replayed));
+        } else if let Some(warning) =
+            replayed.report.staleness().filter(|_| as_seed(&replayed.path).is_none())
+        {
+            progress.print_above(&format!("warning: {}: {warning}", replayed.path.display()));
         }
     };
     let Batch { replayed, wall } =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::draw::Draw;
-use super::operations::has_remote_clients;
+use super::raft::has_remote_clients;
 use super::{recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::operation::{Activity, Disruption};

@@ -9,7 +9,7 @@ use super::draw::Draw;
 use super::step;
 use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::{
-    Crash, CrashWhen, Ending, Fault, Instruction, Need, Script, ScriptStep, Unsynced,
+    Crash, CrashWhen, Ending, Fault, Instruction, Need, PartName, Script, ScriptStep, Unsynced,
 };
 
 pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
@@ -25,6 +25,9 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     if is_raft && draw.chance(40) {
         scenario.deployment.keep = draw.pick(&[1, 1, 2, 4]);
     }
+    // The simulator's own journal store makes no promise about such writes.
+    scenario.deployment.caches_failed_writes =
+        scenario.store != PartName::JOURNAL && Draw::stream(scenario.seed, "page-cache").chance(50);
     let Some(Ending { at: until, .. }) = scenario.ending else { return };
     let reopen = Activity::Admin(Procedure::Reopen {});
     if scenario.offers(reopen.needs()) {

@@ -7,8 +7,8 @@ use lessor::MemberId;
 use strum::VariantArray;
 
 use super::draw::Draw;
-use super::faults::Limits;
 use super::step;
+use super::swarm::faults::Limits;
 use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
 use crate::scenario::{

@@ -20,10 +20,7 @@ use super::{Guarantees, Seat};
 use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
-use crate::generate::{
-    add_interrupted_writes, add_recipes, add_staged, add_stress, add_triggers, focused,
-    for_cluster, for_standalone, maybe_on_raft, on_raft,
-};
+use crate::generate::Selection;
 use crate::judge::{Checker, Registry, registry};
 use crate::scenario::{PartName, Scenario, Script};
 
@@ -372,44 +369,16 @@ impl Testbed {
     /// Generates a seed's scenario, on the parts that were added last.
     #[must_use]
     pub fn scenario(&self, seed: u64) -> Scenario {
-        let focused = self.is_built_in().then(|| focused(seed, self.log.as_ref())).flatten();
-        let mut scenario = focused.unwrap_or_else(|| self.swarm(seed));
-        add_staged(&mut scenario);
-        if self.is_built_in() {
-            add_stress(&mut scenario, &[]);
-        }
+        let selection = Selection {
+            store: self.store.clone(),
+            host: self.host.clone(),
+            log: self.log.clone(),
+            replicates: self.selected_guarantees().replication,
+            clients: self.application.names(),
+        };
+        let mut scenario = selection.generate(seed);
         self.faults.generate(&mut scenario);
         Scenario::from(&scenario)
-    }
-
-    fn is_built_in(&self) -> bool {
-        self.store.is_none() && self.host.is_none()
-    }
-
-    /// A scenario that may have any client and any fault.
-    fn swarm(&self, seed: u64) -> Script {
-        let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
-        let is_alone = is_local || !self.selected_guarantees().replication;
-        let mut scenario = if is_alone { for_standalone(seed) } else { for_cluster(seed) };
-        scenario.store = self.store.clone().unwrap_or(scenario.store);
-        scenario.host = self.host.clone().unwrap_or(scenario.host);
-        if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
-            // A custom host need not store keys, nor retry their deletion.
-            scenario.store = PartName::REDB;
-        }
-        scenario.drop_unsupported_steps();
-        let mut scenario = match &self.log {
-            Some(log) if *log == PartName::RAFT => on_raft(scenario),
-            None if self.is_built_in() => maybe_on_raft(scenario),
-            Some(log) => scenario.on_log(log.clone()),
-            None => scenario,
-        };
-        if scenario.host != PartName::DRIVER {
-            add_interrupted_writes(&mut scenario);
-        }
-        add_triggers(&mut scenario);
-        add_recipes(&mut scenario, &self.application.names());
-        scenario
     }
 
     /// Checks that the testbed has all parts that a scenario names.

@@ -95,6 +95,7 @@ fn admin(procedure: &Procedure) -> String {
     match procedure {
         Procedure::Compact {} => "compacts the history".into(),
         Procedure::Imitate { behaviour } => format!("makes the servers imitate etcd's {behaviour}"),
+        Procedure::OperatorEpisode { name, .. } => format!("plans the episode {name}"),
         Procedure::Mistakes {} => "makes calls that must change nothing".into(),
         Procedure::Reopen {} => "opens copies of all disks, as a power cut would leave them".into(),
         Procedure::ReopenAtFsyncs { count } => {

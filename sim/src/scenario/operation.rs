@@ -52,6 +52,7 @@ pub(crate) enum Procedure {
     Imitate { behaviour: String },
     Mistakes {},
     Move {},
+    OperatorEpisode { name: String, seed: u32 },
     Rebuild(Rebuild),
     Reopen {},
     ReopenAtFsyncs { count: u8 },
@@ -177,7 +178,10 @@ impl Activity {
             }
             Self::Admin(procedure) => !matches!(
                 procedure,
-                Procedure::Compact {} | Procedure::Imitate { .. } | Procedure::Reopen {}
+                Procedure::Compact {}
+                    | Procedure::Imitate { .. }
+                    | Procedure::OperatorEpisode { .. }
+                    | Procedure::Reopen {}
             ),
             Self::Fault(fault) => !matches!(fault, Disruption::Client(_)),
         }
@@ -198,7 +202,11 @@ impl Activity {
             Self::Admin(Procedure::ReopenAtFsyncs { .. }) => {
                 &[Need::BuiltInHost, Need::Redb, Need::Replication]
             }
-            Self::Admin(Procedure::Compact {} | Procedure::Imitate { .. }) => &[],
+            Self::Admin(
+                Procedure::Compact {}
+                | Procedure::Imitate { .. }
+                | Procedure::OperatorEpisode { .. },
+            ) => &[],
             Self::Admin(Procedure::Reopen {}) => &[Need::LogInStore, Need::HostCommands],
             Self::Client(Workload::Oversized {}) | Self::Admin(_) => &[Need::Streams],
             Self::Client(_) => &[],

@@ -99,14 +99,14 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 3\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 4\nduration = \"1.5s\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 3\n", "schema = 3\nseed = 0\nmembers = 1\n")
+        .replace("schema = 4\n", "schema = 4\nseed = 0\nmembers = 1\n")
         .replace(
             "\n\n[[expect]]",
             "\n\n[log]\ncommit_delay = \"2ms\"\n[config]\nqueue = 4096\n[[expect]]",
@@ -388,8 +388,8 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 4\nnew_field = 1",
-            "x.toml:1: the scenario has schema 4, but this version replays schemas 1 to 3; use the lessor-sim that it was written for",
+            "schema = 5\nnew_field = 1",
+            "x.toml:1: the scenario has schema 5, but this version replays schemas 1 to 4; use the lessor-sim that it was written for",
         ),
         ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 1"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
@@ -409,8 +409,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 4");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 4, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 5");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 5, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

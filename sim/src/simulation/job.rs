@@ -50,6 +50,8 @@ pub(super) struct Outcome {
     pub(super) fingerprint: String,
     pub(super) finding: String,
     pub(super) hash: String,
+    /// See [`Report::staleness`].
+    pub(super) staleness: Option<String>,
     /// When a safety property was violated.
     pub(super) violated_at: Option<Duration>,
     /// The time, kind and text of each line of the trace.
@@ -116,6 +118,7 @@ impl Executor {
             fingerprint: fingerprint(&report),
             finding: report.findings().next().unwrap_or_default(),
             hash: report.trace.hash(),
+            staleness: report.staleness(),
             violated_at: (report.verdict() == Verdict::Safety).then(|| report.failed_at()),
             lines: lines.map(|it| (it.at, it.kind.to_owned(), shortened(&it.words, 400))).collect(),
             focus: Focus(all, leases, members),

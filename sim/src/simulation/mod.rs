@@ -13,8 +13,8 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::isolation::Isolation;
 use self::job::Executor;
-use self::runner::Runner;
-use crate::generate::Deployed;
+use self::runner::{Mode, Runner};
+use crate::generate::{Deployed, Plan};
 use crate::host::Testbed;
 use crate::host::app::server::{MachineProgram, Program};
 use crate::host::app::{
@@ -59,6 +59,7 @@ pub struct Simulation<S> {
     is_on_raft: bool,
     behaviours: &'static [&'static str],
     log_filter: Option<String>,
+    mode: Mode,
 }
 
 impl<S: Debug + Send + 'static> Simulation<S> {
@@ -76,6 +77,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             is_on_raft: false,
             behaviours: &[],
             log_filter: None,
+            mode: Mode::Application,
         }
     }
 
@@ -201,6 +203,36 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     #[doc(hidden)]
     pub fn knobs(mut self, knobs: &[lessor::knobs::Knob]) -> Self {
         self.application.knobs.extend(knobs);
+        self.mode = Mode::Members;
+        self
+    }
+
+    /// Tests programs on [hosts](crate::machine) that a client operates. A seed lowers these knobs, and has the episodes
+    /// that `plan` draws in place of faults, so shrinking removes episodes. The client ends the run. Not a stable API.
+    #[doc(hidden)]
+    pub fn episodes(mut self, knobs: &[lessor::knobs::Knob], plan: Plan) -> Self {
+        self.application.knobs.extend(knobs);
+        self.application.options.has_hosts = true;
+        Self {
+            mode: Mode::Operator(plan),
+            members: 1,
+            duration: Duration::from_secs(3_600),
+            ..self
+        }
+    }
+
+    /// An [`invariant`](Self::invariant) that says what violates it. Not a stable API.
+    #[doc(hidden)]
+    pub fn property(
+        mut self,
+        name: &str,
+        violation: impl Fn(&S) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        let violation = Arc::new(violation);
+        let explain = Some(violation.clone() as _);
+        let holds = Box::new(move |state: &S, _: &RunStatus| violation(state).is_none());
+        let condition = Condition { name: name.to_owned(), when: When::Always, holds, explain };
+        self.application.conditions.push(Arc::new(condition));
         self
     }
 
@@ -322,6 +354,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Runner {
             executor,
             isolation: application.options.is_isolated.then_some(isolation),
+            mode: self.mode,
             knobs: application.knobs.clone(),
             deployed: Deployed {
                 empty,
@@ -345,7 +378,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         when: When,
         holds: impl Fn(&S, &RunStatus) -> bool + Send + Sync + 'static,
     ) -> Self {
-        let condition = Condition { name: name.to_owned(), when, holds: Box::new(holds) };
+        let condition =
+            Condition { name: name.to_owned(), when, holds: Box::new(holds), explain: None };
         self.application.conditions.push(Arc::new(condition));
         self
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,7 +14,7 @@ use super::isolation::Isolation;
 use super::job::{Checks, Executor, Explanation, Job, Outcome};
 use crate::campaign::pool;
 use crate::campaign::shrink::{Budget, shrink_script};
-use crate::generate::{Deployed, Survey};
+use crate::generate::{Deployed, Plan, Survey};
 use crate::scenario::operation::Workload;
 use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
@@ -23,7 +24,8 @@ pub(super) struct Runner {
     /// Set if each run has a process of its own.
     pub(super) isolation: Option<Isolation>,
     pub(super) deployed: Deployed,
-    /// Empty unless the test is one of the members.
+    pub(super) mode: Mode,
+    /// The knobs that seeds may lower, besides the built-in ones.
     pub(super) knobs: Vec<lessor::knobs::Knob>,
     /// Added to each duration once the faults are drawn.
     pub(super) overtime: Duration,
@@ -33,6 +35,17 @@ pub(super) struct Runner {
     /// Each is set once a run reaches it.
     pub(super) situations: Vec<(String, Arc<AtomicBool>)>,
     pub(super) totals: Mutex<Totals>,
+}
+
+/// What a simulation tests.
+#[derive(Clone, Copy)]
+pub(super) enum Mode {
+    /// Its clients. Faults aim at the windows that a survey finds.
+    Application,
+    /// Its members too, under a swarm of all faults.
+    Members,
+    /// The programs on the hosts that a client operates.
+    Operator(Plan),
 }
 
 /// Over all runs, in whatever order they finish.
@@ -59,8 +72,13 @@ impl Runner {
     pub(super) fn run(&self) -> Result<(), Failure> {
         for file in &self.invocation.files {
             let scenario = self.load(file).map_err(Failure::other)?;
-            if let Some(outcome) = self.replay(&scenario, true)? {
+            let outcome = self.check(&scenario, true)?;
+            if !outcome.fingerprint.is_empty() {
                 return Err(self.explain(&scenario, &outcome, Ok(file.clone()))?);
+            }
+            if let Some(warning) = outcome.staleness {
+                // The test harness would hide what a macro prints in a test that passes.
+                let _ = writeln!(std::io::stderr(), "warning: {}: {warning}", file.display());
             }
         }
         let survey = self.survey()?;
@@ -107,7 +125,7 @@ impl Runner {
 
     /// Finds out which windows the application reaches. The verdict of that run does not count.
     fn survey(&self) -> Result<Option<Survey>, Failure> {
-        if !self.knobs.is_empty() || self.invocation.seeds.is_empty() {
+        if !matches!(self.mode, Mode::Application) || self.invocation.seeds.is_empty() {
             return Ok(None);
         }
         let (survey, scenario) = self.deployed.survey();
@@ -119,9 +137,12 @@ impl Runner {
     }
 
     fn scenario(&self, seed: u64, survey: Option<&Survey>) -> Script {
-        let mut scenario = match survey {
-            Some(survey) => self.deployed.targeted(seed, survey),
-            None => self.deployed.swarm(seed, &self.knobs),
+        let mut scenario = match self.mode {
+            Mode::Application => {
+                self.deployed.targeted(seed, survey.expect("it precedes the seeds"))
+            }
+            Mode::Members => self.deployed.swarm(seed, &self.knobs),
+            Mode::Operator(plan) => self.deployed.episodes(seed, &self.knobs, plan),
         };
         scenario.duration += self.overtime;
         scenario
@@ -167,11 +188,17 @@ impl Runner {
         outcome.into_inner().expect("no holder panics")
     }
 
-    /// The outcome, if the scenario fails. A failure always runs again, to tell it from nondeterminism. In a test of an
-    /// application only that second run checks the engine.
+    /// The outcome, if the scenario fails.
     fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Outcome>, Failure> {
+        Ok(Some(self.check(scenario, verifies)?).filter(|outcome| !outcome.fingerprint.is_empty()))
+    }
+
+    /// A failure always runs again, to tell it from nondeterminism. In a test of an
+    /// application only that second run checks the engine.
+    fn check(&self, scenario: &Script, verifies: bool) -> Result<Outcome, Failure> {
         let check = |checks| self.execute(scenario, &Job::Check { until: None, checks }, None);
-        let first = if self.knobs.is_empty() { Checks::Application } else { Checks::All };
+        let first =
+            if matches!(self.mode, Mode::Application) { Checks::Application } else { Checks::All };
         let mut outcome = check(first)?;
         self.totals.lock().expect("no holder panics").add(&outcome);
         if verifies || !outcome.fingerprint.is_empty() {
@@ -187,7 +214,7 @@ impl Runner {
                 return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
             }
         }
-        Ok((!outcome.fingerprint.is_empty()).then_some(outcome))
+        Ok(outcome)
     }
 
     /// Fails if the run is aborted.

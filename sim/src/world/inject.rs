@@ -37,7 +37,7 @@ impl World {
             self.emit(None, Kind::Struck { fault, members });
         }
         match effect {
-            HasEffect::Now => self.faults.has_effect(fault.kind()),
+            HasEffect::Now => self.faults.record_effect(fault.kind()),
             HasEffect::Later => {}
             HasEffect::Never => {
                 self.faults.had_no_effect(self.steps.no_effect(step));
@@ -392,7 +392,7 @@ impl World {
         for _ in 0..count {
             let creation = create_at_once(engines, power_fails, self.machines.draw_for_disk());
             self.emit(None, Kind::CreatedAtOnce(&creation));
-            self.faults.has_effect(fault.kind());
+            self.faults.record_effect(fault.kind());
         }
         HasEffect::Later
     }

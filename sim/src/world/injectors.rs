@@ -80,6 +80,8 @@ impl World {
         match *procedure {
             Procedure::Compact {} => self.push_task(ClientTask::Compact),
             Procedure::Imitate { ref behaviour } => self.clients.imitate(behaviour),
+            // The client that plays the operator reads these from the scenario.
+            Procedure::OperatorEpisode { .. } => return Started::Done(self.clients.are_of_user()),
             Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),
             Procedure::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
             Procedure::Reopen {} => self.agenda.push_action(HostAction::Reopen),

@@ -123,7 +123,7 @@ impl World {
         }
         let log_fails = self.machines.process_mut(member).take_log_failure();
         if log_fails {
-            self.faults.has_effect(FaultKind::FailLog);
+            self.faults.record_effect(FaultKind::FailLog);
         }
         let has_reason = self.is_stopping(member)
             || self.machines.process(member).is_failing()
@@ -151,7 +151,7 @@ impl World {
         self.emit(Some(member), Kind::Failed { error, met, rotten, opening });
         let DiskFailures { refused, failed_syncs } = met;
         for _ in 0..failed_syncs {
-            self.faults.has_effect(FaultKind::FailSync);
+            self.faults.record_effect(FaultKind::FailSync);
         }
         if refused > 0 {
             self.faults.count_hit_at(FaultKind::FullDisk, member);
@@ -196,7 +196,7 @@ impl World {
             return self.machines.cancel_work(member);
         }
         self.emit_disk_operations(member);
-        self.faults.has_effect(FaultKind::Crash);
+        self.faults.record_effect(FaultKind::Crash);
         let storage = self.machines.storage_mut(member);
         let (waited, cut) = (storage.complete_crash(), storage.disk().last_cut());
         self.machines.cancel_work(member);

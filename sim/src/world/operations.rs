@@ -145,10 +145,10 @@ impl World {
         self.deployment.complete_change(member, joins);
         if joins {
             self.emit(Some(member), Kind::GroupChanged { joins });
-            self.faults.has_effect(FaultKind::Join);
+            self.faults.record_effect(FaultKind::Join);
         } else if self.machines.process(member).state() != ProcessState::Gone {
             self.emit(Some(member), Kind::GroupChanged { joins });
-            self.faults.has_effect(FaultKind::Leave);
+            self.faults.record_effect(FaultKind::Leave);
             self.end_process(member);
             self.machines.process_mut(member).decommission();
         }

@@ -52,12 +52,12 @@ impl World {
             }
             Note::Deposed { .. } => None,
             Note::Lost { member, .. } => {
-                self.faults.has_effect(FaultKind::Lose);
+                self.faults.record_effect(FaultKind::Lose);
                 self.health.record_mut().disturb(self.run.now());
                 Some(*member)
             }
             Note::Repeated => {
-                self.faults.has_effect(FaultKind::Repeat);
+                self.faults.record_effect(FaultKind::Repeat);
                 None
             }
             Note::NotElected { candidate, .. } => {

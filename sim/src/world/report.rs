@@ -26,6 +26,9 @@ impl World {
             faults: self.faults.counts().clone(),
             ..self.observers.report(&self.scenario, virtual_time)
         };
+        if let Some(count) = report.faults.get_mut(<&str>::from(DisruptionKind::Client)) {
+            count.effective = count.effective.saturating_sub(self.clients.unfired_faults());
+        }
         report.hidden = self.hidden(&report);
         for violation in report.violations.iter_mut().chain(&mut report.deviation) {
             violation.lessee = violation.lease.and_then(|lease| self.client_of(lease));

@@ -137,7 +137,7 @@ impl World {
     pub(crate) fn opened_again(&mut self, member: MemberId, refusal: Option<&str>) {
         self.emit(Some(member), Kind::OpenedAgain(refusal));
         if refusal.is_some() {
-            self.faults.has_effect(FaultKind::OpenAgain);
+            self.faults.record_effect(FaultKind::OpenAgain);
         }
     }
 

@@ -41,6 +41,22 @@ fn refused(text: &str) -> (i32, String) {
 }
 
 #[test]
+fn saved_failure_warns_of_faults_without_effect() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("saved.toml");
+    let crash = "schema = 3\nmay_miss = true\nduration = '5s'\n\
+        [[step]]\nat = '2s'\ncrash = { member = 1, when = 'before-propose' }\n";
+    let proposal = "[[step]]\nat = '3s'\ngrant = { ttl = '1h' }\n";
+    for (more, is_stale) in [("", true), (proposal, false)] {
+        std::fs::write(&path, format!("{crash}{more}")).unwrap();
+        let output = sim(&["run", path.to_str().unwrap()]);
+        let printed = stdout(&output) + &stderr(&output);
+        assert_eq!(code(&output), 0, "{printed}");
+        assert_eq!(printed.contains("no effect (1 of 1 `crash`)"), is_stale, "{printed}");
+    }
+}
+
+#[test]
 fn invalid_scenario_exits_2() {
     let head = "schema = 1\nmembers = 3\nduration = \"9s\"\n[[step]]\nat = \"1s\"\n";
     let cases = [
@@ -71,9 +87,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 4\n");
+    let (code, message) = refused("schema = 5\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 4, but this version replays schemas 1 to 3"), "{message}");
+    assert!(message.contains("schema 5, but this version replays schemas 1 to 4"), "{message}");
 }
 
 #[test]

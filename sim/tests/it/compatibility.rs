@@ -43,7 +43,9 @@ fn schemas_round_trip() {
     let (two, three) =
         (include_str!("../fixtures/scenario-2.toml"), include_str!("../fixtures/scenario-3.toml"));
     assert_same_scenario(&rewrite(two), two);
-    assert_eq!(rewrite(three), three);
+    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 4"));
+    let four = include_str!("../fixtures/scenario-4.toml");
+    assert_eq!(rewrite(four), four);
 }
 
 #[test]
@@ -187,7 +189,7 @@ fn assert_same_scenario(actual: &str, expected: &str) {
         expected.replace("patience = ", "timeout = ").replace("piece = ", "chunk_size = ");
     let (mut migrated, mut loaded): (Value, Value) =
         (toml::from_str(&migrated).unwrap(), toml::from_str(actual).unwrap());
-    let tuning = to_schema_3(&mut migrated);
+    let tuning = to_current_schema(&mut migrated);
     let deployment = loaded.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
     assert_includes(&deployment, &tuning, "deployment");
     assert_eq!(loaded, migrated);
@@ -197,9 +199,9 @@ fn assert_same_scenario(actual: &str, expected: &str) {
 }
 
 /// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
-fn to_schema_3(scenario: &mut Value) -> Value {
+fn to_current_schema(scenario: &mut Value) -> Value {
     let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    scenario["schema"] = 3.into();
+    scenario["schema"] = 4.into();
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
         let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {
             return true;

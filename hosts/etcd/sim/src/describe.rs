@@ -1,4 +1,4 @@
-//! etcd's messages as text, by key, lease and revision.
+//! etcd's messages as text, by key, lease and revision. Not a stable API.
 
 use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
 use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
@@ -23,6 +23,11 @@ pub(crate) struct Subject {
     /// Of a lock or an election.
     pub(crate) name: Vec<u8>,
     pub(crate) may_write: bool,
+}
+
+/// A request's line in a trace.
+pub fn call(method: &str, message: &impl Message) -> String {
+    format!("{method} {}", request(method, &message.encode_to_vec()).text)
 }
 
 /// Messages whose first fields are the same share a decoder.

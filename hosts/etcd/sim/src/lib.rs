@@ -16,7 +16,8 @@ pub use self::connect::connect;
 mod channel;
 #[cfg(feature = "etcd-client")]
 mod connect;
-mod describe;
+#[doc(hidden)]
+pub mod describe;
 mod etcd;
 mod grpc;
 mod member;

@@ -1,17 +1,20 @@
 //! One file of a disk: its page cache, its durable data, and the operations between the two.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
-use super::media::Pages;
+use super::media::{PAGE, Pages};
 use super::operation::{Fate, Operation};
 
-/// The files of a disk. An fsync covers one of them, and faults cover both.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum FileId {
-    Store,
-    /// Of the Raft log. It exists while it is not empty.
-    Journal,
+/// A file of a disk. An fsync covers one file, and faults cover all.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct FileId(pub(super) usize);
+
+impl FileId {
+    pub(super) const STORE: Self = Self(0);
+    /// The journal of the Raft log. It exists while it is not empty.
+    pub(super) const JOURNAL: Self = Self(1);
 }
 
 #[derive(Clone, Default)]
@@ -25,6 +28,8 @@ pub(super) struct Content {
     pub(super) pages: Pages,
     /// Whether the cache holds writes that a failed fsync has lost.
     pub(super) stale_cache: bool,
+    /// The pages that a failed fsync has marked as clean, if they stay cached. Only a new write makes one dirty again.
+    falsely_clean: BTreeSet<usize>,
 }
 
 impl Content {
@@ -34,8 +39,16 @@ impl Content {
         Self { cache, durable, pages: Pages::allocated(bytes.len()), ..Self::default() }
     }
 
-    pub(super) fn submit(&mut self, number: u64, operation: Operation) {
+    pub(super) fn submit(&mut self, number: u64, mut operation: Operation) {
         operation.apply(&mut self.cache, &Fate::Kept);
+        if let Operation::Write(offset, data) = &operation {
+            let pages = offset / PAGE..(offset + data.len()).div_ceil(PAGE);
+            if self.falsely_clean.extract_if(pages.clone(), |_| true).count() > 0 {
+                // The kernel writes back whole pages.
+                let range = pages.start * PAGE..self.cache.len().min(pages.end * PAGE);
+                operation = Operation::Write(range.start, self.cache[range].to_vec());
+            }
+        }
         self.unsynced.push(operation);
         self.numbers.push(number);
     }
@@ -57,6 +70,16 @@ impl Content {
             })
     }
 
+    /// Call it after a failed fsync. As on ext4, the new length is durable, and the lost pages can still be read.
+    pub(super) fn keep_lost_pages(&mut self) {
+        self.durable.resize(self.cache.len(), 0);
+        let pages = self.cache.chunks(PAGE).zip(self.durable.chunks(PAGE)).enumerate();
+        self.falsely_clean = pages
+            .filter(|(_, (cached, durable))| cached != durable)
+            .map(|(page, _)| page)
+            .collect();
+    }
+
     /// After a failed fsync, the next open sees only durable data.
     pub(super) fn drop_stale_cache(&mut self) {
         if std::mem::take(&mut self.stale_cache) {
@@ -66,6 +89,7 @@ impl Content {
 
     /// Discards the cache.
     pub(super) fn reload(&mut self) {
+        self.falsely_clean.clear();
         self.unsynced.clear();
         self.numbers.clear();
         self.cache.clone_from(&self.durable);

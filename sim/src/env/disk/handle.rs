@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::content::Content;
+use super::content::{Content, FileId};
 use super::directory::Directory;
 use super::event::Noted;
 use super::media::DiskFailures;
@@ -80,8 +80,7 @@ impl FaultyDisk {
     pub fn power_on(&self) {
         let mut state = self.state();
         if std::mem::take(&mut state.off) {
-            state.store.reload();
-            state.journal.reload();
+            state.files.iter_mut().for_each(Content::reload);
             state.invalidate_mounts();
         }
     }
@@ -129,7 +128,7 @@ impl FaultyDisk {
     /// A copy of the durable data.
     #[must_use]
     pub fn platter(&self) -> Vec<u8> {
-        self.state().store.durable.clone()
+        self.state().store().durable.clone()
     }
 
     /// Runs `rival` just before the `after`-th acquisition of the free lock, to race for it. Both 0
@@ -159,6 +158,20 @@ impl FaultyDisk {
         self.state().media.failing = Some((count, unsynced, seed));
     }
 
+    /// From now on, later processes too see the writes that a failed fsync has lost, until the power is cut.
+    pub(crate) fn keep_failed_writes_cached(&self) {
+        self.state().caches_failed_writes = true;
+    }
+
+    /// Runs `callback` after so many fsyncs and changes of a length or a name, just before the next one.
+    pub(crate) fn set_trap(&self, steps: usize, callback: impl FnOnce() + Send + 'static) {
+        self.state().trap = Some((steps, Box::new(callback)));
+    }
+
+    pub(crate) fn remove_trap(&self) {
+        self.state().trap = None;
+    }
+
     /// Flips one bit in each of up to `pages` durable 4 KiB pages, and returns their number.
     ///
     /// Skips zero pages, pages of the last fsync, and the first page: redb has no checksum for the
@@ -171,10 +184,10 @@ impl FaultyDisk {
     /// Like [`rot`](Self::rot), within the first `end` bytes.
     pub(crate) fn rot_before(&self, end: usize, pages: u32, seed: u64) -> u32 {
         let state = &mut *self.state();
-        let Content { durable, pages: of_store, .. } = &mut state.store;
+        let Content { durable, pages: of_store, .. } = state.store();
         let end = end.min(durable.len());
         let flipped = of_store.corrupt(&mut durable[..end], pages, seed);
-        state.store.reload();
+        state.store().reload();
         state.invalidate_mounts();
         flipped
     }
@@ -189,15 +202,15 @@ impl FaultyDisk {
     /// Takes a live backup, including unsynced writes. Empty while the store is being created.
     #[must_use]
     pub fn copy(&self) -> Vec<u8> {
-        let state = self.state();
-        if state.directory.is_creating() { Vec::new() } else { state.store.cache.clone() }
+        let mut state = self.state();
+        if state.directory.is_creating() { Vec::new() } else { state.store().cache.clone() }
     }
 
     /// Restores a [backup](Self::copy). The disk must not be mounted.
     pub fn put_back(&self, copy: &[u8]) {
         let mut state = self.state();
         state.drop_images();
-        state.store = Content::of(copy);
+        *state.store() = Content::of(copy);
         state.directory =
             if copy.is_empty() { Directory::default() } else { Directory::with_store() };
         state.invalidate_mounts();
@@ -205,12 +218,12 @@ impl FaultyDisk {
 
     /// Like [`copy`](Self::copy), of the Raft log's journal. Empty if there is none.
     pub(crate) fn copy_journal(&self) -> Vec<u8> {
-        self.state().journal.cache.clone()
+        self.state().file(FileId::JOURNAL).cache.clone()
     }
 
     /// Restores a [copy of a journal](Self::copy_journal).
     pub(crate) fn put_back_journal(&self, copy: &[u8]) {
-        self.state().journal = Content::of(copy);
+        *self.state().file(FileId::JOURNAL) = Content::of(copy);
     }
 
     /// Cancels all pending faults.
@@ -228,7 +241,7 @@ impl FaultyDisk {
 
     /// Marks the disk's content as a store that is still being created.
     pub(crate) fn name_temporary(&self) {
-        self.state().directory.cached.insert("/temporary".into());
+        self.state().directory.link("/temporary".as_ref(), FileId::STORE);
     }
 
     /// Links the disk's content under the path of a member's store.
@@ -251,10 +264,10 @@ impl FaultyDisk {
 /// Omits the content, which may be tens of megabytes.
 impl fmt::Debug for FaultyDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.state();
+        let mut state = self.state();
         f.debug_struct("FaultyDisk")
-            .field("len", &state.store.cache.len())
-            .field("unsynced", &state.store.unsynced.len())
+            .field("len", &state.store().cache.len())
+            .field("unsynced", &state.store().unsynced.len())
             .field("off", &state.off)
             .field("fuse", &state.fuse)
             .finish_non_exhaustive()

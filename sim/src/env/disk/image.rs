@@ -46,16 +46,18 @@ impl DiskState {
         self.images.taken.clear();
     }
 
+    pub(super) fn copy_files_to(&self, other: &FaultyDisk) {
+        let mut other = other.state();
+        other.files.clone_from(&self.files);
+        other.directory = self.directory.clone();
+    }
+
     fn crash_image(&self, seed: u64) -> Option<FaultyDisk> {
         let image = FaultyDisk::new();
-        {
-            let to = &mut *image.state();
-            (to.store, to.journal) = (self.store.clone(), self.journal.clone());
-            to.directory = self.directory.clone();
-        }
+        self.copy_files_to(&image);
         image.cut_power(Unsynced::Tear, seed);
         image.power_on();
         let is_creating = image.state().directory.is_creating();
-        (!is_creating && !image.state().store.cache.is_empty()).then_some(image)
+        (!is_creating && !image.state().store().cache.is_empty()).then_some(image)
     }
 }

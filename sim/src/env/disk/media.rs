@@ -108,4 +108,4 @@ fn below(random: &mut ChaCha8Rng, end: usize) -> usize {
     usize::try_from(draw).unwrap_or_default()
 }
 
-const PAGE: usize = 4_096;
+pub(super) const PAGE: usize = 4_096;

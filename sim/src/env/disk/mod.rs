@@ -14,6 +14,7 @@ mod mount;
 mod operation;
 mod power;
 mod state;
+mod volume;
 
 pub use self::event::{Noted, OnPlatter};
 pub use self::handle::FaultyDisk;
@@ -21,6 +22,9 @@ pub use self::media::DiskFailures;
 pub use self::mount::Mount;
 pub use self::power::{Fuse, FuseAt, PowerCut};
 pub use self::state::Counters;
+#[doc(hidden)]
+pub use self::volume::Volume;
+pub(crate) use self::volume::VolumeMount;
 
 #[cfg(test)]
 mod tests {

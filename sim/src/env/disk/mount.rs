@@ -1,4 +1,4 @@
-//! A process's view of the disk: redb's storage interface, a file system of one store, and the Raft log's journal.
+//! A process's view of the disk: redb's storage interface, named files, and the Raft log's journal.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -44,12 +44,12 @@ impl FaultyDisk {
         // An aborted engine leaves its process alive, so no kill has dropped the cache.
         state.drop_stale_cache();
         state.mounts += 1;
-        Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts, file: FileId::Store }
+        Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts, file: FileId::STORE }
     }
 
     /// Like [`mount`](Self::mount), for a journal that is created with so many blocks.
     pub(crate) fn mount_journal(&self, blocks: u64) -> JournalMount {
-        JournalMount { mount: Mount { file: FileId::Journal, ..self.mount() }, bytes: blocks << 12 }
+        JournalMount { mount: Mount { file: FileId::JOURNAL, ..self.mount() }, bytes: blocks << 12 }
     }
 }
 
@@ -58,16 +58,26 @@ impl Mount {
     pub(crate) const STORE: &str = directory::STORE;
 
     /// Opens another descriptor, with its own lock ownership.
-    fn open_file(&self, mut state: MutexGuard<'_, DiskState>) -> OpenFile {
+    fn open_file(&self, mut state: MutexGuard<'_, DiskState>, file: FileId) -> OpenFile {
         state.mounts += 1;
         let disk = self.disk.clone();
         OpenFile {
-            content: Box::new(Self { id: state.mounts, ..self.duplicate() }),
-            is_at: Box::new(move |path| {
-                let is_there = disk.state().directory.cached.contains(path);
-                if is_there { Ok(true) } else { Err(io::ErrorKind::NotFound.into()) }
-            }),
+            content: Box::new(Self { id: state.mounts, file, ..self.duplicate() }),
+            is_at: Box::new(move |path| Ok(disk.state().directory.find(path)? == file)),
         }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.disk.state().media.full
+    }
+
+    /// Like [`state`](Self::state), for an operation before which a trap may end the process.
+    pub(super) fn step(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let trap = self.state()?.poll_trap();
+        if let Some(callback) = trap {
+            callback();
+        }
+        self.state()
     }
 
     fn duplicate(&self) -> Self {
@@ -75,7 +85,7 @@ impl Mount {
     }
 
     /// Locks the disk's state, if this mount is still valid.
-    fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+    pub(super) fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.disk.state();
         if state.off {
             Err(power_lost())
@@ -103,21 +113,25 @@ impl StorageBackend for Mount {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let len = usize::try_from(len).map_err(|_| out_of_range())?;
-        self.state()?.submit(self.file, Operation::SetLen(len))
+        self.step()?.submit(self.file, Operation::SetLen(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.state()?.fsync(self.file)
+        self.step()?.fsync(self.file)
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut state = self.state()?;
+        let end = usize::try_from(offset).map_err(|_| out_of_range())?.saturating_add(data.len());
+        if state.is_volume && end > state.file(self.file).cache.len() {
+            state.submit(self.file, Operation::SetLen(end))?;
+        }
         let start = state.file(self.file).range(offset, data.len())?.start;
         state.submit(self.file, Operation::Write(start, data.to_vec()))
     }
 
     fn close(&self) -> io::Result<()> {
-        self.state()?.lock.take_if(|id| *id == self.id);
+        self.state()?.locks.retain(|_, id| *id != self.id);
         Ok(())
     }
 
@@ -127,7 +141,7 @@ impl StorageBackend for Mount {
         if let Some(rival) = rival {
             rival();
         }
-        Ok(*self.state()?.lock.get_or_insert(self.id) == self.id)
+        Ok(*self.state()?.locks.entry(self.file).or_insert(self.id) == self.id)
     }
 
     fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
@@ -139,59 +153,54 @@ impl StorageBackend for Mount {
 impl Files for Mount {
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {
         let state = self.state()?;
-        if !state.directory.cached.contains(path) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        Ok(self.open_file(state))
+        let file = state.directory.find(path)?;
+        Ok(self.open_file(state, file))
     }
 
-    /// The disk holds one store, so this discards an unfinished one.
+    /// A disk that holds one store discards an unfinished one.
     async fn create(&self, path: &Path) -> io::Result<OpenFile> {
-        let mut state = self.state()?;
-        state.erase();
-        state.directory.cached.insert(path.into());
-        Ok(self.open_file(state))
+        let mut state = self.step()?;
+        if !state.is_volume {
+            state.erase();
+        }
+        state.directory.require_free(path)?;
+        let file = state.find_or_create(path);
+        Ok(self.open_file(state, file))
     }
 
     async fn exists(&self, path: &Path) -> bool {
-        self.state().is_ok_and(|state| state.directory.cached.contains(path))
+        self.state().is_ok_and(|state| state.directory.find(path).is_ok())
     }
 
     async fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.state()?;
-        if !state.directory.cached.contains(from) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        state.directory.cached.insert(to.into());
-        Ok(())
+        let directory = &mut self.step()?.directory;
+        let file = directory.find(from)?;
+        directory.require_free(to).map(|()| directory.link(to, file))
     }
 
     async fn rename_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
-        self.link(from, to).await?;
-        self.remove(from).await.map(|()| true)
+        let directory = &mut self.step()?.directory;
+        directory.require_free(to)?;
+        directory.rename(from, to).map(|()| true)
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        let directory = &mut self.state()?.directory;
-        let was_there = directory.cached.remove(path);
-        directory.has_unlinked |= was_there;
-        if was_there { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+        self.step()?.directory.unlink(path).map(drop)
     }
 
-    async fn names(&self, _directory: &Path) -> io::Result<Vec<OsString>> {
+    async fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
         let state = self.state()?;
-        Ok(state
-            .directory
-            .cached
-            .iter()
-            .filter_map(|path| path.file_name())
-            .map(Into::into)
-            .collect())
+        let is_listed = |path: &&Path| !state.is_volume || path.parent() == Some(directory);
+        let paths = state.directory.paths().into_iter().filter(is_listed);
+        Ok(paths.filter_map(Path::file_name).map(Into::into).collect())
     }
 
     async fn sync(&self, _directory: &Path) -> io::Result<()> {
-        let mut state = self.state()?;
-        state.fsync(self.file)?;
+        let mut state = self.step()?;
+        // On a disk with one store, this lets fuses and failing fsyncs hit the directory too.
+        if !state.is_volume {
+            state.fsync(self.file)?;
+        }
         state.directory.fsync();
         Ok(())
     }
@@ -212,6 +221,10 @@ impl JournalFile for JournalMount {
 
     fn remove(&self) -> io::Result<()> {
         self.mount.set_len(0)
+    }
+
+    fn has_room(&self, _: u64) -> bool {
+        !self.mount.is_full()
     }
 }
 

@@ -1,6 +1,8 @@
 //! The state of a disk, and what writes, fsyncs and power cuts do to its files.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 
 use super::content::{Content, FileId};
 use super::directory::Directory;
@@ -28,22 +30,28 @@ pub struct Counters {
     pub power_cuts: u64,
 }
 
-type Rival = Box<dyn FnOnce() + Send>;
+type Callback = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 pub(super) struct DiskState {
-    pub(super) store: Content,
-    pub(super) journal: Content,
+    /// By their IDs, the files that were ever used.
+    pub(super) files: Vec<Content>,
+    /// Whether it has any number of named files. Otherwise it has one store, and that store's journal.
+    pub(super) is_volume: bool,
+    /// Whether the writes that a failed fsync has lost stay cached for later processes.
+    pub(super) caches_failed_writes: bool,
+    /// A countdown of fsyncs and changes of a length or a name, and the callback that runs when it is over.
+    pub(super) trap: Option<(usize, Callback)>,
     /// Each with the name of its file. `None` unless recording is on.
     pub(super) events: Option<Vec<(&'static str, Noted)>>,
     pub(super) off: bool,
     /// Mounts of an earlier epoch are invalid.
     pub(super) epoch: u64,
     pub(super) fuse: Option<Fuse>,
-    /// The mount that holds the file lock.
-    pub(super) lock: Option<u64>,
+    /// The mount that holds the lock of each file.
+    pub(super) locks: BTreeMap<FileId, u64>,
     /// A countdown of lock acquisitions, and the callback that runs before the last one.
-    pub(super) rival: Option<(u32, Rival)>,
+    pub(super) rival: Option<(u32, Callback)>,
     /// The ID of the latest mount.
     pub(super) mounts: u64,
     pub(super) counters: Counters,
@@ -57,15 +65,37 @@ pub(super) struct DiskState {
 
 impl DiskState {
     pub(super) fn file(&mut self, file: FileId) -> &mut Content {
-        match file {
-            FileId::Store => &mut self.store,
-            FileId::Journal => &mut self.journal,
+        if self.files.len() <= file.0 {
+            self.files.resize_with(file.0 + 1, Content::default);
         }
+        &mut self.files[file.0]
+    }
+
+    pub(super) fn store(&mut self) -> &mut Content {
+        self.file(FileId::STORE)
+    }
+
+    pub(super) fn find_or_create(&mut self, path: &Path) -> FileId {
+        self.directory.find(path).unwrap_or_else(|_| {
+            let file = FileId(self.files.len());
+            self.files.push(Content::default());
+            self.directory.link(path, file);
+            file
+        })
+    }
+
+    /// Counts a step, and returns the trap's callback if it is due.
+    pub(super) fn poll_trap(&mut self) -> Option<Callback> {
+        if let Some((left @ 1.., _)) = &mut self.trap {
+            *left -= 1;
+            return None;
+        }
+        self.trap.take().map(|(_, callback)| callback)
     }
 
     /// Counts an attempt on the free lock, and returns the rival if it is due.
-    pub(super) fn poll_rival(&mut self) -> Option<Rival> {
-        let (left, _) = self.rival.as_mut().filter(|_| self.lock.is_none())?;
+    pub(super) fn poll_rival(&mut self) -> Option<Callback> {
+        let (left, _) = self.rival.as_mut().filter(|_| self.locks.is_empty())?;
         *left = left.saturating_sub(1);
         self.rival.take_if(|(left, _)| *left == 0).map(|(_, rival)| rival)
     }
@@ -76,11 +106,8 @@ impl DiskState {
             self.cut_power(fuse.unsynced, fuse.seed);
             return Err(power_lost());
         }
-        let Content { pages, cache, .. } = match file {
-            FileId::Store => &mut self.store,
-            FileId::Journal => &mut self.journal,
-        };
-        if !self.media.allocate(pages, &operation, cache.len()) {
+        let len = self.file(file).cache.len();
+        if !self.media.allocate(&mut self.files[file.0].pages, &operation, len) {
             self.record(file, Noted::NoRoom);
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is full"));
         }
@@ -112,7 +139,11 @@ impl DiskState {
         {
             self.record(file, Noted::FailedSync(count));
             self.resolve_unsynced(file, unsynced, seed, &mut PowerCut::default());
-            self.file(file).stale_cache = true;
+            if self.caches_failed_writes {
+                self.file(file).keep_lost_pages();
+            } else {
+                self.file(file).stale_cache = true;
+            }
             return Err(io::Error::other("the disk failed to sync"));
         }
         if blown.is_none_or(|fuse| matches!(fuse.at, FuseAt::AfterSync(_))) {
@@ -147,11 +178,11 @@ impl DiskState {
     pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) {
         assert!(!self.off, "power is cut once");
         let mut cut = PowerCut::default();
-        for file in [FileId::Store, FileId::Journal] {
+        for file in (0..self.files.len()).map(FileId) {
             self.resolve_unsynced(file, unsynced, seed, &mut cut);
         }
         if self.directory.cut_power(unsynced, seed) {
-            self.store.durable.clear();
+            self.store().durable.clear();
         }
         self.off = true;
         self.fuse = None;
@@ -190,22 +221,22 @@ impl DiskState {
     pub(super) fn invalidate_mounts(&mut self) {
         self.drop_stale_cache();
         self.epoch += 1;
-        self.lock = None;
+        self.locks.clear();
     }
 
     pub(super) fn drop_stale_cache(&mut self) {
-        self.store.drop_stale_cache();
-        self.journal.drop_stale_cache();
+        self.files.iter_mut().for_each(Content::drop_stale_cache);
     }
 
     pub(super) fn erase(&mut self) {
         self.drop_images();
-        (self.store, self.journal, self.directory) = Default::default();
+        self.files.clear();
+        self.directory = Directory::default();
     }
 
     fn record(&mut self, file: FileId, event: Noted) {
         if let Some(events) = &mut self.events {
-            events.push((if file == FileId::Store { "store" } else { "journal" }, event));
+            events.push((if file == FileId::STORE { "store" } else { "journal" }, event));
         }
     }
 

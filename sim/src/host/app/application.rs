@@ -38,6 +38,8 @@ pub(crate) struct Application<S> {
 pub(crate) struct ProcessOptions {
     /// Whether the members run server programs.
     pub(crate) has_servers: bool,
+    /// Whether a client operates [hosts](super::machine) of its own.
+    pub(crate) has_hosts: bool,
     /// Whether the run has the test program to itself.
     pub(crate) is_isolated: bool,
     pub(crate) allows_task_panics: bool,

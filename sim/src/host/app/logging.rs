@@ -68,6 +68,18 @@ fn is_of_application(target: &str, level: Level) -> bool {
     }
 }
 
+/// On the hosts of an operator, our own crates are the application.
+fn is_of_host(target: &str, level: Level) -> bool {
+    target.starts_with("lessor") && level <= Level::WARN
+}
+
+fn has_hosts() -> bool {
+    let has_hosts = |current: &RefCell<Option<Process>>| {
+        current.borrow().as_ref().is_some_and(|process| process.options.has_hosts)
+    };
+    CURRENT.try_with(has_hosts) == Ok(true)
+}
+
 /// `None` if the test has no filter.
 fn passes_filter(target: &str, level: Level) -> Option<bool> {
     let passes = |current: &RefCell<Option<Process>>| {
@@ -100,13 +112,16 @@ struct ToTrace;
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for ToTrace {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        let is_wanted = is_of_application(metadata.target(), *metadata.level());
+        let is_wanted = is_of_application(metadata.target(), *metadata.level())
+            || is_of_host(metadata.target(), *metadata.level());
         if is_wanted { Interest::sometimes() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         let (target, level) = (metadata.target(), *metadata.level());
-        is_of_application(target, level) && passes_filter(target, level) != Some(false)
+        let is_wanted =
+            is_of_application(target, level) || is_of_host(target, level) && has_hosts();
+        is_wanted && passes_filter(target, level) != Some(false)
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {

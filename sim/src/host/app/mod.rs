@@ -6,6 +6,7 @@ mod client;
 #[cfg(tokio_unstable)]
 mod event_loop;
 mod logging;
+pub mod machine;
 #[cfg(tokio_unstable)]
 mod member;
 mod net;

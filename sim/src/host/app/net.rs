@@ -135,11 +135,26 @@ impl ClientNetwork {
         port: u16,
         from_port: u16,
     ) -> io::Result<Socket> {
-        let (shared, from) = (&process.shared, process.client);
+        let socket = self.dial(process, name, port, from_port).await;
+        let outcome = socket
+            .as_ref()
+            .map_or_else(ToString::to_string, |_| format!("connects to {name}:{port}"));
+        process.note("call", &outcome);
+        socket
+    }
+
+    /// Connects to a client without a line in the trace.
+    pub(super) async fn dial(
+        &self,
+        process: &Process,
+        name: &str,
+        port: u16,
+        from_port: u16,
+    ) -> io::Result<Socket> {
+        let shared = &process.shared;
+        let from = process.client;
         let error = |kind: ErrorKind, why: &str| {
-            let message = format!("cannot connect to {name}:{port}: {why}");
-            shared.world().client_note(from, "call", &message);
-            io::Error::new(kind, message)
+            io::Error::new(kind, format!("cannot connect to {name}:{port}: {why}"))
         };
         let to = shared.world().clients.position(name);
         let to = to.ok_or_else(|| error(ErrorKind::NotFound, "no client has this name"))?;
@@ -155,7 +170,6 @@ impl ClientNetwork {
             far,
             (addresses::of(Endpoint::Client(from)), from_port).into(),
         );
-        shared.world().client_note(from, "call", &format!("connects to {name}:{port}"));
         Ok(near)
     }
 

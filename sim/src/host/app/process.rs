@@ -84,9 +84,10 @@ impl Process {
             alive: Semaphore::new(0),
         }));
         if let Some(sandbox) = &process.sandbox {
-            // One of tokio's tasks at a time, so that a pause can begin between any two.
+            // One of tokio's tasks at a time, so that a pause can begin between any two. Nothing pauses an operator.
+            let tasks = if process.options.has_hosts { 64 } else { 1 };
             let (own, driver) = (process.clone(), sandbox.driver());
-            sandbox.node.spawn(async move { own.run_with_tokio_tasks(driver, 1).await });
+            sandbox.node.spawn(async move { own.run_with_tokio_tasks(driver, tasks).await });
         }
         process
     }

@@ -71,8 +71,11 @@ pub(crate) struct Condition<S> {
     pub(crate) name: String,
     pub(crate) when: When,
     pub(crate) holds: Box<Predicate<S>>,
+    /// Says what is wrong. Without it a failure shows the state.
+    pub(crate) explain: Option<Arc<Explain<S>>>,
 }
 
+type Explain<S> = dyn Fn(&S) -> Option<String> + Send + Sync;
 type Predicate<S> = dyn Fn(&S, &RunStatus) -> bool + Send + Sync;
 
 /// When a condition must hold.
@@ -138,7 +141,7 @@ impl<S: Debug> RunState<S> {
             return;
         }
         let status = RunStatus(shared.clone());
-        for (number, Condition { name, when, holds }) in
+        for (number, Condition { name, when, holds, explain }) in
             (1..).zip(self.conditions.iter().map(|it| &**it))
         {
             let is_violated = match when {
@@ -151,12 +154,16 @@ impl<S: Debug> RunState<S> {
                 }
             };
             if is_violated {
-                let state = shortened(&format!("{value:?}"), 2_000);
+                let state = || shortened(&format!("{value:?}"), 2_000);
+                let explained = explain.as_ref().and_then(|explain| explain(value));
                 let finding = Finding {
                     id: format!("A{number}"),
                     title: name.clone(),
                     is_liveness: matches!(when, When::AtTheEnd),
-                    message: format!("the invariant does not hold for {state}"),
+                    message: explained.map_or_else(
+                        || format!("the invariant does not hold for {}", state()),
+                        |text| shortened(&text, 2_000),
+                    ),
                     member: None,
                     lease: None,
                 };

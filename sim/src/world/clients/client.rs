@@ -23,6 +23,8 @@ pub(crate) struct Client {
     /// How often it has started.
     starts: u64,
     storage: ClientStorage,
+    /// The longest that a healthy link takes.
+    pub(super) max_hop_ms: u32,
     /// In nanoseconds, without the steps.
     wall_clock_skew: i64,
     pub(super) faults: Effects,
@@ -92,6 +94,7 @@ impl Client {
             process: Process::Down,
             starts: 0,
             storage: ClientStorage::default(),
+            max_hop_ms: 5,
             wall_clock_skew: (skew_ms - i64::from(MAX_SKEW_MS)) * 1_000_000,
             faults: Effects::default(),
         }
@@ -203,7 +206,7 @@ impl Client {
 
     /// The latency of a healthy link or disk.
     pub(crate) fn hop(&mut self) -> Duration {
-        self.random.1.span_ms(1, 5)
+        self.random.1.span_ms(1, self.max_hop_ms)
     }
 
     pub(crate) fn take_delay(&mut self) -> Duration {

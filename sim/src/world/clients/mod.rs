@@ -9,6 +9,7 @@ mod storage;
 // What the world does with it.
 mod application;
 mod faults;
+mod hosts;
 mod io;
 mod servers;
 mod status;
@@ -82,6 +83,11 @@ impl Clients {
         if let Some(survey) = &self.survey {
             record(&mut survey.lock().unwrap_or_else(PoisonError::into_inner));
         }
+    }
+
+    /// How many faults still wait for their window.
+    pub(crate) fn unfired_faults(&self) -> u64 {
+        self.armed.len() as u64
     }
 
     /// How many are up.

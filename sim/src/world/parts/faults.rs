@@ -66,7 +66,7 @@ impl Faults {
         self.counts.get(kind.name()).map_or(0, |count| count.effective)
     }
 
-    pub(crate) fn has_effect(&mut self, kind: FaultKind) {
+    pub(crate) fn record_effect(&mut self, kind: FaultKind) {
         self.count(kind.name()).effective += 1;
     }
 
@@ -81,7 +81,7 @@ impl Faults {
     /// A campaign has ended.
     pub(crate) fn election_ends(&mut self, candidate: MemberId, is_elected: bool) {
         if self.candidates.remove(&candidate) && is_elected {
-            self.has_effect(FaultKind::Elect);
+            self.record_effect(FaultKind::Elect);
         }
     }
 
@@ -93,7 +93,7 @@ impl Faults {
     /// An operation hits these active faults. Each counts as effective once.
     pub(crate) fn count_hit(&mut self, which: impl Fn(&Fault) -> bool) {
         for kind in self.active.meet(which) {
-            self.has_effect(kind);
+            self.record_effect(kind);
         }
     }
 

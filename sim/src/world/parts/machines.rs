@@ -32,7 +32,7 @@ impl Machines {
         let Script { clocks, seed, members, .. } = scenario;
         let all = (1..=(*members).into()).map(MemberId).map(|member| Machine {
             process: Process::default(),
-            storage: Storage::new(scenario.log_is_in_store()),
+            storage: Storage::new(scenario),
             clock: Clock::new(clocks.offset(member), clocks.drift_ppm(member)),
             highest_reading: Instant::ZERO,
         });

@@ -10,7 +10,7 @@ use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::journal::last_record_offset;
 use crate::judge::Exchange;
 use crate::scenario::operation::Edit;
-use crate::scenario::{Crash, CrashWhen, Unsynced};
+use crate::scenario::{Crash, CrashWhen, Script, Unsynced};
 
 #[derive(Default)]
 pub(crate) struct Storage {
@@ -72,8 +72,12 @@ struct PendingCrash {
 }
 
 impl Storage {
-    pub(super) fn new(synced_by_log: bool) -> Self {
+    pub(super) fn new(scenario: &Script) -> Self {
         let disk = FaultyDisk::default();
+        if scenario.deployment.caches_failed_writes {
+            disk.keep_failed_writes_cached();
+        }
+        let synced_by_log = scenario.log_is_in_store();
         let log_disk = if synced_by_log { disk.clone() } else { FaultyDisk::default() };
         Self { disk, log_disk, synced_by_log, ..Self::default() }
     }

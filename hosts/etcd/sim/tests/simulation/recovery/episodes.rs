@@ -1,0 +1,117 @@
+//! What a seed does: it founds a cluster, and several times disturbs it, crashes all of it, and recovers it. Each
+//! episode begins and ends with a cluster that serves, so shrinking can remove any of them.
+
+use std::sync::Arc;
+
+use super::cluster::Cluster;
+use super::disasters::id_of;
+use super::run::Run;
+
+/// These configure the whole run. Each comes with its chance in percent.
+const SETTINGS: [(&str, u32); 4] = [
+    ("three-members", 60),
+    ("five-members", 17),
+    ("slow-network", 67),
+    ("interrupted-commands", 90),
+];
+
+/// Each of these may precede a disaster, with its chance in percent.
+const INCIDENTS: [(&str, u32); 12] = [
+    ("address-passes-to-namesake", 10),
+    ("drill", 10),
+    ("one-member-recovered", 10),
+    ("disk-copies-start", 10),
+    ("recovery-undone", 10),
+    ("one-member-restored", 12),
+    ("removed-store-reused", 12),
+    ("member-replaced", 25),
+    ("defragmentations-fail", 10),
+    ("member-renamed", 25),
+    ("membership-mistake", 33),
+    ("disk-fills", 10),
+];
+
+/// All members crash, and one of these follows.
+const DISASTERS: [&str; 8] = [
+    "backup-during-restart",
+    "damaged-restart",
+    "damaged-restart",
+    "damaged-restart",
+    "force",
+    "force",
+    "restore",
+    "restore",
+];
+
+pub(crate) fn plan(below: &mut dyn FnMut(u32) -> u32) -> Vec<&'static str> {
+    let mut names = Vec::from_iter(SETTINGS.iter().filter(|it| below(100) < it.1).map(|it| it.0));
+    names.push("founding");
+    for _ in 0..=below(3) {
+        names.extend(INCIDENTS.iter().filter(|it| below(100) < it.1).map(|it| it.0));
+        names.push(DISASTERS[below(8) as usize]);
+    }
+    names
+}
+
+pub(crate) async fn play(run: &Arc<Run>) {
+    run.reseed(run.setting("founding").unwrap_or(0));
+    let mut cluster = Cluster::new(run);
+    cluster.found().await;
+    Box::pin(cluster.must_back_up()).await;
+    for (name, seed) in run.operator.episodes() {
+        if name == "founding" || SETTINGS.iter().any(|it| it.0 == name) {
+            continue;
+        }
+        run.note(format_args!("episode {name}"));
+        run.reseed(seed);
+        if DISASTERS.contains(&&*name) {
+            Box::pin(disaster(&mut cluster, &name)).await;
+        } else {
+            Box::pin(incident(&mut cluster, &name)).await;
+        }
+        cluster.settle().await;
+    }
+}
+
+async fn incident(cluster: &mut Cluster, name: &str) {
+    let machine = &cluster.run.pick(&cluster.members);
+    let is_by_rpcs = cluster.run.one_in(3);
+    let id = id_of(&cluster.roster().await, machine);
+    match name {
+        "defragmentations-fail" => Box::pin(cluster.fail_defragmentations(machine)).await,
+        "member-renamed" => Box::pin(cluster.rename_by_mistake(machine)).await,
+        "disk-fills" => Box::pin(cluster.fill_disk(machine)).await,
+        "membership-mistake" => {
+            Box::pin(cluster.make_mistake(machine, id)).await;
+            Box::pin(cluster.defragment(machine)).await;
+        }
+        // The other incidents need a majority without the machine.
+        _ if cluster.members.len() == 1 && INCIDENTS.iter().any(|it| it.0 == name) => {}
+        "address-passes-to-namesake" => Box::pin(cluster.pass_address_to_namesake(machine)).await,
+        "drill" => Box::pin(cluster.drill(machine)).await,
+        "one-member-recovered" => Box::pin(cluster.recover_one_by_mistake(machine)).await,
+        "disk-copies-start" => Box::pin(cluster.start_disk_copies()).await,
+        "recovery-undone" => Box::pin(cluster.undo_recovery(machine)).await,
+        "one-member-restored" => Box::pin(cluster.restore_at_one_by_mistake()).await,
+        "removed-store-reused" => Box::pin(cluster.reuse_removed_store()).await,
+        // After a replacement the member's ID no longer follows from its name.
+        "member-replaced" if is_by_rpcs => Box::pin(cluster.replace_by_rpcs(machine, id)).await,
+        "member-replaced" => {
+            cluster.crash(machine).await;
+            Box::pin(cluster.replace(machine, id)).await;
+        }
+        _ => panic!("no episode is named {name:?}; {} lists them", file!()),
+    }
+}
+
+async fn disaster(cluster: &mut Cluster, name: &str) {
+    let machine = &cluster.run.pick(&cluster.members);
+    let roster = &cluster.roster().await;
+    Box::pin(cluster.crash_all()).await;
+    match name {
+        "backup-during-restart" => Box::pin(cluster.back_up_during_restart(machine)).await,
+        "damaged-restart" => Box::pin(cluster.restart_damaged(roster)).await,
+        "force" => Box::pin(cluster.force(machine, roster)).await,
+        _ => Box::pin(cluster.restore_any(machine, roster)).await,
+    }
+}

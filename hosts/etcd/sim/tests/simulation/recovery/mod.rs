@@ -1,0 +1,42 @@
+//! The procedures of docs/RECOVERY.md, on the simulator's machines.
+//!
+//! Members run the program's own start from its flags, and the tools their own code. A seed draws [`episodes`], the
+//! [`operator`] follows the guide and the error messages, and a [`client`] at each member checks the [`Rule`]s.
+#![cfg(tokio_unstable)]
+
+use lessor_server::knobs::{LISTED_LEASES, SNAPSHOT_CHUNK_BYTES};
+use lessor_sim::Simulation;
+
+use self::run::{Rule, Run, Verdict};
+
+mod bystanders;
+mod client;
+mod cluster;
+mod damage;
+mod disasters;
+mod episodes;
+mod etcdctl;
+mod grpc;
+mod machine;
+mod operator;
+mod run;
+
+#[test]
+fn recovery_rules() {
+    // The server's other knobs make it shed load, which these clients do not expect.
+    let knobs = [lessor_etcd::knobs::ALL, &[SNAPSHOT_CHUNK_BYTES, LISTED_LEASES]].concat();
+    let mut simulation = Simulation::new(Verdict::default)
+        .episodes(&knobs, episodes::plan)
+        .log_filter("warn,lessor_raft::transport=off")
+        .client("operator", async |operator| {
+            Box::pin(episodes::play(&Run::new(operator.clone()))).await;
+            operator.state(|verdict| *verdict = Verdict::Passed);
+            operator.finish_run();
+            // A client that returns would be restarted.
+            std::future::pending().await
+        });
+    for rule in Rule::ALL {
+        simulation = simulation.property(&format!("{rule:?}"), move |it| it.violation_of(rule));
+    }
+    simulation.finally("Progress", |it| matches!(it, Verdict::Passed)).seeds(0..24).run();
+}

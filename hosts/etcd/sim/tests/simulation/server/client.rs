@@ -1,0 +1,104 @@
+//! A simulated process: its clock, its random numbers, and its access to the model.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lessor::MemberId;
+use lessor::driver::Executor;
+use lessor_etcd_sim::describe;
+use lessor_sim::server::Observation;
+
+use crate::server::model::Model;
+use crate::server::profile::{self, Profile};
+use crate::server::property::Violation;
+use crate::server::{FAULTY, State, lock};
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) process: lessor_sim::Client<State>,
+    model: Arc<Mutex<Model>>,
+}
+
+impl Client {
+    pub(crate) fn new(process: lessor_sim::Client<State>) -> Self {
+        Self { model: process.state(|state| state.model.clone()), process }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.process.name()
+    }
+
+    pub(crate) fn executor(&self) -> &Executor {
+        self.process.handle().executor()
+    }
+
+    pub(crate) fn until_audit(&self) -> Duration {
+        FAULTY.saturating_sub(self.process.elapsed())
+    }
+
+    /// Any member, even one that has yet to join or was removed.
+    pub(crate) fn member(&self) -> MemberId {
+        self.pick(&self.process.members())
+    }
+
+    /// Repeats a workload, and cancels it when the audit begins.
+    pub(crate) async fn repeat_until_audit(&self, mut workload: impl AsyncFnMut()) {
+        let forever = async {
+            loop {
+                // Boxed here and elsewhere, because nested futures outgrow the stack without optimisation.
+                Box::pin(workload()).await;
+            }
+        };
+        self.executor().timeout(self.until_audit(), forever).await;
+    }
+
+    /// Shows a request in the trace.
+    pub(crate) fn note_call(&self, method: &str, request: &impl prost::Message) {
+        self.process.observe(&Observation::Call(&describe::call(method, request)));
+    }
+
+    pub(crate) fn profile(&self) -> Profile {
+        self.model(|model| model.profile(&|| self.executor().random()))
+    }
+
+    /// Records what must happen before the run ends, or with `None` that it has.
+    pub(crate) fn set_pending(&self, who: &str, what: Option<&str>) {
+        self.process.state(|state| match what {
+            Some(what) => state.pending.insert(who.to_owned(), what.to_owned()),
+            None => state.pending.remove(who),
+        });
+    }
+
+    pub(crate) fn model<T>(&self, access: impl FnOnce(&mut Model) -> T) -> T {
+        access(&mut lock(&self.model))
+    }
+
+    pub(crate) fn check(&self, check: impl FnOnce(&mut Model) -> Result<(), Violation>) {
+        self.model(|model| model.check(check));
+        if self.model(|model| model.broken.is_some()) {
+            // The simulator evaluates the invariants at each access.
+            self.process.state(|_| ());
+        }
+    }
+
+    pub(crate) fn below(&self, bound: i64) -> i64 {
+        (self.executor().random() >> 1).cast_signed() % bound
+    }
+
+    pub(crate) fn one_in(&self, bound: i64) -> bool {
+        self.below(bound) == 0
+    }
+
+    pub(crate) fn pick<T: Clone>(&self, choices: &[T]) -> T {
+        profile::pick(&|| self.executor().random(), choices)
+    }
+
+    pub(crate) fn millis(&self, bound: i64) -> Duration {
+        Duration::from_millis(self.below(bound).unsigned_abs())
+    }
+
+    /// Sleeps for less than so many milliseconds.
+    pub(crate) async fn pause(&self, bound: i64) {
+        self.process.sleep(self.millis(bound)).await;
+    }
+}

@@ -1,0 +1,145 @@
+//! Random KV and watch requests, with every option. A few are invalid.
+
+use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
+use lessor_etcd::proto::etcdserverpb::request_op::Request;
+use lessor_etcd::proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreateRequest,
+};
+
+use crate::server::client::Client;
+use crate::server::spec::RESERVED_LEASE;
+
+/// The names of locks sort before these, so only a range from `\0` covers their keys.
+const KEYS: [&str; 6] = ["a", "b", "b\0", "c", "cc", "e"];
+
+/// Few IDs, so that they are granted again.
+pub(crate) fn lease(client: &Client) -> i64 {
+    if client.one_in(15) { client.pick(&[0, RESERVED_LEASE]) } else { client.pick(&[1, 2, -3]) }
+}
+
+/// Near the current revision or the compaction, on either side.
+pub(crate) fn revision(client: &Client) -> i64 {
+    let (revision, compacted) = client.model(|it| (it.latest().revision(), it.latest().compacted));
+    let near = [revision, revision + 1, revision - client.below(9), revision - client.below(4)];
+    if client.one_in(4) { compacted + client.below(3) - 1 } else { client.pick(&near) }
+}
+
+pub(crate) fn value(client: &Client) -> Vec<u8> {
+    let length = client.pick(&[0, 1, 1, 6, 6, 6, 6, 6, 6, 6, 40, 250]);
+    client.executor().random().to_le_bytes().into_iter().cycle().take(length).collect()
+}
+
+pub(crate) fn put(client: &Client) -> PutRequest {
+    let (ignore_value, ignore_lease) = (client.one_in(10), client.one_in(10));
+    let is_given = |is_ignored: bool| !is_ignored || client.one_in(8);
+    PutRequest {
+        key: key(client),
+        value: if is_given(ignore_value) { value(client) } else { Vec::new() },
+        lease: if is_given(ignore_lease) && client.one_in(3) { lease(client) } else { 0 },
+        prev_kv: client.one_in(2),
+        ignore_value,
+        ignore_lease,
+    }
+}
+
+pub(crate) fn delete(client: &Client) -> DeleteRangeRequest {
+    let key = if client.one_in(40) { vec![0] } else { key(client) };
+    let range_end = if client.one_in(2) { range_end(client) } else { Vec::new() };
+    DeleteRangeRequest { key, range_end, prev_kv: client.one_in(2) }
+}
+
+pub(crate) fn range(client: &Client) -> RangeRequest {
+    let revision = |one_in| if client.one_in(one_in) { revision(client) } else { 0 };
+    let choice = |count| if client.one_in(100) { count } else { client.below(count) };
+    RangeRequest {
+        key: if client.one_in(3) { vec![0] } else { key(client) },
+        range_end: range_end(client),
+        limit: client.pick(&[0, 0, 0, -1, 1, 1, 2, 3]),
+        revision: revision(4),
+        sort_order: choice(3).try_into().unwrap(),
+        sort_target: choice(5).try_into().unwrap(),
+        serializable: client.one_in(3),
+        keys_only: client.one_in(6),
+        count_only: client.one_in(10),
+        min_mod_revision: revision(12),
+        max_mod_revision: revision(12),
+        min_create_revision: revision(12),
+        max_create_revision: revision(12),
+    }
+}
+
+pub(crate) fn txn(client: &Client) -> TxnRequest {
+    let only_reads = client.one_in(4);
+    let mut txn = level(client, only_reads, 3);
+    if client.one_in(12) {
+        // Enough scans to cross the limit on visits.
+        let (key, range_end) = (vec![0], vec![0]);
+        let scan = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+        txn.success.splice(..0, vec![Request::RequestRange(scan).into(); 5]);
+    }
+    txn
+}
+
+pub(crate) fn watch(client: &Client) -> WatchCreateRequest {
+    let (revision, compacted) = client.model(|it| (it.latest().revision(), it.latest().compacted));
+    let near = [revision - client.below(9), revision + client.below(9), compacted - 1];
+    let filters = [&[][..], &[], &[], &[], &[], &[0], &[1], &[1, 7, 1], &[1, 0]];
+    WatchCreateRequest {
+        key: if client.one_in(5) { Vec::new() } else { key(client) },
+        range_end: range_end(client),
+        start_revision: client
+            .pick(&[0, 0, compacted, compacted, compacted, near[0], near[1], near[2]]),
+        progress_notify: client.one_in(2),
+        filters: client.pick(&filters).into(),
+        prev_kv: client.one_in(2),
+        watch_id: client.pick(&[0, 0, 0, 0, 1, 2, 7, -2]),
+        fragment: client.one_in(2),
+    }
+}
+
+fn level(client: &Client, only_reads: bool, depth: u8) -> TxnRequest {
+    let operation = |_| match client.below(100) {
+        _ if only_reads => Request::RequestRange(range(client)).into(),
+        0 => RequestOp::default(),
+        1..18 if depth > 1 => Request::RequestTxn(level(client, false, depth - 1)).into(),
+        18..35 => Request::RequestDeleteRange(delete(client)).into(),
+        35..55 => Request::RequestRange(range(client)).into(),
+        _ => Request::RequestPut(put(client)).into(),
+    };
+    let branch = |lengths| (0..client.pick(lengths)).map(operation).collect();
+    TxnRequest {
+        compare: (0..client.pick(&[0, 1, 1, 1, 2])).map(|_| compare(client)).collect(),
+        success: branch(&[0, 1, 2, 2, 2, 3, 4]),
+        failure: branch(&[0, 0, 1, 1, 2, 2, 3]),
+    }
+}
+
+/// Its operand is near what the key has now, so that each result is likely.
+fn compare(client: &Client) -> Compare {
+    let (key, target) = (key(client), client.pick(&[0, 1, 2, 3, 4]));
+    let kv = client.model(|model| model.latest().get(&key).cloned()).unwrap_or_default();
+    let offset = client.pick(&[0, 0, -1, 1]);
+    let target_union = match if client.one_in(10) { client.pick(&[0, 3, 5]) } else { target } {
+        0 => Some(TargetUnion::Version(kv.version + offset)),
+        1 => Some(TargetUnion::CreateRevision(kv.create_revision + offset)),
+        2 => Some(TargetUnion::ModRevision(kv.mod_revision + offset)),
+        3 => Some(TargetUnion::Value(if offset == 0 { kv.value } else { value(client) })),
+        4 => Some(TargetUnion::Lease(kv.lease + offset)),
+        _ => None,
+    };
+    let range_end = if client.one_in(3) { range_end(client) } else { Vec::new() };
+    Compare { result: client.pick(&[0, 0, 1, 2, 3]), target, key, range_end, target_union }
+}
+
+fn key(client: &Client) -> Vec<u8> {
+    if client.one_in(150) { Vec::new() } else { client.pick(&KEYS).into() }
+}
+
+/// It may lie before the key. A long one takes a request towards the limits on its size.
+fn range_end(client: &Client) -> Vec<u8> {
+    if client.one_in(7) {
+        return vec![b'd'; 130];
+    }
+    client.pick(&["", "", "\0", "\0", "c", "d", "f"]).into()
+}

@@ -1,0 +1,169 @@
+//! Scenarios for a user's application. Their faults end after two thirds of the run.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use self::servers::{add_behaviours, add_member_changes, add_server_faults};
+use self::survey::Survey;
+use self::targeted::{Targeted, member_faults};
+use super::clients::{client_faults, client_step, correlated, longest_fault_ms, single_cut_offs};
+use super::draw::Draw;
+use super::swarm::faults::Limits;
+use super::{add_stress, step};
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::deployment::Settings;
+use crate::scenario::operation::{Activity, Procedure, Workload};
+use crate::scenario::{Ending, MemberClock, PartName, Script, ScriptStep, Span};
+
+mod rotation;
+mod servers;
+pub(super) mod survey;
+mod targeted;
+
+/// What a test has said of its application and its cluster.
+pub(crate) struct Deployed {
+    /// The cluster's shape, without faults.
+    pub(crate) empty: Script,
+    pub(crate) clients: Vec<String>,
+    /// Whether the members run a server program.
+    pub(crate) has_servers: bool,
+    pub(crate) is_on_raft: bool,
+    /// What the servers can imitate of etcd.
+    pub(crate) behaviours: &'static [&'static str],
+}
+
+/// Draws the names of a seed's episodes, with a function that returns a number below its argument.
+pub(crate) type Plan = fn(&mut dyn FnMut(u32) -> u32) -> Vec<&'static str>;
+
+impl Deployed {
+    /// An empty survey, and the run that fills it.
+    pub(crate) fn survey(&self) -> (Survey, Script) {
+        let survey = Survey::new(self.limits().until);
+        let mut steps = vec![await_leader()];
+        steps.extend(survey.steps(&self.clients));
+        (survey, self.scenario(0, steps))
+    }
+
+    /// A seed that tests the application.
+    pub(crate) fn targeted(&self, seed: u64, survey: &Survey) -> Script {
+        let mut draw = Draw::stream(seed, "application/faults");
+        let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
+        let (clients, limits, has_servers) = (&self.clients, self.limits(), self.has_servers);
+        let has_connections = self.needs_raft();
+        Targeted { draw, survey, clients, limits, has_servers, has_connections, steps: &mut steps }
+            .add_faults(seed);
+        let mut scenario = self.scenario(seed, steps);
+        // Elections take as long as in production, with a third of the heartbeats.
+        scenario.deployment.election_ticks = 3;
+        add_behaviours(&mut scenario, self.behaviours);
+        scenario
+    }
+
+    /// A seed that tests the members. It may have any fault, and lowers these knobs.
+    pub(crate) fn swarm(&self, seed: u64, knobs: &[lessor::knobs::Knob]) -> Script {
+        let draw = &mut Draw::stream(seed, "application/faults");
+        let (clients, limits) = (&self.clients, self.limits());
+        let Limits { members, until, .. } = limits;
+        let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
+        steps.extend(client_faults(draw, clients, until));
+        for _ in 0..draw.below(5) {
+            let kind = draw.pick(&Vec::from_iter(member_faults()));
+            if members > 1 || !kind.is_link_fault() {
+                kind.inject(draw, &limits, &mut steps);
+            }
+        }
+        steps.extend(single_cut_offs(draw, clients, members, until));
+        if draw.chance(50) {
+            let common = draw.pick(&[None, None, Some(ClientAction::Kill)]);
+            steps.extend(correlated(draw, clients, until, common));
+        }
+        if draw.chance(40) {
+            steps.push(start_up_fault(draw, clients, until));
+        }
+        if self.has_servers {
+            add_server_faults(draw, clients, &limits, &mut steps);
+        }
+        let mut scenario = self.scenario(seed, steps);
+        if self.has_servers {
+            add_member_changes(&mut scenario);
+        }
+        add_stress(&mut scenario, knobs);
+        scenario
+    }
+
+    /// A seed for an operator. Each episode has a seed of its own, so that removing one leaves the choices of the others.
+    pub(crate) fn episodes(&self, seed: u64, knobs: &[lessor::knobs::Knob], plan: Plan) -> Script {
+        let mut draw = Draw::stream(seed, "episodes");
+        let names = plan(&mut |bound| draw.below(bound));
+        let episode = |name: &str| {
+            let episode =
+                Procedure::OperatorEpisode { name: name.to_owned(), seed: draw.below(1 << 30) };
+            step(Duration::ZERO, Activity::Admin(episode).once())
+        };
+        let mut scenario = self.scenario(seed, names.into_iter().map(episode).collect());
+        let all = lessor::knobs::ALL.iter().chain(lessor_raft::knobs::ALL).chain(knobs);
+        scenario.deployment.knobs = lessor::knobs::draw(all, || draw.bits());
+        scenario
+    }
+
+    fn limits(&self) -> Limits {
+        let until = Duration::from_secs(self.empty.duration.as_secs() * 2 / 3);
+        Limits { members: self.empty.members, until, operations: 3 }
+    }
+
+    /// The modelled log cannot make a snapshot of an application's tables.
+    fn needs_raft(&self) -> bool {
+        let has_tables = self.empty.store == PartName::APPLICATION;
+        self.is_on_raft || self.has_servers || has_tables && self.empty.members > 1
+    }
+
+    /// Most seeds use the modelled log, which is several times cheaper.
+    fn scenario(&self, seed: u64, mut steps: Vec<ScriptStep>) -> Script {
+        let (draw, members) = (&mut Draw::stream(seed, "application"), self.empty.members);
+        steps.sort_by_key(|step| step.at);
+        let mut scenario = Script {
+            name: format!("seed-{seed}"),
+            seed,
+            deployment: Settings::of_seed(seed),
+            may_miss: true,
+            forwards: members > 1,
+            ending: Some(Ending { at: self.limits().until, core: Vec::new() }),
+            steps,
+            ..self.empty.clone()
+        };
+        scenario.network.latency = draw.span_ms(1, 10);
+        scenario.upkeep.election_timeout = Some(Duration::from_secs(1));
+        scenario.upkeep.compact_every = draw.chance(30).then_some(5);
+        scenario.clocks.bound_ppm = 200;
+        let drift = |number| MemberClock {
+            member: MemberId(number),
+            offset: Duration::ZERO,
+            drift_ppm: draw.rate(200),
+        };
+        scenario.clocks.members = (1..=members.into()).map(drift).collect();
+        match members {
+            _ if self.needs_raft() => scenario.on_log(PartName::RAFT),
+            1 => scenario.on_log(PartName::LOCAL),
+            _ if seed % 10 == 9 => scenario.on_log(PartName::RAFT),
+            _ => scenario,
+        }
+    }
+}
+
+fn await_leader() -> ScriptStep {
+    step(Duration::ZERO, Activity::Client(Workload::AwaitLeader {}).once())
+}
+
+/// Some code runs only once, with a client's first requests.
+fn start_up_fault(draw: &mut Draw, clients: &[String], until: Duration) -> ScriptStep {
+    use ClientAction::{CutOff, Kill, Pause};
+    let action = draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
+    let (client, skip) = (Some(draw.pick(clients)), Some(draw.below(3)));
+    let (lasts, on) =
+        (Span(draw.span_ms(100, longest_fault_ms(until))), Some(ClientWindow::Request));
+    client_step(
+        Duration::ZERO,
+        &ClientFault { on, skip, ..ClientFault::new(action, lasts, client) },
+    )
+}

@@ -1,0 +1,152 @@
+//! What the clients of an etcd server meet, beyond the faults of any application.
+
+use std::time::Duration;
+
+use lessor::{MemberId, Request};
+
+use crate::generate::clients::{client_step, longest_fault_ms};
+use crate::generate::draw::Draw;
+use crate::generate::raft::rate;
+use crate::generate::step;
+use crate::generate::swarm::faults::Limits;
+use crate::scenario::client_fault::{ClientAction, ClientFault};
+use crate::scenario::operation::{Activity, Disruption, Procedure};
+use crate::scenario::{Fault, FaultKind, Instruction, Script, ScriptStep, Span};
+
+/// A fault of the cluster that only the clients of a server meet.
+#[derive(Clone, Copy)]
+pub(super) enum ServerFault {
+    RollingRestart,
+    /// A write times out, and has applied or not.
+    LoseAnswers,
+    LoseRequests,
+    Reset,
+    Throttle,
+    StalledLeader,
+}
+
+impl ServerFault {
+    pub(super) const ALL: [Self; 6] = [
+        Self::RollingRestart,
+        Self::LoseAnswers,
+        Self::LoseRequests,
+        Self::Reset,
+        Self::Throttle,
+        Self::StalledLeader,
+    ];
+
+    pub(super) fn inject(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+        let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
+        match self {
+            Self::RollingRestart => rolling_restart(draw, limits, steps),
+            Self::LoseAnswers => FaultKind::LoseAnswers.inject(draw, limits, steps),
+            Self::LoseRequests => FaultKind::LoseRequests.inject(draw, limits, steps),
+            Self::Reset => {
+                steps.push(step(at, Activity::Fault(Disruption::Reset {}).at(member, None)));
+            }
+            Self::Throttle => {
+                let throttle = Disruption::Throttle { bytes_per_second: rate(4_000) };
+                let span = Some(Span(draw.span_ms(200, 8_000)));
+                steps.push(step(at, Activity::Fault(throttle).at(member, span)));
+            }
+            Self::StalledLeader => stall_leader(draw, member, limits.until, steps),
+        }
+    }
+}
+
+/// Adds a random number of each.
+pub(super) fn add_server_faults(
+    draw: &mut Draw,
+    clients: &[String],
+    limits: &Limits,
+    steps: &mut Vec<ScriptStep>,
+) {
+    use ServerFault::{LoseAnswers, LoseRequests, Reset, RollingRestart, Throttle};
+    if draw.chance(25) {
+        RollingRestart.inject(draw, limits, steps);
+    }
+    for faults in [[(3, LoseAnswers), (1, LoseRequests)], [(1, Reset), (1, Throttle)]] {
+        for _ in 0..draw.pick(&[0, 0, 1, 2]) {
+            draw.weighted(&faults).inject(draw, limits, steps);
+        }
+    }
+    for _ in 0..draw.pick(&[0, 1, 1, 2]) {
+        let until = limits.until;
+        let (at, lasts) = (draw.moment(until), Span(draw.span_ms(100, longest_fault_ms(until))));
+        let action = draw.weighted(&[(2, ClientAction::Disconnect), (1, ClientAction::HalfOpen)]);
+        let fault = ClientFault::new(action, lasts, Some(draw.pick(clients)));
+        break_streams(draw, at, &fault, until, steps);
+    }
+}
+
+/// Switches on most of these. Each is a step, so that shrinking keeps only those that matter.
+pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[&str]) {
+    let draw = &mut Draw::stream(scenario.seed, "application/behaviours");
+    let imitate = |name: &&str| {
+        let procedure = Procedure::Imitate { behaviour: (*name).to_owned() };
+        draw.chance(75).then(|| step(Duration::ZERO, Activity::Admin(procedure).once()))
+    };
+    scenario.steps.splice(..0, Vec::from_iter(behaviours.iter().filter_map(imitate)));
+}
+
+/// An fsync of the leader outlasts etcd's request timeout.
+fn stall_leader(draw: &mut Draw, member: MemberId, until: Duration, steps: &mut Vec<ScriptStep>) {
+    let (stall, span) = (draw.span(9, 14), Duration::from_secs(3));
+    let Some(latest) = until.checked_sub(stall + 3 * span) else { return };
+    let at = span + draw.moment(latest);
+    steps.push(step(at, Instruction::request(Some(member), Request::Promote)));
+    let fault = Fault::SlowDisk { member, by: Span(stall), span: Some(Span(span)) };
+    steps.push(step(at + span, Instruction::Fault(fault)));
+}
+
+/// An operator adds a member, removes one, or replaces one by another.
+pub(super) fn add_member_changes(scenario: &mut Script) {
+    let draw = &mut Draw::stream(scenario.seed, "application/members");
+    let Some(until) = scenario.ending.as_ref().map(|ending| ending.at) else { return };
+    let (joins, leaves) = draw.weighted(&[
+        (14, (false, false)),
+        (3, (true, false)),
+        (1, (false, true)),
+        (2, (true, true)),
+    ]);
+    if leaves && scenario.members > 1 {
+        let member = draw.member(scenario.members);
+        let leave = Fault::Leave { member, loses_disk: false, gets_copy: false };
+        scenario.steps.push(step(draw.moment(until), Instruction::Fault(leave)));
+    }
+    if joins {
+        scenario.members += 1;
+        let member = MemberId(scenario.members.into());
+        scenario.steps.push(step(draw.moment(until), Instruction::Fault(Fault::Join { member })));
+    }
+    scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// It includes the leader, and so a failover.
+fn rolling_restart(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
+    let (mut at, is_graceful) = (draw.moment(limits.until / 2), draw.chance(70));
+    for member in (1..=u64::from(limits.members)).map(MemberId) {
+        let restart = at + draw.span_ms(1_000, 3_000);
+        if restart < limits.until {
+            let end = if is_graceful { Fault::Stop { member } } else { Fault::Kill { member } };
+            steps.push(step(at, Instruction::Fault(end)));
+            steps.push(step(restart, Instruction::Fault(Fault::Restart { member })));
+        }
+        at = restart + draw.span_ms(500, 3_000);
+    }
+}
+
+/// While the client is away, the history is often compacted.
+pub(super) fn break_streams(
+    draw: &mut Draw,
+    at: Duration,
+    fault: &ClientFault,
+    until: Duration,
+    steps: &mut Vec<ScriptStep>,
+) {
+    steps.push(client_step(at, fault));
+    if draw.chance(60) {
+        let at = (at + fault.lasts.0).min(until).saturating_sub(Duration::from_millis(100));
+        steps.push(step(at, Activity::Admin(Procedure::Compact {}).once()));
+    }
+}

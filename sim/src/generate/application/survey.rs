@@ -1,0 +1,100 @@
+//! Which windows an application reaches, as one run shows. Its seeds aim their faults at these.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::generate::clients::client_step;
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::{ScriptStep, Span};
+
+/// Its run is calm at first. Then all clients are disconnected until the faults end, which shows how they recover.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Survey {
+    calm_until: Duration,
+    /// In the order in which they were first reached.
+    sites: Vec<Site>,
+    handles_stop: bool,
+}
+
+/// A window of one kind of call.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Site {
+    pub(super) window: ClientWindow,
+    pub(super) call: Option<String>,
+    pub(super) clients: BTreeSet<String>,
+    /// How often it was reached in the calm part; 0 if only a recovery reaches it.
+    pub(super) count: u32,
+    /// Whether it was still reached in the second half of that, and so not only at start-up.
+    pub(super) recurs: bool,
+}
+
+impl Survey {
+    /// For runs whose faults end at this time.
+    pub(crate) fn new(faults_end: Duration) -> Self {
+        Self { calm_until: faults_end / 2, sites: Vec::new(), handles_stop: false }
+    }
+
+    /// The faults of its run.
+    pub(super) fn steps(&self, clients: &[String]) -> Vec<ScriptStep> {
+        let disconnect = |client: &String| {
+            let (lasts, client) = (Span(self.calm_until), Some(client.clone()));
+            client_step(self.calm_until, &ClientFault::new(ClientAction::Disconnect, lasts, client))
+        };
+        clients.iter().map(disconnect).collect()
+    }
+
+    pub(crate) fn record(
+        &mut self,
+        now: Duration,
+        client: &str,
+        window: ClientWindow,
+        call: Option<&str>,
+    ) {
+        let find = |sites: &[Site], call| {
+            sites.iter().position(|it| (it.window, it.call.as_deref()) == (window, call))
+        };
+        // Calls with generated names share a site.
+        let call =
+            call.filter(|_| self.sites.len() < MAX_SITES || find(&self.sites, call).is_some());
+        let position = find(&self.sites, call).unwrap_or_else(|| {
+            let (call, clients) = (call.map(str::to_owned), BTreeSet::new());
+            self.sites.push(Site { window, call, clients, count: 0, recurs: false });
+            self.sites.len() - 1
+        });
+        let site = &mut self.sites[position];
+        if !site.clients.contains(client) {
+            site.clients.insert(client.to_owned());
+        }
+        if now < self.calm_until {
+            site.count = site.count.saturating_add(1);
+            site.recurs |= now > self.calm_until / 2;
+        }
+    }
+
+    pub(crate) fn record_stop_handler(&mut self) {
+        self.handles_stop = true;
+    }
+
+    pub(super) fn sites(&self) -> &[Site] {
+        &self.sites
+    }
+
+    pub(super) fn reaches(&self, window: ClientWindow) -> bool {
+        self.sites.iter().any(|site| site.window == window)
+    }
+
+    /// The clients that make an RPC of one of these names.
+    pub(super) fn callers(&self, names: &[&str]) -> Vec<String> {
+        let is_named = |site: &&Site| site.call.as_deref().is_some_and(|it| names.contains(&it));
+        let clients = self.sites.iter().filter(is_named).flat_map(|site| site.clients.clone());
+        Vec::from_iter(BTreeSet::from_iter(clients))
+    }
+
+    pub(super) fn handles_stop(&self) -> bool {
+        self.handles_stop
+    }
+}
+
+const MAX_SITES: usize = 64;

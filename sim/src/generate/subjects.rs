@@ -1,0 +1,329 @@
+//! Short scenarios about one subject. A swarm of all faults rarely keeps one mechanism busy, and reaches its windows only
+//! by luck. Here the settings and the clients open them all the time, and a few kinds of faults hit them again and again.
+
+use std::time::Duration;
+
+use lessor::knobs::{EXPIRED_BATCHES, WATCH_CAPACITY};
+use lessor::{Item, LeaseId, MemberId, Request, Ttl};
+
+use super::clients::add_focused_recipes;
+use super::draw::Draw;
+use super::raft::{deploy, rate};
+use super::swarm::faults::{self, Limits};
+use super::swarm::{draw_settings, fit_duration, workload};
+use super::{step, to_leader, triggers};
+use crate::scenario::operation::{Activity, Disruption, Procedure};
+use crate::scenario::trigger::{Related, Window};
+use crate::scenario::{
+    Delays, Fault, FaultKind, Herd, Instruction, Need, PartName, Script, ScriptStep, Span, Then,
+};
+
+#[derive(Clone, Copy, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub(super) enum Subject {
+    Checkpoints,
+    Deadlines,
+    Guards,
+    Subscribers,
+    /// Nothing happens for a long time, so only timers make progress.
+    Silence,
+    Storage,
+    Restores,
+    Locks,
+}
+
+pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
+    use Subject::*;
+    let draw = &mut Draw::stream(seed, "focus");
+    let until = match subject {
+        Silence => draw.span(10, 16),
+        Locks => draw.span(6, 9),
+        Checkpoints | Deadlines | Guards | Subscribers | Storage | Restores => draw.span(4, 6),
+    };
+    let members = if is_raft { 3 } else { draw.weighted(&[(2, 1), (1, 2), (5, 3)]) };
+    let mut scenario = draw_settings(seed, members, until, Duration::from_secs(1));
+    scenario.story = format!("Drawn from seed {seed}. Its subject is {subject}.");
+    scenario.store = PartName::JOURNAL;
+    scenario.upkeep.election_timeout = Some(Duration::from_millis(500));
+    scenario.log = Delays {
+        commit: draw.span_ms(1, 100),
+        apply: draw.span_ms(1, 100),
+        confirm: draw.span_ms(1, 100),
+    };
+    let mut focus = Focus { draw, scenario, until };
+    focus.arrange(subject);
+    if is_raft {
+        focus.scenario = focus.scenario.on_log(PartName::RAFT);
+        deploy(focus.draw, &mut focus.scenario, false);
+    }
+    focus.disturb(subject);
+    focus.finish()
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "each method singles out a few")]
+impl Subject {
+    /// The windows that it opens, the requests that meet them, and the faults that matter to it.
+    fn targets(self) -> (&'static [Window], &'static [Related], &'static [FaultKind]) {
+        use FaultKind::*;
+        use Related::{
+            Attach, Claim, Demote, Detach, Grant, GrantNew, Lookup, Promote, Renew, Revoke,
+        };
+        use Window::{
+            Checkpoint, Commit, Deletion, Demotion, Expiry, Open, ReadIndex, WaitingRenew,
+        };
+        match self {
+            Self::Checkpoints => (
+                &[Checkpoint, Checkpoint, Checkpoint, Demotion],
+                &[Promote, Promote, Demote, Renew, Renew, Revoke],
+                &[Depose, Isolate, Isolate, Delay, Lose],
+            ),
+            Self::Deadlines => (
+                &[Expiry, WaitingRenew, ReadIndex],
+                &[Renew, Renew, Grant, Lookup, Promote],
+                &[Delay, Starve, Pause, Lose, Depose, SlowDisk],
+            ),
+            Self::Guards => (
+                &[ReadIndex],
+                &[Lookup, Renew],
+                &[Delay, LoseAnswers, Isolate, Pause, SlowDisk, Kill],
+            ),
+            Self::Storage => (
+                &[Commit, Commit, Deletion, Open],
+                &[Attach, Detach, Claim, Revoke, Grant, GrantNew],
+                &[
+                    Crash, Kill, Stop, Stop, Abort, FailSync, FullDisk, SlowDisk, SlowDisk, Rot,
+                    Rot, PutBack,
+                ],
+            ),
+            Self::Silence => (&[], &[], &[Pause, Jump, Kill]),
+            _ => (&[], &[], &[Depose, Kill, Isolate]),
+        }
+    }
+}
+
+struct Focus<'a> {
+    draw: &'a mut Draw,
+    scenario: Script,
+    /// The end of the faults.
+    until: Duration,
+}
+
+impl Focus<'_> {
+    /// Chooses the settings and the clients.
+    fn arrange(&mut self, subject: Subject) {
+        self.scenario.config.all.min_ttl = Ttl::from_millis(250);
+        match subject {
+            Subject::Checkpoints => {
+                self.scenario.config.all.checkpoint_interval = self.draw.span_ms(100, 400);
+                let (ttl, every) = (self.draw.span(2, 4), self.draw.span_ms(200, 600));
+                self.herd(3, ttl, Some(every));
+                self.herd(3, Duration::from_millis(1_500), None);
+            }
+            Subject::Deadlines => self.deadlines(),
+            Subject::Guards => {
+                self.scenario.log.confirm = self.draw.span_ms(20, 400);
+                let ttl = self.draw.span_ms(1_000, 2_000);
+                self.herd(4, ttl, None).keep_alive = true;
+            }
+            Subject::Subscribers => self.subscribers(),
+            Subject::Silence => self.silence(),
+            Subject::Storage => self.storage(),
+            Subject::Restores => self.restores(),
+            Subject::Locks => {
+                self.scenario.config.all.queue = lessor::Config::default().queue;
+                self.scenario.log.apply /= 4;
+                if self.draw.chance(40) {
+                    self.lower(&WATCH_CAPACITY, 2);
+                }
+                add_focused_recipes(self.draw, &mut self.scenario);
+            }
+        }
+    }
+
+    /// Renews arrive just before and after their deadlines, and some callers give up on them.
+    fn deadlines(&mut self) {
+        self.scenario.log.confirm = self.draw.span_ms(50, 400);
+        let ttl = self.draw.span_ms(500, 1_500);
+        let every = ttl * (85 + self.draw.below(25)) / 100;
+        let timeout = self.draw.chance(60).then(|| self.draw.span_ms(50, 500));
+        self.herd(6, ttl, Some(every)).patience = timeout;
+        for id in (7..19).filter_map(LeaseId::new) {
+            let at = self.draw.moment(self.until - ttl);
+            self.add(at, to_leader(Request::Grant { id: Some(id), ttl: ttl.into() }));
+            let timeout = self.draw.chance(50).then(|| self.draw.span_ms(20, 300));
+            let (request, early) = (Request::Renew { id }, self.draw.span_ms(0, 100));
+            let renew = Instruction::Request {
+                request,
+                member: None,
+                client: None,
+                expected: None,
+                timeout,
+            };
+            self.add(at + ttl + self.scenario.log.commit - early, renew);
+        }
+    }
+
+    /// A subscriber's buffer fills, and it reads again or leaves.
+    fn subscribers(&mut self) {
+        self.lower(&EXPIRED_BATCHES, 3);
+        self.scenario.config.all.subscriber_patience = self.draw.span_ms(100, 2_000);
+        self.scenario.config.all.revoke_rate = lessor::Config::default().revoke_rate;
+        for _ in 0..=self.draw.below(2) {
+            let (at, span) = (self.draw.moment(self.until / 4), Some(Span(self.draw.span(1, 4))));
+            let then = self.draw.pick(&[Then::Read, Then::Read, Then::Leave]);
+            for member in self.members() {
+                self.add(at, Instruction::Fault(Fault::Subscribe { member, span, then }));
+            }
+        }
+        let (ttl, over) = (self.draw.span_ms(300, 1_000), self.until * 3 / 4);
+        let herd = self.herd(15, ttl, None);
+        (herd.leases, herd.over) = (herd.leases + 10, over);
+        if self.draw.chance(60) {
+            // Another timer fires while expiry is held back.
+            self.scenario.config.all.checkpoint_interval = self.draw.span_ms(100, 400);
+            self.herd(2, self.until, None);
+        }
+    }
+
+    fn silence(&mut self) {
+        if self.draw.chance(50) {
+            self.scenario.store = PartName::REDB_KEYS;
+            faults::refuse_deletions(self.draw, self.until, &mut self.scenario);
+            faults::keep_only_owners(&mut self.scenario);
+            self.scenario.herds[0].leases = self.scenario.herds[0].leases.min(20);
+        } else if self.draw.chance(40) {
+            let ttl = self.draw.span(4, 10);
+            self.herd(3, ttl, None);
+        } else {
+            self.suspend();
+        }
+    }
+
+    /// The whole cluster is suspended while a backlog of leases is due, and keeps its leader.
+    fn suspend(&mut self) {
+        self.scenario.upkeep.election_timeout = Some(Duration::from_secs(8));
+        self.scenario.config.all.revoke_rate = rate(self.draw.pick(&[1, 3, 7]));
+        let ttl = self.draw.span_ms(500, 1_000);
+        let herd = self.herd(10, ttl, None);
+        (herd.leases, herd.start) = (herd.leases + 10, ttl);
+        let (at, span) = (2 * ttl + herd.over, Span(self.draw.span_ms(4_000, 7_000)));
+        for member in self.members() {
+            self.add(at, Instruction::Fault(Fault::Pause { member, span }));
+        }
+    }
+
+    /// Leases with items come and go, on members whose settings differ.
+    fn storage(&mut self) {
+        self.scenario.store = PartName::REDB;
+        for id in (7..10 + i64::from(self.draw.below(6))).filter_map(LeaseId::new) {
+            let items = vec![Item::from(format!("{id}/a")), self.draw.pick(&["a", "b"]).into()];
+            let (mut at, ttl) =
+                (self.draw.moment(self.until), self.draw.span_ms(250, 20_000).into());
+            self.add(at, to_leader(Request::Grant { id: Some(id), ttl }));
+            for request in [Request::Attach { id, items }, Request::Revoke { id }] {
+                at += self.draw.span_ms(100, 1_000);
+                self.add(at, to_leader(request));
+            }
+        }
+        workload::host_commands(self.draw, self.until, &mut self.scenario);
+        self.scenario.config.all.request_timeout = self.draw.span(2, 5);
+        for member in self.members() {
+            let min_ttl = self.draw.span_ms(250, 4_000);
+            if self.draw.chance(40) {
+                let config = self.scenario.config.all.clone().with_min_ttl(min_ttl);
+                self.scenario.config.own.insert(member, config);
+            }
+        }
+        let (member, at) = (self.draw.member(self.scenario.members), self.draw.moment(self.until));
+        let count = self.draw.pick(&[4, 8, 16]);
+        self.add(at, Activity::Admin(Procedure::ReopenAtFsyncs { count }).at(member, None));
+    }
+
+    /// The cluster returns to one backup several times, while members pick IDs.
+    fn restores(&mut self) {
+        for _ in 0..20 {
+            let (at, ttl) = (self.draw.moment(self.until), self.draw.span(1, 20).into());
+            self.add(at, to_leader(Request::Grant { id: None, ttl }));
+        }
+        let (member, copied) = (self.draw.member(self.scenario.members), self.until / 4);
+        self.add(copied, Instruction::Fault(Fault::CopyDisk { member }));
+        for _ in 0..2 + self.draw.below(2) {
+            let at = copied + self.draw.moment(self.until - copied);
+            self.add(at, Instruction::Fault(Fault::Restore { member }));
+        }
+    }
+
+    /// Aims at the subject's windows, and repeats a kind of fault or two.
+    fn disturb(&mut self, subject: Subject) {
+        let (windows, requests, kinds) = subject.targets();
+        let Self { draw, scenario, until } = self;
+        let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
+        let limits = &Limits { members: scenario.members, until: *until, operations };
+        for _ in 0..if windows.is_empty() { 0 } else { 1 + draw.below(3) } {
+            let on = draw.pick(windows);
+            let trigger = triggers::repeated(draw, on, requests, kinds, limits);
+            scenario.steps.push(step(draw.moment(*until / 2), trigger));
+        }
+        let is_disturbed = draw.chance(if windows.is_empty() { 30 } else { 85 });
+        for _ in 0..if is_disturbed { 1 + draw.below(2) } else { 0 } {
+            let kind = draw.pick(kinds);
+            for _ in (0..=draw.below(3)).filter(|_| limits.members > 1 || !kind.is_link_fault()) {
+                kind.inject(draw, limits, &mut scenario.steps);
+            }
+        }
+        let has_snapshots = matches!(subject, Subject::Storage | Subject::Locks);
+        if has_snapshots && scenario.offers(&[Need::ModelledLog, Need::Peers]) && draw.chance(40) {
+            let trigger = triggers::snapshots(draw, limits);
+            scenario.steps.push(step(draw.moment(*until / 2), trigger));
+        }
+    }
+
+    fn finish(self) -> Script {
+        let mut scenario = self.scenario;
+        let log = scenario.log_name.clone();
+        scenario.steps.retain_mut(|ScriptStep { action, .. }| {
+            if let Instruction::Operation(operation) = action
+                && let Activity::Fault(Disruption::Trigger(spec)) = &mut operation.what
+            {
+                spec.faults.retain(|fault| fault.is_possible_on(&log));
+            }
+            action.fault().is_none_or(|fault| fault.is_possible_on(&log))
+        });
+        scenario.steps.sort_by_key(|step| step.at);
+        fit_duration(&mut scenario);
+        scenario
+    }
+
+    /// Adds up to `most` clients with a lease each.
+    fn herd(&mut self, most: u32, ttl: Duration, renew_every: Option<Duration>) -> &mut Herd {
+        let (name, first_lease) = [("herd", 1_000), ("flock", 100_000)][self.scenario.herds.len()];
+        self.scenario.herds.push(Herd {
+            name: name.to_owned(),
+            leases: 1 + self.draw.below(most),
+            first_lease: LeaseId::new(first_lease).expect("it is not 0"),
+            ttl: ttl.into(),
+            start: self.draw.moment(self.until / 4),
+            over: self.draw.span_ms(1, 1_000),
+            renew_every,
+            until: Some(self.until),
+            items: self.draw.below(2),
+            patience: None,
+            keep_alive: false,
+            drift_ppm: None,
+        });
+        self.scenario.herds.last_mut().expect("it was just added")
+    }
+
+    fn lower(&mut self, knob: &lessor::knobs::Knob, most: u32) {
+        let value = 1 + self.draw.below(most) as usize;
+        self.scenario.deployment.knobs.insert(knob.name.to_owned(), value);
+    }
+
+    fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
+        (1..=self.scenario.members.into()).map(MemberId)
+    }
+
+    fn add(&mut self, at: Duration, action: Instruction) {
+        self.scenario.steps.push(step(at, action));
+    }
+}
