@@ -103,7 +103,7 @@ coverage-etcd seeds="100":
     esac
     END
     chmod +x "$RUSTC_WORKSPACE_WRAPPER"
-    simulation=(cargo test --locked --package lessor-etcd --test simulation --target-dir "$directory")
+    simulation=(cargo test --locked --package lessor-etcd-sim --test simulation --target-dir "$directory")
     program=$("${simulation[@]}" --no-run --message-format json-render-diagnostics |
         sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     rm -f "$directory"/*.profraw
@@ -148,10 +148,6 @@ bench-cluster:
 # runs etcd's clients and their test suites against lessor-server; `bench` and `memory` compare it with etcd (docs/BENCHMARKS.md)
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
-
-# injects the etcd host's known bugs, and fails unless the simulation finds each (docs/ETCD.md)
-etcd-bugs:
-    hosts/etcd/bugs/run
 
 # Not part of `check`, because building cargo-deny takes a third as long as all tests. CI runs it as a separate job.
 # checks the advisories, licences and sources of all dependencies (deny.toml)

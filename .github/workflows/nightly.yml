@@ -65,7 +65,7 @@ jobs:
       - uses: ./.github/actions/rust
       - run: >-
           first=${GITHUB_RUN_ID}${{ matrix.shard }}000;
-          LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd --test simulation server
+          LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd-sim --test simulation server_properties
 
   openraft:
     runs-on: ubuntu-latest
@@ -165,9 +165,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: cargo sim bugs --gate --no-tests
-      - run: cargo sim bugs --gate --no-tests --log raft --folder hosts/raft/bugs --seeds 1000
-      - run: hosts/etcd/bugs/run
-      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-server --test recovery
+      - run: cargo sim bugs --all --gate --no-tests
+      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd-sim --test simulation recovery_rules
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client

@@ -4,15 +4,13 @@
     reason = "programs are built and run, in real time; nothing of it gets into a trace"
 )]
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde_json::json;
 
 pub(crate) use self::args::{BUGS_HELP, BugsArgs};
 use self::bank::{BASELINE, Bank};
-use self::measure::Runner;
-use self::schemata::Schemata;
+use self::run::{Measured, Run};
 use super::Tool;
 use super::output::{BAD_INPUT, REGRESSED, Target, count, print, print_error};
 use crate::campaign::bank::{Baseline, Bug, Figures};
@@ -21,6 +19,7 @@ mod args;
 mod bank;
 mod measure;
 mod program;
+mod run;
 mod schemata;
 mod search;
 mod simulation;
@@ -32,138 +31,94 @@ pub(crate) fn run(tool: &Tool, args: &BugsArgs) -> u8 {
         Ok(target) => target,
         Err(code) => return code,
     };
-    let bank = match Bank::open(args) {
-        Ok(bank) => bank,
-        Err((what, code)) => {
-            print_error(&what);
-            return code;
-        }
-    };
-    if args.list {
-        return match bank.baseline() {
-            Ok(mut baseline) => {
-                baseline.bugs.retain(|name, _| bank.bugs.iter().any(|bug| bug.name == *name));
-                print(&table(&bank.bugs, &baseline.bugs));
-                0
-            }
-            Err(what) => {
-                print_error(&what);
-                BAD_INPUT
-            }
-        };
-    }
-    let baseline = if args.gate { bank.baseline().map(Some) } else { Ok(None) };
-    let baseline = match baseline {
-        Ok(baseline) => baseline,
-        Err(what) => {
-            print_error(&what);
-            return BAD_INPUT;
-        }
-    };
-    print_error(&format!("injecting {}", count(bank.bugs.len(), "bug", "bugs")));
-    let mut stale = false;
-    let is_selected = |number: &usize| bank.bugs.contains(&bank.all[*number]);
-    let mut reject = |number: usize, what: &str| {
-        if is_selected(&number) {
-            print_error(&format!("{}: {what}", bank.all[number].path.display()));
-            // A sample has spares.
-            stale |= args.sample.is_none();
-        }
-    };
-    let (mut schemata, mut combined, mut separate) = (Schemata::default(), Vec::new(), Vec::new());
-    for (number, bug) in bank.all.iter().enumerate() {
-        match bank.workspace.inject(bug) {
-            Ok(edits) if schemata.add(number, &edits) => combined.push(number),
-            Ok(_) if args.sample.is_some() => reject(number, "needs a build of its own"),
-            Ok(_) => separate.push(number),
-            Err(what) => reject(number, &what),
-        }
-    }
-    if args.check {
-        let patches = count(bank.bugs.len(), "patch", "patches");
-        let all = if stale { "not all" } else { "all" };
-        print(&format!("{patches}: {all} apply in the right place\n"));
-        return if stale { REGRESSED } else { 0 };
-    }
-    let mut runner = Runner::new(&bank.workspace, args, tool.testbed.arguments());
-    let has_control = args.names.is_empty() || args.gate || args.bless;
-    while (has_control || combined.iter().any(is_selected))
-        && let Err(what) = bank.workspace.inject_all(&schemata).and_then(|()| runner.build())
-    {
-        if combined.is_empty() {
-            print_error(&format!("the unchanged workspace fails: {what}"));
-            return REGRESSED;
-        }
-        let unviable = bank.workspace.unviable(&schemata);
-        if unviable.is_empty() {
-            // No single bug is to blame.
-            schemata = Schemata::default();
-            separate.append(&mut combined);
-        }
-        for number in combined.extract_if(.., |number| unviable.contains(number)) {
-            schemata.remove(number);
-            reject(number, "does not compile");
-        }
-    }
-    if has_control {
-        match runner.control(&bank.bugs) {
-            Ok(figures) if !figures.is_found() => print_error(&format!("control run: {figures}")),
-            failed => {
-                let what = failed.map_or_else(|what| what, |figures| found_by(&figures).join(", "));
-                print_error(&format!("the unchanged workspace fails: {what}"));
-                return REGRESSED;
-            }
-        }
-    }
-    let mut measured = BTreeMap::new();
-    let wanted = args.mutants.unwrap_or(usize::MAX).min(bank.bugs.len());
-    for number in combined.iter().chain(&separate).copied().filter(is_selected).take(wanted) {
-        let bug = &bank.all[number];
-        let before = baseline.as_ref().and_then(|baseline| baseline.bugs.get(&bug.name));
-        let injected =
-            if separate.contains(&number) { bank.workspace.inject(bug).map(drop) } else { Ok(()) };
-        match injected.and_then(|()| runner.measure(number, bug, before)) {
-            Ok(figures) => {
-                print_error(&format!("{}/{wanted} {}: {figures}", measured.len() + 1, bug.name));
-                measured.insert(bug.name.clone(), figures);
-            }
-            Err(what) => reject(number, &what),
-        }
-        // After each bug, so that an interrupted run keeps its results.
-        if args.bless
-            && let Err(what) = bank.bless(&measured)
-        {
-            print_error(&what);
-            return BAD_INPUT;
-        }
-    }
-    // The gate accepts a miss that the baseline has too.
-    let failed = match &baseline {
-        Some(baseline) => regressions(baseline, &measured) > 0,
-        None => measured.values().any(|figures| !figures.is_found()),
-    };
-    let code = if stale || failed { REGRESSED } else { 0 };
-    let prints = target.leaves_stdout();
-    let document = json!({ "schema": 1, "exit_code": code, "bugs": measured });
-    let code = target.write_json(code, &document);
-    if prints {
-        let mut shown = bank.bugs.clone();
-        shown.retain(|bug| args.sample.is_none() || measured.contains_key(&bug.name));
-        print(&table(&shown, &measured));
-    }
-    code
+    run_banks(tool, args, target).unwrap_or_else(|(what, code)| {
+        print_error(&what);
+        code
+    })
 }
 
-/// Prints the regressions against the baseline, and returns their number.
-fn regressions(baseline: &Baseline, measured: &BTreeMap<String, Figures>) -> usize {
-    let worse = measured.iter().filter_map(|(name, figures)| {
-        let worse = match baseline.bugs.get(name) {
-            Some(before) => figures.is_no_worse_than(before),
-            None => Err(format!("{BASELINE} has no figures for it; store them with --bless")),
-        };
-        worse.err().map(|what| format!("{name}: {what}"))
-    });
-    worse.inspect(|what| print_error(what)).count()
+fn run_banks(tool: &Tool, args: &BugsArgs, target: Target) -> Result<u8, (String, u8)> {
+    let (banks, workspace) = bank::open(args, tool.testbed.arguments())?;
+    let baselines = banks.iter().filter(|_| args.list || args.gate).map(Bank::baseline);
+    let baselines: Vec<Baseline> =
+        baselines.collect::<Result<_, _>>().map_err(|what| (what, BAD_INPUT))?;
+    if args.list {
+        let (bugs, figures) = merge(&banks, baselines.iter().map(|baseline| &baseline.bugs));
+        print(&table(&bugs, &figures));
+        return Ok(0);
+    }
+    let selected = banks.iter().map(|bank| bank.bugs.len()).sum();
+    print_error(&format!("injecting {}", count(selected, "bug", "bugs")));
+    let mut run = Run::new(args, &banks, &workspace);
+    if args.check {
+        let all = if run.is_stale { "not all" } else { "all" };
+        print(&format!(
+            "{}: {all} apply in the right place\n",
+            count(selected, "patch", "patches")
+        ));
+        return Ok(if run.is_stale { REGRESSED } else { 0 });
+    }
+    let measured = run.measure(&baselines)?;
+    let mut has_failed = run.is_stale;
+    for (position, bank) in banks.iter().enumerate() {
+        for bug in &bank.bugs {
+            let Some(figures) = measured[position].get(&bug.name) else { continue };
+            if let Err(what) = judge(bank, bug, figures, baselines.get(position)) {
+                print_error(&format!("{}{}: {what}", bank.prefix, bug.name));
+                has_failed = true;
+            }
+        }
+    }
+    let code = if has_failed { REGRESSED } else { 0 };
+    let (mut bugs, measured) = merge(&banks, &measured);
+    let prints = target.leaves_stdout();
+    let code =
+        target.write_json(code, &json!({ "schema": 1, "exit_code": code, "bugs": measured }));
+    if prints {
+        bugs.retain(|bug| args.sample.is_none() || measured.contains_key(&bug.name));
+        print(&table(&bugs, &measured));
+    }
+    Ok(code)
+}
+
+/// The gate, which has a baseline, accepts a miss that the baseline has too.
+fn judge(
+    bank: &Bank,
+    bug: &Bug,
+    figures: &Figures,
+    baseline: Option<&Baseline>,
+) -> Result<(), String> {
+    if bank.is_misjudged(bug, figures) {
+        return Err(format!(
+            "found by {}, but its header names {}",
+            found_by(figures).join(", "),
+            bug.head.breaks.join(", ")
+        ));
+    }
+    match baseline.map(|baseline| baseline.bugs.get(&bug.name)) {
+        Some(Some(before)) => figures.is_no_worse_than(before),
+        Some(None) => Err(format!("{BASELINE} has no figures for it; store them with --bless")),
+        None if figures.is_found() => Ok(()),
+        None => Err("missed".to_owned()),
+    }
+}
+
+/// The selected bugs of all banks and their figures, with the bank's prefix in each name.
+fn merge<'a>(
+    banks: &[Bank],
+    figures: impl IntoIterator<Item = &'a Measured>,
+) -> (Vec<Bug>, Measured) {
+    let mut bugs = Vec::new();
+    let mut merged = Measured::new();
+    for (bank, figures) in banks.iter().zip(figures) {
+        for mut bug in bank.bugs.clone() {
+            let figures = figures.get(&bug.name).cloned();
+            bug.name.insert_str(0, &bank.prefix);
+            merged.extend(figures.map(|figures| (bug.name.clone(), figures)));
+            bugs.push(bug);
+        }
+    }
+    (bugs, merged)
 }
 
 /// What detected a bug, and how often: the most frequent properties, then kinds of tests.
@@ -175,7 +130,7 @@ fn found_by(figures: &Figures) -> Vec<String> {
     all.map(|(who, count)| format!("{who} {count}")).collect()
 }
 
-fn table(bugs: &[Bug], measured: &BTreeMap<String, Figures>) -> String {
+fn table(bugs: &[Bug], measured: &Measured) -> String {
     let width = bugs.iter().map(|bug| bug.name.len()).max().unwrap_or_default();
     let mut text = format!(
         "{:width$}  {:>9}  {:>13}  {:>6}  {:>6}  {:>8}  {:>5}  found by\n",

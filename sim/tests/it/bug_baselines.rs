@@ -21,7 +21,7 @@ fn engine_bugs_have_matching_baselines() {
 
 #[test]
 fn raft_bugs_have_baselines() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hosts/raft/bugs");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs/raft");
     let bugs = Bug::load_all(&directory).unwrap();
     let baseline = std::fs::read(directory.join("baseline.json")).unwrap();
     let baseline: Baseline = serde_json::from_slice(&baseline).unwrap();

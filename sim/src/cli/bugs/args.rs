@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::simulation::Simulation;
 use crate::cli::input::{seed, shard, time};
 
 #[derive(Args)]
 pub(crate) struct BugsArgs {
-    /// Which bugs, by number or by the beginning of their names [default: all]
+    /// Which bugs, by number or by the beginning of their names; with --all also BANK/ or BANK/NAME [default: all]
     #[arg(value_name = "NAME")]
     pub(super) names: Vec<String>,
-    /// How many seeds each campaign replays
-    #[arg(long, value_name = "N", default_value = "2000", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(super) seeds: u64,
+    /// How many seeds each campaign replays [default: the bank's, or 2000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) seeds: Option<u64>,
     /// The first seed of each campaign
     #[arg(long, value_name = "SEED", default_value = "0", value_parser = seed)]
     pub(super) start: u64,
     /// Starts no new seed once a bug has taken this CPU time, such as 60s
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(super) time: Option<Duration>,
-    /// Which simulations run, separated by commas. They take turns, and the first gets four times the CPU time of another
-    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "campaign")]
-    pub(super) simulation: Vec<Simulation>,
+    /// Which simulations run: campaign, server or recovery, separated by commas. They take turns, and the first gets
+    /// four times the CPU time of another [default: the one in the bank's bank.json, or campaign]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub(super) simulation: Vec<String>,
     /// Ends a campaign once N seeds have failed, and runs tests only for bugs that it misses
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) hits: Option<u64>,
@@ -38,6 +38,9 @@ pub(crate) struct BugsArgs {
     /// parent directory]
     #[arg(long, value_name = "DIR")]
     pub(super) folder: Option<PathBuf>,
+    /// Includes the banks in that directory's subdirectories, in one build
+    #[arg(long, conflicts_with_all = ["mutants", "simulation"])]
+    pub(super) all: bool,
     /// Injects up to N of cargo-mutants' mutants of the crates that those simulations run, instead of the known bugs
     #[arg(long, value_name = "N", conflicts_with_all = ["names", "folder", "list", "check", "gate", "bless"])]
     pub(super) mutants: Option<usize>,
@@ -59,7 +62,7 @@ pub(crate) struct BugsArgs {
     /// Fails if a bug is missed, or found much less often than in the baseline
     #[arg(long, conflicts_with = "bless")]
     pub(super) gate: bool,
-    /// Stores the figures as the baseline, scenarios/bugs/baseline.json
+    /// Stores the figures as each bank's baseline.json
     #[arg(long)]
     pub(super) bless: bool,
     /// Writes the figures as JSON to a file, or to standard output (`-`) instead of the table
@@ -76,10 +79,9 @@ Examples:
   cargo sim bugs 07 24 --seeds 500                     two of them, by their numbers
   cargo sim bugs --list                                the bugs and their baseline
   cargo sim bugs --check                               does each patch still apply?
-  cargo sim bugs --gate --no-tests                     do campaigns still find the same bugs?
+  cargo sim bugs --all --gate --no-tests               do campaigns still find the same bugs?
   cargo sim bugs --mutants 40 --seeds 300 --no-tests   what does a campaign alone find, of 40 mutants?
-  cargo sim bugs --folder hosts/etcd/bugs --simulation server --hits 1
-                                                       the etcd host's bugs, under the server's model
+  cargo sim bugs --folder scenarios/bugs/etcd          the etcd host's bugs, under the server's model
   cargo sim bugs --shard 1/4                           a quarter of the bugs
   cargo sim bugs --folder my/bugs --package my-sim     the bugs of your own simulator
 

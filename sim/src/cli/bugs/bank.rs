@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::args::BugsArgs;
-use super::simulation::Simulation;
+use super::simulation::{MANIFEST, Manifest, Simulation};
 use super::workspace::Workspace;
 use crate::campaign::bank::{Baseline, Bug, Figures};
 use crate::campaign::mutants;
@@ -14,57 +14,130 @@ use crate::cli::output::{BAD_INPUT, NOTHING_RAN};
 const BUGS: &str = "scenarios/bugs";
 pub(super) const BASELINE: &str = "baseline.json";
 
-/// The bugs, and the workspace copy to inject them into.
+const DEFAULT_SEEDS: u64 = 2_000;
+
+/// A directory of patches, and how its bugs are looked for.
 pub(super) struct Bank {
-    /// All of the directory. They are built together, so that another selection needs no new build.
-    pub(super) all: Vec<Bug>,
-    /// The selected ones.
+    /// Precedes the names of its bugs in a run of several banks, as `raft/` does.
+    pub(super) prefix: String,
+    /// All bugs of the directory, by their numbers in the run. They are built together, so that another selection needs
+    /// no new build.
+    pub(super) all: BTreeMap<usize, Bug>,
+    /// The selected bugs.
     pub(super) bugs: Vec<Bug>,
-    pub(super) workspace: Workspace,
+    pub(super) simulations: Vec<Simulation>,
+    /// The `--log` arguments.
+    pub(super) log: Vec<String>,
+    pub(super) seeds: u64,
     /// The directory of the patches.
     patches: PathBuf,
 }
 
-impl Bank {
-    pub(super) fn open(args: &BugsArgs) -> Result<Self, (String, u8)> {
-        let names = &args.names;
-        let here = std::env::current_dir().unwrap_or_default();
-        let workspace = match &args.folder {
-            Some(_) => Some(&*here),
-            None => here.ancestors().find(|directory| directory.join(BUGS).is_dir()),
+/// The banks of a run, and the workspace copy to inject their bugs into. The error has an exit code.
+pub(super) fn open(
+    args: &BugsArgs,
+    log: &[String],
+) -> Result<(Vec<Bank>, Workspace), (String, u8)> {
+    let bad_input = |what| (what, BAD_INPUT);
+    let here = std::env::current_dir().unwrap_or_default();
+    let workspace = match &args.folder {
+        Some(_) => Some(&*here),
+        None => here.ancestors().find(|directory| directory.join(BUGS).is_dir()),
+    };
+    let workspace = workspace.ok_or_else(|| {
+        let what = format!(
+            "no directory {BUGS} here or in a parent directory; run this in the workspace, or name one with --folder"
+        );
+        (what, NOTHING_RAN)
+    })?;
+    let folder = args.folder.as_deref().unwrap_or(Path::new(BUGS));
+    let banks = load_all(workspace, folder, args, log).map_err(bad_input)?;
+    let is_known = |name: &&String| {
+        banks.iter().any(|bank| bank.all.values().any(|bug| is_named(&bank.prefix, bug, name)))
+    };
+    if let Some(name) = args.names.iter().find(|name| !is_known(name)) {
+        return Err((format!("no bug in {} matches {name}", folder.display()), NOTHING_RAN));
+    }
+    // A separate directory, so that `just check` does not block a measurement.
+    let directory = if args.check { "target/sim/bugs-check" } else { "target/sim/bugs" };
+    Ok((banks, Workspace::open(workspace, workspace.join(directory)).map_err(bad_input)?))
+}
+
+fn load_all(
+    workspace: &Path,
+    folder: &Path,
+    args: &BugsArgs,
+    log: &[String],
+) -> Result<Vec<Bank>, String> {
+    let named = args.simulation.iter().map(|name| find_simulation(&workspace.join(BUGS), name));
+    let named: Vec<Simulation> = named.collect::<Result<_, _>>()?;
+    let root = workspace.join(if args.mutants.is_some() { Path::new(MUTANTS) } else { folder });
+    if let Some(most) = args.mutants {
+        write_mutants(workspace, &root, most, args.sample, &named)?;
+    }
+    let nested = if args.all { nested_banks(&root) } else { Vec::new() };
+    let mut numbers = 0..;
+    let (shard, shards) = args.shard;
+    let mut turns = (1..=shards).cycle();
+    let mut banks = Vec::new();
+    for prefix in [String::new()].into_iter().chain(nested) {
+        let patches = root.join(&prefix);
+        let manifest = Manifest::load(&patches)?;
+        let own = manifest.test.map_or(Simulation::Campaign, Simulation::Test);
+        let simulations = if named.is_empty() { vec![own] } else { named.clone() };
+        let load = if simulations == [Simulation::Campaign] { Bug::load } else { Bug::read };
+        let mut bugs = Bug::load_all_with(&patches, load)?;
+        let all = numbers.by_ref().zip(bugs.clone()).collect();
+        bugs.retain(|bug| {
+            args.names.is_empty() || args.names.iter().any(|name| is_named(&prefix, bug, name))
+        });
+        bugs.retain(|_| turns.next() == Some(shard));
+        let log = match manifest.log {
+            Some(name) if log.is_empty() => vec!["--log".to_owned(), name],
+            _ => log.to_vec(),
         };
-        let workspace = workspace.ok_or_else(|| {
-            let what = format!(
-                "no directory {BUGS} here or in a parent directory; run this in the workspace, or name one with --folder"
-            );
-            (what, NOTHING_RAN)
-        })?;
-        let mut patches = workspace.join(args.folder.as_deref().unwrap_or(Path::new(BUGS)));
-        if let Some(most) = args.mutants {
-            patches = workspace.join(MUTANTS);
-            write_mutants(workspace, &patches, most, args).map_err(|what| (what, BAD_INPUT))?;
-        }
-        let load = if args.simulation == [Simulation::Campaign] { Bug::load } else { Bug::read };
-        let all = Bug::load_all_with(&patches, load).map_err(|what| (what, BAD_INPUT))?;
-        let mut bugs = all.clone();
-        if let Some(name) = names.iter().find(|name| !bugs.iter().any(|bug| is_named(bug, name))) {
-            let directory = args.folder.as_deref().unwrap_or(Path::new(BUGS)).display();
-            return Err((format!("no bug in {directory} matches {name}"), NOTHING_RAN));
-        }
-        bugs.retain(|bug| names.is_empty() || names.iter().any(|name| is_named(bug, name)));
-        let (shard, shards) = args.shard;
-        let mut numbers = (1..=shards).cycle();
-        bugs.retain(|_| numbers.next() == Some(shard));
-        // A separate directory, so that `just check` does not block a measurement.
-        let directory = if args.check { "target/sim/bugs-check" } else { "target/sim/bugs" };
-        let workspace = Workspace::open(workspace, workspace.join(directory));
-        Ok(Self { all, bugs, patches, workspace: workspace.map_err(|what| (what, BAD_INPUT))? })
+        let seeds = args.seeds.or(manifest.seeds).unwrap_or(DEFAULT_SEEDS);
+        banks.push(Bank { prefix, all, bugs, simulations, log, seeds, patches });
+    }
+    Ok(banks)
+}
+
+/// The prefix of each subdirectory with a manifest.
+fn nested_banks(root: &Path) -> Vec<String> {
+    let entries = root.read_dir().into_iter().flatten().flatten();
+    let banks = entries.filter(|entry| entry.path().join(MANIFEST).is_file());
+    let mut prefixes =
+        Vec::from_iter(banks.map(|entry| format!("{}/", entry.file_name().display())));
+    prefixes.sort();
+    prefixes
+}
+
+fn find_simulation(root: &Path, name: &str) -> Result<Simulation, String> {
+    let mut known = vec![Simulation::Campaign];
+    for prefix in nested_banks(root) {
+        known.extend(Manifest::load(&root.join(prefix))?.test.map(Simulation::Test));
+    }
+    known.iter().find(|it| it.name() == name).cloned().ok_or_else(|| {
+        let names = Vec::from_iter(known.iter().map(Simulation::name)).join(", ");
+        format!("no bank has the simulation {name:?}; use one of: {names}")
+    })
+}
+
+impl Bank {
+    /// Whether only tests have failed, and none by a property that the bug's header names.
+    pub(super) fn is_misjudged(&self, bug: &Bug, figures: &Figures) -> bool {
+        let breaks = &bug.head.breaks;
+        !self.simulations.contains(&Simulation::Campaign)
+            && figures.hits > 0
+            && !breaks.is_empty()
+            && !breaks.iter().any(|property| figures.by.contains_key(property))
     }
 
     pub(super) fn baseline(&self) -> Result<Baseline, String> {
         let path = self.patches.join(BASELINE);
-        let text = std::fs::read(path).map_err(|error| format!("{BASELINE}: {error}"))?;
-        serde_json::from_slice(&text).map_err(|error| format!("{BASELINE}: {error}"))
+        let text =
+            std::fs::read(path).map_err(|error| format!("{}{BASELINE}: {error}", self.prefix))?;
+        serde_json::from_slice(&text).map_err(|error| format!("{}{BASELINE}: {error}", self.prefix))
     }
 
     pub(super) fn bless(&self, measured: &BTreeMap<String, Figures>) -> Result<(), String> {
@@ -74,7 +147,7 @@ impl Bank {
         let mut text =
             serde_json::to_string_pretty(&baseline).map_err(|error| error.to_string())?;
         text.push('\n');
-        std::fs::write(&path, text).map_err(|error| format!("{BASELINE}: {error}"))
+        std::fs::write(&path, text).map_err(|error| format!("{}{BASELINE}: {error}", self.prefix))
     }
 }
 
@@ -83,11 +156,14 @@ fn write_mutants(
     workspace: &Path,
     directory: &Path,
     most: usize,
-    args: &BugsArgs,
+    sample: Option<u64>,
+    simulations: &[Simulation],
 ) -> Result<(), String> {
     let mut list = Command::new("cargo");
     list.args(["mutants", "--list", "--json", "--diff", "--no-config"]);
-    for package in BTreeSet::from_iter(args.simulation.iter().flat_map(|it| it.packages())) {
+    for package in BTreeSet::from_iter(
+        simulations.iter().chain([&Simulation::Campaign]).flat_map(Simulation::packages),
+    ) {
         list.args(["--package", package]);
     }
     for files in UNSIMULATED {
@@ -101,7 +177,7 @@ fn write_mutants(
         ));
     }
     let listed = String::from_utf8_lossy(&listed.stdout);
-    let patches = match args.sample {
+    let patches = match sample {
         Some(seed) => mutants::sample(&listed, most.saturating_mul(2), seed)?,
         None => mutants::patches(&listed, most)?,
     };
@@ -116,11 +192,14 @@ fn write_mutants(
         .map_err(failed)
 }
 
-/// Matches a bug's number, or a prefix of its name.
-fn is_named(bug: &Bug, name: &str) -> bool {
+/// Matches a bug's number, or the beginning of its name, after the prefix of its bank. That prefix alone matches all.
+fn is_named(prefix: &str, bug: &Bug, name: &str) -> bool {
+    let Some(name) = name.strip_prefix(prefix) else { return false };
     let number = bug.name.split('-').next().unwrap_or_default();
     let is_number = name.parse::<u32>().is_ok_and(|named| number.parse() == Ok(named));
-    is_number || (name.len() > number.len() && bug.name.starts_with(name))
+    is_number
+        || (name.is_empty() && !prefix.is_empty())
+        || (name.len() > number.len() && bug.name.starts_with(name))
 }
 
 /// The directory for the mutants' patches.
@@ -130,6 +209,6 @@ const MUTANTS: &str = "target/sim/mutants";
 const UNSIMULATED: [&str; 4] = [
     "lessor/src/{entropy,backend/redb/system,driver/open,driver/pinned,driver/suspend}.rs",
     "hosts/raft/src/{remote/listener,storage/files,transport/pem,transport/platform,transport/port,transport/tls}.rs",
-    "hosts/etcd/server/src/{certificate,config,lifecycle,listener,logging,main,peer_access,program,tls,tls_reload}.rs",
+    "hosts/etcd/server/src/{certificate,config,lifecycle,listener,log_queue,logging,main,peer_access,program,tls,tls_reload}.rs",
     "hosts/etcd/server/src/flags/**",
 ];

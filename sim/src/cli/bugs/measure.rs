@@ -1,11 +1,12 @@
 //! Measures how often campaigns and tests detect an injected bug.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use super::args::{BugsArgs, OURS};
+use super::bank::Bank;
 use super::program::{LogFile, within};
 use super::schemata::SWITCH;
 use super::search::{Found, Programs, Search};
@@ -18,85 +19,86 @@ use crate::scenario::Script;
 pub(super) struct Runner<'a> {
     workspace: &'a Workspace,
     args: &'a BugsArgs,
-    /// The `--log` arguments.
-    log: &'a [String],
+    bank: &'a Bank,
     /// The trace hash of each seed in the control run.
     without: BTreeMap<u64, String>,
     /// The number of the active bug.
     switch: Option<usize>,
 }
 
-impl<'a> Runner<'a> {
-    pub(super) fn new(workspace: &'a Workspace, args: &'a BugsArgs, log: &'a [String]) -> Self {
-        Self { workspace, args, log, without: BTreeMap::new(), switch: None }
+/// Builds the programs of all banks' simulations.
+pub(super) fn build(
+    workspace: &Workspace,
+    package: &str,
+    banks: &[Bank],
+) -> Result<Programs, String> {
+    let simulations = BTreeSet::from_iter(banks.iter().flat_map(|bank| &bank.simulations));
+    let mut build = vec!["build", "--release", "--config", "profile.release.debug=false"];
+    let has_tests = simulations.iter().any(|it| it.test().is_some());
+    for simulation in &simulations {
+        match simulation.test() {
+            Some(test) => build.extend(["--package", &test.package, "--test", &test.target]),
+            None if has_tests => build.extend(["--package", package, "--bin", package]),
+            None => build.extend(["--package", package]),
+        }
     }
-
-    /// Builds the programs of all simulations.
-    pub(super) fn build(&self) -> Result<Programs, String> {
-        let mut build = vec!["build", "--release", "--config", "profile.release.debug=false"];
-        let has_tests = self.args.simulation.iter().any(|it| it.test().is_some());
-        for simulation in &self.args.simulation {
-            match simulation.test() {
-                Some(test) => build.extend(["--package", test.package, "--test", test.target]),
-                None => build.extend(["--package", &self.args.package]),
-            }
-        }
-        if has_tests && self.args.simulation.contains(&Simulation::Campaign) {
-            build.extend(["--bin", &self.args.package]);
-        }
-        let built = self.workspace.build(&build)?;
-        let program = |simulation: &Simulation| {
-            let name =
-                simulation.test().map_or(self.args.package.clone(), |it| format!("{}-", it.target));
-            let is_named = |path: &&PathBuf| {
-                !has_tests
-                    || path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&name))
-            };
-            match built.iter().filter(is_named).collect::<Vec<_>>()[..] {
-                [program] => Ok((*simulation, program.clone())),
-                _ => Err("the package must have exactly one executable".to_owned()),
-            }
+    let built = workspace.build(&build)?;
+    let program = |simulation: &Simulation| {
+        let name = simulation.test().map_or(package.to_owned(), |it| format!("{}-", it.target));
+        let is_named = |path: &&PathBuf| {
+            !has_tests || path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&name))
         };
-        self.args.simulation.iter().map(program).collect()
+        match built.iter().filter(is_named).collect::<Vec<_>>()[..] {
+            [program] => Ok((simulation.clone(), program.clone())),
+            _ => Err("the package must have exactly one executable".to_owned()),
+        }
+    };
+    simulations.into_iter().map(program).collect()
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn new(workspace: &'a Workspace, args: &'a BugsArgs, bank: &'a Bank) -> Self {
+        Self { workspace, args, bank, without: BTreeMap::new(), switch: None }
     }
 
-    /// Runs the simulations, and the tests that `bugs` may need, with no bug active.
-    pub(super) fn control(&mut self, bugs: &[Bug]) -> Result<Figures, String> {
+    /// Runs the simulations, and the tests that the selected bugs may need, with no bug active.
+    pub(super) fn control(&mut self, programs: &Programs) -> Result<Figures, String> {
         let kept = self.results("control")?;
-        let Found { mut figures, hashes, .. } =
-            self.search(&kept, None).run(&self.build()?, None)?;
+        let Found { mut figures, hashes, .. } = self.search(&kept, None).run(programs, None)?;
         self.without = hashes;
         if self.runs_tests(&figures) {
-            figures.tests = Some(self.test(&kept, bugs)?);
+            figures.tests = Some(self.test(&kept, &self.bank.bugs)?);
         }
         Ok(figures)
     }
 
     fn search<'b>(&'b self, kept: &'b Path, bug: Option<&'b Bug>) -> Search<'b> {
-        Search { runner: self, args: self.args, log: self.log, without: &self.without, kept, bug }
+        Search { runner: self, args: self.args, bank: self.bank, without: &self.without, kept, bug }
     }
 
     /// Runs a campaign, the shrinker and the tests. The campaign ends early once it matches `before`.
     pub(super) fn measure(
         &mut self,
+        programs: &Programs,
         number: usize,
         bug: &Bug,
         before: Option<&Figures>,
     ) -> Result<Figures, String> {
         self.switch = Some(number);
-        let (kept, programs, budget) = (self.results(&bug.name)?, self.build()?, self.args.shrink);
+        let kept = self.results(&bug.name)?;
+        let budget = self.args.shrink;
         let Found { mut figures, shortest, .. } =
-            self.search(&kept, Some(bug)).run(&programs, before)?;
+            self.search(&kept, Some(bug)).run(programs, before)?;
         let commonest = figures.by.iter().max_by_key(|(_, hits)| **hits);
         let seed = commonest.and_then(|(fingerprint, _)| shortest.get(fingerprint));
-        let campaign = programs.iter().find(|(it, _)| *it == Simulation::Campaign);
-        if let Some((seed, (_, program))) = seed.zip(campaign).filter(|_| !budget.is_zero()) {
+        let campaign = programs.get(&Simulation::Campaign);
+        if let Some((seed, program)) = seed.zip(campaign).filter(|_| !budget.is_zero()) {
             let (file, time) = (kept.join("shrunk.toml"), format!("{}s", budget.as_secs_f64()));
             let mut shrink = self.command(program);
             shrink
                 .args(["shrink", &seed.to_string(), "--time", &time, "-o"])
                 .arg(&file)
-                .args(self.log);
+                .args(&self.bank.log);
             within(shrink, budget + SHRINK_GRACE, &LogFile(kept.join("shrink.txt")))?;
             let shrunk = Script::from_file(&file).map_err(|error| error.to_string())?;
             figures.steps = Some((shrunk.steps.len() + shrunk.herds.len()) as u64);
@@ -110,13 +112,13 @@ impl<'a> Runner<'a> {
     fn runs_tests(&self, campaign: &Figures) -> bool {
         let is_settled = self.args.hits.is_some() && campaign.hits > 0;
         let is_of_engine =
-            self.args.package == OURS && self.args.simulation == [Simulation::Campaign];
+            self.args.package == OURS && self.bank.simulations == [Simulation::Campaign];
         !self.args.no_tests && is_of_engine && !is_settled
     }
 
     /// An empty directory for the results of one run.
     fn results(&self, name: &str) -> Result<PathBuf, String> {
-        let kept = self.workspace.directory.join(name);
+        let kept = self.workspace.directory.join(&self.bank.prefix).join(name);
         let emptied = if kept.exists() { std::fs::remove_dir_all(&kept) } else { Ok(()) };
         let made = emptied.and_then(|()| std::fs::create_dir_all(&kept));
         made.map_err(|error| format!("{}: {error}", kept.display()))?;

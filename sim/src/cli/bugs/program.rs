@@ -32,9 +32,19 @@ impl LogFile {
 
 /// Runs a program and returns its exit code. At the timeout, kills its process group and returns `None`.
 pub(super) fn within(
+    command: Command,
+    limit: Duration,
+    log: &LogFile,
+) -> Result<Option<i32>, String> {
+    within_until(command, limit, log, || false)
+}
+
+/// Like [`within`], and also kills the program once its output is enough.
+pub(super) fn within_until(
     mut command: Command,
     limit: Duration,
     log: &LogFile,
+    is_enough: impl Fn() -> bool,
 ) -> Result<Option<i32>, String> {
     let failed = |error: std::io::Error| format!("cannot run a program: {error}");
     let output = File::create(&log.0).map_err(|error| log.failed(&error))?;
@@ -49,7 +59,7 @@ pub(super) fn within(
         if let Some(status) = child.try_wait().map_err(failed)? {
             return Ok(Some(status.code().unwrap_or(-1)));
         }
-        if start.elapsed() > limit || interrupt.is_requested() {
+        if start.elapsed() > limit || is_enough() || interrupt.is_requested() {
             child.kill().map_err(failed)?;
             if interrupt.is_requested() {
                 std::process::exit(INTERRUPTED.into());

@@ -6,23 +6,23 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::args::BugsArgs;
+use super::bank::Bank;
 use super::measure::Runner;
-use super::program::{LogFile, within};
-use super::simulation::{Simulation, Test, failing_seed};
+use super::program::{LogFile, within, within_until};
+use super::simulation::{Simulation, Test, failing_seed, violated_property};
 use crate::campaign::bank::{Bug, Figures};
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::fuzz::HANGS_AT;
 use crate::record::report::Verdict;
 use crate::stopwatch::cpu_of_children;
 
-/// The executable of each simulation, in the order of `--simulation`.
-pub(super) type Programs = Vec<(Simulation, PathBuf)>;
+/// The executable of each simulation.
+pub(super) type Programs = BTreeMap<Simulation, PathBuf>;
 
 pub(super) struct Search<'a> {
     pub(super) runner: &'a Runner<'a>,
     pub(super) args: &'a BugsArgs,
-    /// The `--log` arguments.
-    pub(super) log: &'a [String],
+    pub(super) bank: &'a Bank,
     /// The trace hash of each seed in the control run.
     pub(super) without: &'a BTreeMap<u64, String>,
     /// The directory for its output.
@@ -56,14 +56,19 @@ impl Search<'_> {
         programs: &Programs,
         before: Option<&Figures>,
     ) -> Result<Found, String> {
-        let reaches =
-            |(it, _): &&(Simulation, PathBuf)| self.bug.is_none_or(|bug| it.can_reach(bug));
-        let programs = Vec::from_iter(programs.iter().filter(reaches));
+        let reaches = |it: &&Simulation| self.bug.is_none_or(|bug| it.can_reach(bug));
+        let programs = Vec::from_iter(
+            self.bank.simulations.iter().filter(reaches).map(|it| (it, &programs[it])),
+        );
         let (mut found, mut spent) = (Found::default(), vec![Spent::default(); programs.len()]);
         let hits = self.args.hits.filter(|_| self.bug.is_some());
+        let is_settled = |figures: &Figures| {
+            let is_enough = hits.is_some_and(|hits| figures.hits >= hits)
+                || before.is_some_and(|before| figures.is_enough_after(before));
+            is_enough && !self.bug.is_some_and(|bug| self.bank.is_misjudged(bug, figures))
+        };
         while !found.is_over
-            && hits.is_none_or(|hits| found.figures.hits < hits)
-            && before.is_none_or(|before| !found.figures.is_enough_after(before))
+            && !is_settled(&found.figures)
             && let Some((turn, count)) = self.next_batch(&spent, hits.is_some() || before.is_some())
         {
             let (simulation, program) = programs[turn];
@@ -90,10 +95,10 @@ impl Search<'_> {
     fn next_batch(&self, spent: &[Spent], may_end_early: bool) -> Option<(usize, u64)> {
         let time = self.args.time.unwrap_or(Duration::MAX);
         let left = time.checked_sub(spent.iter().map(|it| it.cpu).sum())?;
-        let unfinished = spent.iter().enumerate().filter(|(_, it)| it.seeds < self.args.seeds);
+        let unfinished = spent.iter().enumerate().filter(|(_, it)| it.seeds < self.bank.seeds);
         let (turn, Spent { seeds, cpu }) =
             unfinished.min_by_key(|(turn, it)| if *turn == 0 { it.cpu / 4 } else { it.cpu })?;
-        let mut count = self.args.seeds - seeds;
+        let mut count = self.bank.seeds - seeds;
         if may_end_early || self.args.time.is_some() {
             let affordable = left.as_millis() * u128::from(*seeds) / cpu.as_millis().max(1);
             let most =
@@ -109,7 +114,7 @@ impl Search<'_> {
         let _ = std::fs::remove_file(&json);
         let mut fuzz = self.runner.command(program);
         fuzz.args(["fuzz", "--keep-going", "--start", &seeds.start.to_string()]);
-        fuzz.args(self.log).args(["--seeds", &count.to_string(), "--json"]).arg(&json);
+        fuzz.args(&self.bank.log).args(["--seeds", &count.to_string(), "--json"]).arg(&json);
         let log = LogFile(self.kept.join("campaign.txt"));
         let ended = within(fuzz, CAMPAIGN_TIMEOUT, &log)?;
         let code = ended.ok_or_else(|| {
@@ -169,25 +174,30 @@ impl Search<'_> {
         let package = tempfile::tempdir_in(self.kept)
             .map_err(|error| format!("{}: {error}", self.kept.display()))?;
         let mut command = self.runner.command(program);
-        command.args(["--exact", test.function]).env("CARGO_MANIFEST_DIR", package.path());
+        command
+            .args(["--nocapture", "--quiet", "--exact", &test.function])
+            .env("CARGO_MANIFEST_DIR", package.path());
         command.env("LESSOR_SIM_SEEDS", format!("{}..{}", seeds.start, seeds.end));
         command.env("LESSOR_SIM_THREADS", "1").env("LESSOR_SIM_SHRINK", "0");
         let (log, count) =
-            (LogFile(self.kept.join(format!("{}.txt", test.target))), seeds.end - seeds.start);
+            (LogFile(self.kept.join(format!("{}.txt", test.name))), seeds.end - seeds.start);
         let timeout = SEED_TIMEOUT * u32::try_from(count).unwrap_or(u32::MAX) + HANG_TIMEOUT;
-        let ended = within(command, timeout, &log)?;
+        // The report of a failure would take three more runs.
+        let has_failed = || log.read().is_ok_and(|output| failing_seed(&output).is_some());
+        let ended = within_until(command, timeout, &log, has_failed)?;
         let output = log.read()?;
         Ok(match (ended, failing_seed(&output).filter(|(seed, _)| seeds.contains(seed))) {
             (Some(0), _) if output.contains(" 1 passed") => count,
             (Some(0), _) => return Err(format!("the test {} has not run", test.function)),
-            (Some(_), Some((seed, what))) => {
-                let breaks = self.bug.iter().flat_map(|bug| &bug.head.breaks);
-                let named = breaks.map(String::as_str).find(|property| what.contains(property));
-                found.add_hits(named.unwrap_or(test.target), 1);
+            (_, Some((seed, what))) => {
+                let (title, id) = violated_property(what).unwrap_or(("panic", "S15"));
+                let names_id =
+                    self.bug.is_some_and(|bug| bug.head.breaks.iter().any(|it| it == id));
+                found.add_hits(if names_id { id } else { title }, 1);
                 seed - seeds.start + 1
             }
             (Some(_), None) => found.end_with("crash", count),
-            (None, _) => found.end_with("hang", count),
+            (None, None) => found.end_with("hang", count),
         })
     }
 }
@@ -211,4 +221,4 @@ const PANICKED: i32 = 101;
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// A test hangs if it takes this much longer than `SEED_TIMEOUT` for each seed.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
-const SEED_TIMEOUT: Duration = Duration::from_secs(3);
+const SEED_TIMEOUT: Duration = Duration::from_secs(10);

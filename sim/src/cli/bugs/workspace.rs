@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -31,25 +31,53 @@ impl Workspace {
         Ok(Self { _lock: lock(&directory)?, tree: directory.join("tree"), directory, root, inside })
     }
 
-    /// Resets the copy, applies one patch, and returns the files that it changed.
-    pub(super) fn inject(&self, bug: &Bug) -> Result<Vec<Edit>, String> {
+    /// Resets the copy, and applies one patch.
+    pub(super) fn inject(&self, bug: &Bug) -> Result<(), String> {
         self.inject_all(&Schemata::default())?;
+        self.apply(bug, &self.tree).map(drop)
+    }
+
+    /// The files that a patch changes. This leaves the copy alone, so that cargo need not build it again.
+    pub(super) fn edits(&self, bug: &Bug) -> Result<Vec<Edit>, String> {
+        let copy = || {
+            let scratch = tempfile::tempdir_in(&self.directory)?;
+            let text = std::fs::read_to_string(&bug.path)?;
+            let sources = text.lines().filter_map(|line| {
+                line.strip_prefix("--- a/").or(line.strip_prefix("rename from "))
+            });
+            let is_inside =
+                |name: &&Path| name.components().all(|it| matches!(it, Component::Normal(_)));
+            for name in sources.map(|name| Path::new(name.trim_end())).filter(is_inside) {
+                // git reports a missing file.
+                let Ok(bytes) = std::fs::read(self.root.join(name)) else { continue };
+                let to = scratch.path().join(name);
+                std::fs::create_dir_all(to.parent().expect("it is in the directory"))?;
+                std::fs::write(to, bytes)?;
+            }
+            Ok(scratch)
+        };
+        let scratch =
+            copy().map_err(|error: std::io::Error| format!("cannot copy its files: {error}"))?;
+        self.apply(bug, scratch.path())
+    }
+
+    fn apply(&self, bug: &Bug, tree: &Path) -> Result<Vec<Edit>, String> {
         // Else a patch that only adds lines might be applied twice.
-        if self.git_apply(bug, &["--reverse", "--check"])?.status.success() {
+        if self.git_apply(bug, tree, &["--reverse", "--check"])?.status.success() {
             let name = bug.path.strip_prefix(&self.root).unwrap_or(&bug.path).display();
             return Err(format!(
                 "the workspace already has this bug; remove it: git apply --reverse {name}"
             ));
         }
-        let applied = self.git_apply(bug, &[])?;
+        let applied = self.git_apply(bug, tree, &[])?;
         if !applied.status.success() {
             let what = String::from_utf8_lossy(&applied.stderr);
             return Err(format!("does not apply: {}", what.trim().replace('\n', "; ")));
         }
-        bug.has_landed(&self.tree)?;
+        bug.has_landed(tree)?;
         let edit = |path: &Path| {
             let read = |root: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
-            Edit { path: path.into(), original: read(&self.root), patched: read(&self.tree) }
+            Edit { path: path.into(), original: read(&self.root), patched: read(tree) }
         };
         Ok(bug.files().into_iter().map(edit).collect())
     }
@@ -98,13 +126,12 @@ impl Workspace {
         text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 
-    /// Applies a patch to the copy.
-    fn git_apply(&self, bug: &Bug, how: &[&str]) -> Result<Output, String> {
+    fn git_apply(&self, bug: &Bug, tree: &Path, how: &[&str]) -> Result<Output, String> {
         let mut apply = Command::new("git");
         // Otherwise git would treat the copy as part of the enclosing repository.
         apply.env("GIT_CEILING_DIRECTORIES", &self.directory);
         apply.args(["apply", "--whitespace=nowarn"]).args(how).arg(&bug.path);
-        apply.current_dir(&self.tree).output().map_err(|error| format!("git: {error}"))
+        apply.current_dir(tree).output().map_err(|error| format!("git: {error}"))
     }
 
     /// Copies the files that git knows. Unchanged ones keep their timestamps, so cargo rebuilds little.
@@ -172,4 +199,4 @@ fn remove_others(directory: &Path, known: &BTreeSet<PathBuf>) -> std::io::Result
     Ok(())
 }
 
-const BUILD_TIMEOUT: Duration = Duration::from_secs(1_200);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(3_600);
