@@ -401,6 +401,7 @@ fn mismatched_bootstrap_or_cluster_rejected() {
     other.heal();
     // A store of the other cluster replaces that of member 3.
     world.machines.insert(3, other.machines.remove(&3).unwrap());
+    world.restart(3);
     world.resume_apply();
     assert!(world.ended[&3].contains("another store of member 3"), "{:?}", world.ended);
     // A new member was given another list.
