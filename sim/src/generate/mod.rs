@@ -74,6 +74,7 @@ impl Selection {
         if self.is_built_in() {
             add_stress(&mut scenario, &[]);
         }
+        scenario.steps.iter_mut().for_each(|step| step.at = whole_millis(step.at));
         scenario
     }
 
@@ -135,4 +136,9 @@ fn step(at: Duration, action: Instruction) -> ScriptStep {
 /// A request to the leader, without a timeout.
 fn to_leader(request: Request) -> Instruction {
     Instruction::request(None, request)
+}
+
+/// A scenario file holds no finer time, and a saved seed must replay as the seed did.
+fn whole_millis(time: Duration) -> Duration {
+    Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }

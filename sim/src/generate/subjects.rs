@@ -11,7 +11,7 @@ use super::draw::Draw;
 use super::raft::{deploy, rate};
 use super::swarm::faults::{self, Limits};
 use super::swarm::{draw_settings, fit_duration, workload};
-use super::{step, to_leader, triggers};
+use super::{step, to_leader, triggers, whole_millis};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::trigger::{Related, Window};
 use crate::scenario::{
@@ -131,7 +131,7 @@ impl Focus<'_> {
             Subject::Restores => self.restores(),
             Subject::Locks => {
                 self.scenario.config.all.queue = lessor::Config::default().queue;
-                self.scenario.log.apply /= 4;
+                self.scenario.log.apply = whole_millis(self.scenario.log.apply / 4);
                 if self.draw.chance(40) {
                     self.lower(&WATCH_CAPACITY, 2);
                 }
@@ -144,7 +144,7 @@ impl Focus<'_> {
     fn deadlines(&mut self) {
         self.scenario.log.confirm = self.draw.span_ms(50, 400);
         let ttl = self.draw.span_ms(500, 1_500);
-        let every = ttl * (85 + self.draw.below(25)) / 100;
+        let every = whole_millis(ttl * (85 + self.draw.below(25)) / 100);
         let timeout = self.draw.chance(60).then(|| self.draw.span_ms(50, 500));
         self.herd(6, ttl, Some(every)).patience = timeout;
         for id in (7..19).filter_map(LeaseId::new) {

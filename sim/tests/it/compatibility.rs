@@ -49,6 +49,15 @@ fn schemas_round_trip() {
 }
 
 #[test]
+fn seeds_are_saved_whole() {
+    let testbed = lessor_sim::host::Testbed::new();
+    for scenario in (0..200).map(|seed| testbed.scenario(seed)) {
+        let loaded = lessor_sim::scenario::Scenario::parse(&scenario.name, &scenario.to_toml());
+        assert_eq!(loaded.unwrap(), scenario);
+    }
+}
+
+#[test]
 fn campaign_merges() {
     // The second has a liveness failure.
     for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0)] {
