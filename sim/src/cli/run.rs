@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::campaign::batch::{Batch, Replayed, replay_all};
 use crate::campaign::pool::cores;
 use crate::judge::Judgements;
+use crate::record::idle_faults::IdleFaults;
 use crate::record::report::Verdict;
 use crate::scenario::Scenario;
 
@@ -83,8 +84,8 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         progress.done();
         if replayed.verdict() != Verdict::Clean {
             progress.print_above(&failure_message(tool, replayed));
-        } else if let Some(warning) =
-            replayed.report.staleness().filter(|_| as_seed(&replayed.path).is_none())
+        } else if let Ok(text) = std::fs::read_to_string(&replayed.path)
+            && let Some(warning) = IdleFaults::of(&replayed.report).warning(&text)
         {
             progress.print_above(&format!("warning: {}: {warning}", replayed.path.display()));
         }

@@ -9,6 +9,7 @@ use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shrunk, shrink};
 use crate::record::evidence::evidence;
+use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::picture;
 use crate::scenario::{Scenario, Script};
 
@@ -115,6 +116,7 @@ fn finish(
         "Shrunk from {}, which violates {goal}, from {from} to {to}:\n{finding}",
         scenario.name
     );
+    IdleFaults::of(&again).add_to(&mut found.story);
     let code = target.write(again.verdict().code(), &found.to_toml());
     let looks = output.with_extension("html");
     let events = tool.testbed.events(&found, &again);

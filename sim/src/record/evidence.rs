@@ -87,7 +87,7 @@ impl<'a> Subject<'a> {
                 "client" if may_matter || is_of_clients => {
                     let is_error = CLIENT_ERRORS.iter().any(|error| line.words.contains(error));
                     take(Topic::Clients, 20)
-                        | (is_involved && take(Topic::Subject, 16))
+                        | (is_involved && take(Topic::InvolvedCalls, 16))
                         | (line.words.contains(": Compact ") && take(Topic::Compactions, 2))
                         | (is_error && take(Topic::ClientErrors, 6))
                         | take(Topic::Client(actor), 3)
@@ -115,6 +115,7 @@ enum Topic<'a> {
     ClientErrors,
     Client(&'a str),
     Interrupted { faults: usize },
+    InvolvedCalls,
     Compactions,
     Expiries,
     Subject,

@@ -214,18 +214,6 @@ impl Report {
         self.without_effect.iter().filter(|_| self.may_miss).map(String::as_str)
     }
 
-    /// A warning if faults of a saved scenario had no effect, which then may pass although its bug is back.
-    pub(crate) fn staleness(&self) -> Option<String> {
-        let idle = self.faults.iter().filter(|(name, count)| {
-            count.effective < count.ordered && !self.hidden.contains(*name)
-        });
-        let idle = idle.map(|(name, count)| {
-            format!("{} of {} `{name}`", count.ordered - count.effective, count.ordered)
-        });
-        let idle = Vec::from_iter(idle).join(", ");
-        (self.may_miss && !idle.is_empty()).then(|| format!("faults had no effect ({idle}), so this scenario may no longer find its bug; put the bug back to check, and if it passes save a new failure"))
-    }
-
     /// The focus for a second, more detailed replay: the lease and member of the first violation,
     /// or the lease of an unmet expectation.
     #[must_use]

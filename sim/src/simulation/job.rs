@@ -14,6 +14,7 @@ use crate::generate::Survey;
 use crate::host::{Options, Testbed};
 use crate::record::events::Detail;
 use crate::record::evidence::evidence;
+use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
 use crate::record::trace::shortened;
@@ -50,8 +51,7 @@ pub(super) struct Outcome {
     pub(super) fingerprint: String,
     pub(super) finding: String,
     pub(super) hash: String,
-    /// See [`Report::staleness`].
-    pub(super) staleness: Option<String>,
+    pub(super) idle_faults: IdleFaults,
     /// When a safety property was violated.
     pub(super) violated_at: Option<Duration>,
     /// The time, kind and text of each line of the trace.
@@ -118,7 +118,7 @@ impl Executor {
             fingerprint: fingerprint(&report),
             finding: report.findings().next().unwrap_or_default(),
             hash: report.trace.hash(),
-            staleness: report.staleness(),
+            idle_faults: IdleFaults::of(&report),
             violated_at: (report.verdict() == Verdict::Safety).then(|| report.failed_at()),
             lines: lines.map(|it| (it.at, it.kind.to_owned(), shortened(&it.words, 400))).collect(),
             focus: Focus(all, leases, members),

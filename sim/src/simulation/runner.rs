@@ -76,7 +76,7 @@ impl Runner {
             if !outcome.fingerprint.is_empty() {
                 return Err(self.explain(&scenario, &outcome, Ok(file.clone()))?);
             }
-            if let Some(warning) = outcome.staleness {
+            if let Some(warning) = outcome.idle_faults.warning(&scenario.story) {
                 // The test harness would hide what a macro prints in a test that passes.
                 let _ = writeln!(std::io::stderr(), "warning: {}: {warning}", file.display());
             }
@@ -265,7 +265,12 @@ impl Runner {
             "Shrunk from seed {}. Commit this file: its test replays it first.",
             outcome.seed
         );
-        (Script { story, ..Script::from(&shrunk.scenario) }, shrunk.complete)
+        let mut saved = Script { story, ..Script::from(&shrunk.scenario) };
+        let job = Job::Check { until: None, checks: Checks::All };
+        if let Ok(again) = self.execute(&saved, &job, None) {
+            again.idle_faults.add_to(&mut saved.story);
+        }
+        (saved, shrunk.complete)
     }
 
     fn explanation(&self, scenario: &Script, outcome: &Outcome) -> Result<Explanation, Failure> {

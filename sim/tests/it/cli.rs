@@ -47,12 +47,13 @@ fn saved_failure_warns_of_faults_without_effect() {
     let crash = "schema = 3\nmay_miss = true\nduration = '5s'\n\
         [[step]]\nat = '2s'\ncrash = { member = 1, when = 'before-propose' }\n";
     let proposal = "[[step]]\nat = '3s'\ngrant = { ttl = '1h' }\n";
-    for (more, is_stale) in [("", true), (proposal, false)] {
-        std::fs::write(&path, format!("{crash}{more}")).unwrap();
+    let known = "# Known to have no effect: 1 of 1 `crash`\n";
+    for (first, last, is_stale) in [("", "", true), ("", proposal, false), (known, "", false)] {
+        std::fs::write(&path, format!("{first}{crash}{last}")).unwrap();
         let output = sim(&["run", path.to_str().unwrap()]);
         let printed = stdout(&output) + &stderr(&output);
         assert_eq!(code(&output), 0, "{printed}");
-        assert_eq!(printed.contains("no effect (1 of 1 `crash`)"), is_stale, "{printed}");
+        assert_eq!(printed.contains(known), is_stale, "{printed}");
     }
 }
 
