@@ -34,11 +34,13 @@ impl Cluster {
         other.spawn(&namesake, Start::Usual);
         let cause = "another cluster's member took a peer's address";
         self.must_keep_serving(&self.others(machine), cause).await;
-        if !is_related && self.run.one_in(2) {
+        if !is_related && !self.run.one_in(4) {
             for survivor in self.others(machine) {
                 survivor.process().kill();
                 self.spawn(&survivor, Start::Usual);
             }
+            // Members that start must not take the namesake for their successor.
+            self.must_keep_serving(&self.others(machine), cause).await;
         }
         let moved = self.relocate(&machine.name, format!("moved-{}", machine.address));
         self.spawn(&moved, Start::Usual);
