@@ -88,12 +88,18 @@ fn fault_duration_and_vacuity() {
 
 #[test]
 fn seeds_use_registered_fault() {
-    let mut generated = testbed().scenario(3);
-    assert_eq!(Scenario::parse("seed-3", &generated.to_toml()).unwrap(), generated);
-    let own =
-        generated.steps.extract_if(.., |step| step.action_in_words().contains("kill-on-expiry"));
-    assert_eq!(own.count(), 1);
-    assert_eq!(generated, Testbed::new().scenario(3));
+    let own_faults = |seed| {
+        let mut generated = testbed().scenario(seed);
+        assert_eq!(Scenario::parse(&generated.name, &generated.to_toml()).unwrap(), generated);
+        let own = generated
+            .steps
+            .extract_if(.., |step| step.action_in_words().contains("kill-on-expiry"))
+            .count();
+        assert_eq!(generated, Testbed::new().scenario(seed));
+        own
+    };
+    // Calm seeds get no fault.
+    assert_eq!((0..10).map(own_faults).max(), Some(1));
 }
 
 #[test]
