@@ -121,10 +121,10 @@ impl Tcp {
         self.open_lanes(peer);
     }
 
-    /// A joiner sends nothing until it is dialled, so its handshake must do. Any other address counts only once a
-    /// message from there is accepted.
+    /// A joiner sends nothing until it is dialled, so its handshake must do, also after this member has restarted and
+    /// forgotten its address. Any other address counts only once a message from there is accepted.
     fn handle_handshake(&mut self, from: MemberId, address: String) {
-        if !self.dialer.knows_store(from) {
+        if !self.dialer.knows_store(from) || self.dialer.addresses(from).is_empty() {
             self.learn(from, Source::Announced, address);
         } else if self.dialer.addresses(from).contains(&address) {
             self.open_lanes(from);
