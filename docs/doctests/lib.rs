@@ -2,7 +2,6 @@
 //!
 //! An example that needs a cluster defines functions, and its last line passes them to a check in this file.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +11,8 @@ use lessor::redb::backends::InMemoryBackend;
 use lessor::redb::{Database, ReadableDatabase};
 use lessor::{HostCommand, LogIndex, MemberId, Ttl};
 use lessor_raft::{Config, Group, GroupError, OpenError, Security, TlsError};
+use test_support::certificates::{authority, issue};
+use test_support::ports::free_address;
 
 #[doc = include_str!("../../README.md")]
 mod readme {}
@@ -93,11 +94,13 @@ pub async fn check_replacement(
 #[tokio::main]
 pub async fn check_tls(secure: impl Fn(&mut Config, &Path) -> Result<(), TlsError>) {
     let directory = tempfile::tempdir().unwrap();
-    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
-    for (name, pem) in
-        [("authority.pem", &certificate), ("member-1.pem", &certificate), ("member-1.key", &key)]
-    {
+    let authority = authority("members", None);
+    let member = issue(&authority, &["127.0.0.1"], |_| {});
+    for (name, pem) in [
+        ("authority.pem", authority.pem()),
+        ("member-1.pem", member.certificate.pem()),
+        ("member-1.key", member.key.serialize_pem()),
+    ] {
         std::fs::write(directory.path().join(name), pem).unwrap();
     }
     let (id, address) = addresses(1).remove(0);
@@ -123,11 +126,7 @@ pub async fn check_remote_client(
 }
 
 fn addresses(members: usize) -> Vec<(MemberId, String)> {
-    let ports: Vec<_> = (0..members).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    (1..)
-        .map(MemberId)
-        .zip(ports.iter().map(|port| port.local_addr().unwrap().to_string()))
-        .collect()
+    (1..).map(MemberId).map(|id| (id, free_address())).take(members).collect()
 }
 
 /// Repeats a call until the group has a leader.

@@ -5,14 +5,10 @@ use std::string::String;
 
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 
-#[cfg(target_os = "linux")]
-#[path = "../tests/it/hang.rs"]
-mod hang;
-
 #[test]
 #[cfg(target_os = "linux")]
 fn a_test_that_hangs_is_ended() {
-    hang::watch_all("test_util::a_test_that_hangs_is_ended");
+    test_support::hang::watch_all("test_util::a_test_that_hangs_is_ended");
 }
 
 /// The panic message of a failing check.

@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 use std::error::Error;
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use lessor::concurrency::{Mutex, Session};
 use lessor::driver::Handle;
 use lessor::{MemberId, Ttl};
+use test_support::ports::free_address;
 use tokio::time::sleep;
 
 const ROUNDS: usize = 300;
@@ -17,10 +17,8 @@ const TTL: Ttl = Ttl::from_secs(15);
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let (mut addresses, mut members) = (Vec::new(), Vec::new());
-    for (id, port) in [1, 2, 3].map(|id| (MemberId(id), TcpListener::bind("127.0.0.1:0"))) {
-        addresses.push((id, port?.local_addr()?.to_string()));
-    }
+    let addresses = [1, 2, 3].map(|id| (MemberId(id), free_address()));
+    let mut members = Vec::new();
     for (id, _) in &addresses {
         let path = directory.path().join(id.to_string());
         members

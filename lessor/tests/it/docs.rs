@@ -18,7 +18,7 @@ fn canary_missing_reference() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace");
     let found = |word| exists(root, word);
     assert_eq!(found("docs::canary_missing_reference"), Some(true));
-    assert_eq!(found("driver::read_keys_during_attach_and_detach"), Some(true));
+    assert_eq!(found("requests::read_keys_during_attach_and_detach"), Some(true));
     assert_eq!(found("docs::exists"), Some(false), "no test");
     assert_eq!(found("conformnce::grant_and_lookup"), Some(false));
     assert_eq!(found("scenarios/none.toml"), Some(false));
@@ -38,8 +38,10 @@ fn exists(root: &Path, word: &str) -> Option<bool> {
     if file == "lessor" || !plain(file) || !plain(test) {
         return None;
     }
+    let read =
+        |group| fs::read_to_string(root.join(format!("lessor/tests/it/{group}/{file}.rs"))).ok();
     let tests =
-        fs::read_to_string(root.join(format!("lessor/tests/it/{file}.rs"))).unwrap_or_default();
+        [".", "core", "driver", "member", "store"].into_iter().find_map(read).unwrap_or_default();
     let lines: Vec<_> = tests.lines().map(str::trim).collect();
     let is_test = |line: &str| line.starts_with("#[test]") || line.starts_with("#[tokio::test");
     let found = lines.windows(2).any(|pair| {

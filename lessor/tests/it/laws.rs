@@ -5,16 +5,14 @@
 
 use std::fmt::Debug;
 
-use self::runner::{Outcome, assert_refuted, ensure, holds};
+use test_support::laws::{Outcome, assert_refuted, ensure, holds};
 
 mod any;
 mod contract;
 mod digest;
 mod expiry;
-mod member;
 mod record;
 mod replay;
-mod runner;
 mod split;
 mod store;
 mod time;

@@ -9,13 +9,11 @@ use std::path::Path;
 use lessor_sim::generate::generate;
 use lessor_sim::scenario::{Scenario, ScenarioError};
 use quickcheck::{Arbitrary, Gen};
+use test_support::laws::{Outcome, assert_refuted, ensure, holds};
 
 use self::edited::{Bytes, Edited};
-use self::runner::{Outcome, assert_refuted, ensure, holds};
 
 mod edited;
-#[path = "../../../lessor/tests/it/laws/runner.rs"]
-mod runner;
 
 #[test]
 fn generated_scenario_round_trips() {

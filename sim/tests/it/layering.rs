@@ -3,10 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use test_support::imports::{imports, sources};
+
 #[test]
 fn imports_follow_layer_order() {
     let layers = layers();
-    let found = files();
+    let found = sources(&source());
     let mut wrong = Vec::new();
     for (path, text) in &found {
         wrong.extend(violations(&layers, path, text));
@@ -26,28 +28,23 @@ fn imports_follow_layer_order() {
 fn canary_layering_violation() {
     let layers = layers();
     for (path, text, objection) in [
-        ("model/state.rs", "use crate::world::World;", Some("model/state.rs:1 imports `world`")),
+        ("model/state.rs", "use crate::world::World;", Some("model/state.rs imports `world`")),
         ("model/state.rs", "use crate::model::Store;", None),
         ("world/mod.rs", "use crate::model::Store;", None),
         (
             "judge/oracle.rs",
             "\nlet x = crate::host::replay();",
-            Some("judge/oracle.rs:2 imports `host`"),
+            Some("judge/oracle.rs imports `host`"),
         ),
-        ("judge/oracle.rs", "//! crate::host", None),
-        (
-            "model/state.rs",
-            "use crate::{judge, world};",
-            Some("model/state.rs:1 imports a group that cannot be read here"),
-        ),
+        ("model/state.rs", "use crate::{judge, world};", Some("model/state.rs imports `judge`")),
         (
             "model/state.rs",
             "use super::super::world;",
-            Some("model/state.rs:1 leaves its room by `super`"),
+            Some("model/state.rs leaves its layer by `super`"),
         ),
-        ("model/mod.rs", "use super::world;", Some("model/mod.rs:1 leaves its room by `super`")),
+        ("model/mod.rs", "use super::world;", Some("model/mod.rs leaves its layer by `super`")),
         ("judge/invariant/pure.rs", "use super::super::oracle;", None),
-        ("env/disk/mod.rs", "use madsim::fs;", Some("env/disk/mod.rs:1 names madsim")),
+        ("env/disk/mod.rs", "use madsim::fs;", Some("env/disk/mod.rs names madsim")),
         ("host/mod.rs", "use madsim::fs;", None),
         ("campaign/seeds.rs", "#[cfg(madsim)]", None),
         ("cli/run.rs", "use lessor_sim::world::World;", None),
@@ -58,40 +55,20 @@ fn canary_layering_violation() {
 }
 
 /// The layering violations in a file.
-fn violations(layers: &[String], path: &str, text: &str) -> Vec<String> {
+fn violations(layers: &[String], path: &str, code: &str) -> Vec<String> {
     let Some(layer) = layer_of(path) else { return Vec::new() };
     let position = |layer: &str| layers.iter().position(|known| known == layer);
-    let mut wrong = Vec::new();
-    for (line, code) in (1..).zip(text.lines()) {
-        if code.trim_start().starts_with("//") {
-            continue;
-        }
-        for other in named(code) {
-            if other.is_empty() {
-                wrong.push(format!("{path}:{line} imports a group that cannot be read here"));
-            }
-            if position(other) > position(layer) {
-                wrong.push(format!("{path}:{line} imports `{other}`"));
-            }
-        }
-        // An inline module adds one level.
-        let depth = depth(path) + usize::from(code.starts_with(' '));
-        if code.contains(&"super::".repeat(depth)) {
-            wrong.push(format!("{path}:{line} leaves its room by `super`"));
-        }
-        if code.contains("madsim::") && !["host", "cli"].contains(&layer) {
-            wrong.push(format!("{path}:{line} names madsim"));
-        }
+    let later = imports(code, "crate::").into_iter().filter(|it| position(it) > position(layer));
+    let mut wrong = Vec::from_iter(later.map(|other| format!("{path} imports `{other}`")));
+    // An inline module adds one level.
+    let depth_of = |line: &str| depth(path) + usize::from(line.starts_with(' '));
+    if code.lines().any(|line| line.contains(&"super::".repeat(depth_of(line)))) {
+        wrong.push(format!("{path} leaves its layer by `super`"));
+    }
+    if code.contains("madsim::") && !["host", "cli"].contains(&layer) {
+        wrong.push(format!("{path} names madsim"));
     }
     wrong
-}
-
-/// The modules of the crate that a line names.
-fn named(code: &str) -> impl Iterator<Item = &str> {
-    code.split("crate::").skip(1).map(|rest| {
-        let end = rest.find(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
-        &rest[..end.unwrap_or(rest.len())]
-    })
 }
 
 /// The file's module depth: this many `super::` reach the crate root.
@@ -111,24 +88,6 @@ fn layers() -> Vec<String> {
     let layers: Vec<String> = rows.map(|row| row[..row.find('/').unwrap()].to_owned()).collect();
     assert!(layers.len() >= 10, "the table of lib.rs was not found: {layers:?}");
     layers
-}
-
-/// All source files, by their path below `src`.
-fn files() -> Vec<(String, String)> {
-    let (mut found, mut directories) = (Vec::new(), vec![source()]);
-    while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                directories.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = fs::read_to_string(&path).unwrap();
-                let path = path.strip_prefix(source()).unwrap();
-                found.push((path.to_str().unwrap().replace('\\', "/"), text));
-            }
-        }
-    }
-    found
 }
 
 fn source() -> PathBuf {

@@ -11,12 +11,9 @@ use lessor::{LeaseId, MemberId};
 use lessor_raft::{Config, Remedy, member_id};
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::ports::free_address;
+use test_support::timing::{assert_timely, eventually};
 use tokio::process::Command;
-
-use self::timing::{assert_timely, eventually};
-
-#[path = "../../tests/it/timing.rs"]
-mod timing;
 
 struct Site {
     directory: TempDir,
@@ -26,9 +23,7 @@ struct Site {
 impl Site {
     /// Free addresses for the members.
     fn new(members: usize) -> Self {
-        let ports: Vec<_> =
-            (0..members).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = ports.iter().map(|port| port.local_addr().unwrap().to_string());
+        let addresses = std::iter::repeat_with(free_address).take(members);
         Self {
             directory: tempfile::tempdir().unwrap(),
             members: (1..).map(MemberId).zip(addresses).collect(),

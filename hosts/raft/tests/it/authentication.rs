@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 use lessor_raft::Config;
+use test_support::timing::{assert_timely, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::group::{DAY, Group, lease};
-use crate::timing::{assert_timely, within};
 
 async fn exchange(group: &Group, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(&group.addresses[0].1).await.unwrap();

@@ -9,10 +9,10 @@ use lessor::backend::HostTables;
 use lessor::driver::{CallError, Handle};
 use lessor::{Error, HostCommand, LeaseId, LogIndex, RequestError, Ttl};
 use redb::{ReadTransaction, WriteTransaction};
+use test_support::timing::{assert_timely, eventually, within};
 use tokio::time::{sleep, timeout};
 
 use crate::group::{DAY, Group, lease, served};
-use crate::timing::{assert_timely, eventually, within};
 
 async fn bootstrap() -> Group {
     bootstrap_with(lessor::Config::default()).await

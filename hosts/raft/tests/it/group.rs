@@ -1,8 +1,6 @@
 //! A cluster on loopback, and a client that finds its leader.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lessor::backend::{BackendError, RedbBackend};
@@ -10,9 +8,9 @@ use lessor::driver::{CallError, Handle};
 use lessor::{Error, LeaseId, MemberId, Request, RequestError, Response, Term, Ttl};
 use lessor_raft::{Config, GroupError, OpenError, Remedy, open_with_group};
 use tempfile::TempDir;
+use test_support::ports::free_address;
+use test_support::timing::{eventually, within};
 use tokio::time::sleep;
-
-use crate::timing::{eventually, within};
 
 /// Outlasts every test.
 pub(crate) const DAY: Ttl = Ttl::from_secs(86_400);
@@ -210,16 +208,6 @@ pub(crate) async fn served<T, F: Future<Output = Result<T, CallError>>>(
 
 fn is_transient(error: &CallError) -> bool {
     matches!(error, CallError::Request(RequestError::NotPrimary { .. } | RequestError::Unknown))
-}
-
-/// A loopback address below the ephemeral ports, so that no outgoing connection takes it while its member is down.
-#[expect(clippy::disallowed_methods, reason = "keeps concurrent test runs apart")]
-pub(crate) fn free_address() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let port =
-        || 10_000 + (std::process::id() % 40 * 500 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
-    let is_free = |address: &String| TcpListener::bind(address).is_ok();
-    std::iter::repeat_with(|| format!("127.0.0.1:{}", port())).find(is_free).unwrap()
 }
 
 fn position(member: u64) -> usize {

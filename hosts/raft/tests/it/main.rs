@@ -9,7 +9,6 @@ mod processes;
 mod released;
 mod remote;
 mod spawnable;
-mod timing;
 #[cfg(feature = "tls")]
 mod tls;
 mod values;

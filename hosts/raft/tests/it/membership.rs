@@ -7,10 +7,10 @@ use lessor::backend::RedbBackend;
 use lessor::driver::CallError;
 use lessor::{MemberId, Request, Response};
 use lessor_raft::{GroupError, MemberState};
+use test_support::timing::{assert_timely, eventually, within};
 use tokio::time::timeout;
 
 use crate::group::{DAY, Group, lease};
-use crate::timing::{assert_timely, eventually, within};
 use crate::values::{Values, put};
 
 fn grant(id: i64) -> Request {

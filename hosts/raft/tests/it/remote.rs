@@ -11,9 +11,10 @@ use lessor::{Error, HostCommand, Item, RequestError};
 use lessor_raft::{
     ClientConfig, ClientListener, ConnectError, OpenError, Remedy, connect, connect_with,
 };
+use test_support::ports::free_address;
+use test_support::timing::{eventually, within};
 
-use crate::group::{DAY, Group, free_address, lease, served};
-use crate::timing::{eventually, within};
+use crate::group::{DAY, Group, lease, served};
 
 /// Returns the addresses for clients.
 async fn bootstrap(members: u64) -> (Group, Vec<String>) {

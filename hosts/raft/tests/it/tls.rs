@@ -10,8 +10,9 @@ use lessor_raft::{
     Admin, ClientConfig as RemoteConfig, ClientListener, Config, OpenError, Security, Tls,
     connect_with,
 };
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
+use test_support::certificates::{self, CertificateParams};
+use test_support::ports::free_address;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -19,22 +20,20 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::version::TLS12;
 use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error, RootCertStore};
 
-use crate::group::{Group, free_address, lease};
+use crate::group::{Group, lease};
 
 /// A certificate authority for members on loopback.
 struct Authority {
     directory: TempDir,
-    issuer: Issuer<'static, KeyPair>,
+    issuer: certificates::Authority,
 }
 
 impl Authority {
     fn new() -> Self {
-        let (directory, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        fs::write(directory.path().join("authority.pem"), params.self_signed(&key).unwrap().pem())
-            .unwrap();
-        Self { directory, issuer: Issuer::new(params, key) }
+        let directory = tempfile::tempdir().unwrap();
+        let issuer = certificates::authority("members", None);
+        fs::write(directory.path().join("authority.pem"), issuer.pem()).unwrap();
+        Self { directory, issuer }
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -43,11 +42,13 @@ impl Authority {
 
     /// The TLS files of a member at this address, for both client and server.
     fn sign(&self, name: &str) -> Security {
-        let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new([name.to_owned()]).unwrap();
-        let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        fs::write(self.file("member.pem"), certificate.pem()).unwrap();
-        fs::write(self.file("member.key"), key.serialize_pem()).unwrap();
+        self.sign_with(name, |_| {})
+    }
+
+    fn sign_with(&self, name: &str, adjust: fn(&mut CertificateParams)) -> Security {
+        let member = certificates::issue(&self.issuer, &[name], adjust);
+        fs::write(self.file("member.pem"), member.certificate.pem()).unwrap();
+        fs::write(self.file("member.key"), member.key.serialize_pem()).unwrap();
         Security::Tls(self.load().unwrap())
     }
 
@@ -136,7 +137,7 @@ async fn admin_requires_certificate_and_tls_1_3() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_learns_of_an_expired_certificate() {
-    use crate::timing::eventually;
+    use test_support::timing::eventually;
     let (clients, mut group, address) = (Authority::new(), Group::prepare(1), free_address());
     let (mut config, mut remote) = (group.config(1), RemoteConfig::new([&address]));
     config.clients.insert(ClientListener::new(&address)).security = clients.sign("127.0.0.1");
@@ -146,13 +147,8 @@ async fn client_learns_of_an_expired_certificate() {
     let leases = eventually("a connection", async || connect_with(remote.clone()).await.ok()).await;
     let (leases, causes) = crate::remote::with_causes(leases);
 
-    let (key, mut params) =
-        (KeyPair::generate().unwrap(), CertificateParams::new(["127.0.0.1".to_owned()]).unwrap());
-    params.not_after = rcgen::date_time_ymd(2000, 1, 1);
-    fs::write(clients.file("member.pem"), params.signed_by(&key, &clients.issuer).unwrap().pem())
-        .unwrap();
-    fs::write(clients.file("member.key"), key.serialize_pem()).unwrap();
-    config.clients.as_mut().unwrap().security = Security::Tls(clients.load().unwrap());
+    config.clients.as_mut().unwrap().security =
+        clients.sign_with("127.0.0.1", certificates::expire);
     group.handles[0].take().unwrap().stop().await.unwrap();
     group.open_as(1, config).await.unwrap();
     eventually("the cause", async || {

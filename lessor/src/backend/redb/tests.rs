@@ -1,11 +1,10 @@
 //! Tests of the whole backend that need its private parts.
 
 use std::sync::Barrier;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use redb::ReadableDatabase as _;
-use redb::backends::InMemoryBackend;
+use test_support::disk::{Disk, Fault};
 
 use super::*;
 
@@ -48,62 +47,24 @@ fn empty_after(stored: &Stored) -> Transaction {
     }
 }
 
-/// A disk that can be made full, or fail its fsyncs.
-#[derive(Clone, Debug, Default)]
-struct Disk {
-    content: Arc<InMemoryBackend>,
-    is_full: Arc<AtomicBool>,
-    fails_fsync: Arc<AtomicBool>,
-}
-
-impl Disk {
-    fn open(&self) -> RedbBackend {
-        let file = OpenFile { content: Box::new(self.clone()), is_at: Box::new(|_| Ok(true)) };
-        let path = Path::new("leases.redb");
-        let file = StoreFile::new(file, path).unwrap();
-        let database = Builder::new().create_with_backend(file.clone()).unwrap();
-        if has_no_tables(&database).unwrap() {
-            initialize(&database, None).unwrap();
-        }
-        RedbBackend::new(database, path.into(), Some(file), None).unwrap()
+fn open(disk: &Disk) -> RedbBackend {
+    let file = OpenFile { content: Box::new(disk.clone()), is_at: Box::new(|_| Ok(true)) };
+    let path = Path::new("leases.redb");
+    let file = StoreFile::new(file, path).unwrap();
+    let database = Builder::new().create_with_backend(file.clone()).unwrap();
+    if has_no_tables(&database).unwrap() {
+        initialize(&database, None).unwrap();
     }
-}
-
-impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
-        self.content.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.content.read(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.content.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        if self.fails_fsync.load(Ordering::Relaxed) {
-            return Err(io::Error::other("input/output error"));
-        }
-        Ok(())
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if self.is_full.load(Ordering::Relaxed) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        self.content.write(offset, data)
-    }
+    RedbBackend::new(database, path.into(), Some(file), None).unwrap()
 }
 
 #[test]
 fn commit_reports_earlier_host_failure() {
     let disk = Disk::default();
-    let (is_full, mut store) = (&disk.is_full, disk.open());
-    is_full.store(true, Ordering::Relaxed);
+    let mut store = open(&disk);
+    disk.set_fault(Some(Fault::Full));
     store.database().begin_write().unwrap().commit().unwrap_err();
-    is_full.store(false, Ordering::Relaxed);
+    disk.set_fault(None);
     let (after, applied, digest) = (LogIndex(0), LogIndex(1), Digest::default());
     let transaction = Transaction { after, applied, digest, changes: Vec::new(), reset: false };
     let error = store.commit(transaction).unwrap_err().to_string();
@@ -115,18 +76,18 @@ fn commit_reports_earlier_host_failure() {
 fn one_phase_commit_is_dropped_after_failed_fsync() {
     const TABLE: redb::TableDefinition<'_, u8, u8> = redb::TableDefinition::new("host");
     let disk = Disk::default();
-    let store = disk.open();
+    let store = open(&disk);
     let commit = |value| {
         let write = store.database().begin_write().unwrap();
         write.open_table(TABLE).unwrap().insert(0, value).unwrap();
         write.commit()
     };
     commit(1).unwrap();
-    disk.fails_fsync.store(true, Ordering::Relaxed);
+    disk.set_fault(Some(Fault::FailedFsync));
     commit(2).unwrap_err();
     drop(store);
-    disk.fails_fsync.store(false, Ordering::Relaxed);
-    let database = disk.open().database();
+    disk.set_fault(None);
+    let database = open(&disk).database();
     let table = database.begin_read().unwrap().open_table(TABLE).unwrap();
     assert_eq!(table.get(0).unwrap().unwrap().value(), 1);
 }

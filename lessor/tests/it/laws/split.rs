@@ -113,11 +113,6 @@ fn follow(log: &[Entry]) -> End {
     life.end()
 }
 
-/// The state at the end of a log.
-pub(super) fn snapshot(log: &[Entry]) -> Snapshot {
-    follow(&numbered(log)).state.snapshot
-}
-
 /// The transactions of a member that applies a log, one or two entries at a time.
 pub(super) fn transactions(log: &[Entry]) -> Vec<Transaction> {
     let mut member = Life::new().member;

@@ -7,12 +7,13 @@ use std::sync::LazyLock;
 use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
 use lessor::{Change, Config, Digest, Entry, Instant, Lessor, LogIndex, Transaction, Write};
 use quickcheck::{Arbitrary, Gen};
+use test_support::disk::Disk;
 
 use super::any::{Any, Draw, any, below, few, pick};
 use super::split::transactions;
 use super::{Outcome, assert_refuted, ensure, equal, holds};
-use crate::host_commands::Texts;
-use crate::redb_backend::{FlakyDisk, Store};
+use crate::store::host_commands::Texts;
+use crate::store::redb_backend::Store;
 
 #[test]
 fn redb_matches_memory() {
@@ -65,7 +66,7 @@ impl Arbitrary for Commits {
 }
 
 fn same_as_memory(stored: fn(Transaction) -> Transaction, commits: &Commits) -> Outcome {
-    let disk = FlakyDisk::default();
+    let disk = Disk::default();
     let mut memory = MemoryBackend::new();
     let mut redb = RedbBackend::with_storage(disk.clone()).expect("it is empty").host_tables(Texts);
     let wild = commits.wild.iter().cloned();

@@ -186,11 +186,13 @@ impl<'a> Runner<'a> {
 
 /// The layer that a test of `lessor` belongs to.
 fn kind_of(test: &str) -> &'static str {
-    let module = test.split("::").next().unwrap_or_default();
-    match module {
-        "conformance" => "conformance",
-        "random" | "member_machine" | "crash_machine" | "crash_driver" | "laws" => "proptest",
-        _ => "unit",
+    let is_in = |module: &str| test.starts_with(module);
+    if is_in("core::conformance") {
+        "conformance"
+    } else if ["core::random", "member::machine", "laws"].into_iter().any(is_in) {
+        "proptest"
+    } else {
+        "unit"
     }
 }
 

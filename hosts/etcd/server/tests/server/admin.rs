@@ -5,10 +5,11 @@ use lessor_etcd::proto::etcdserverpb::{
     HashKvRequest, HashKvResponse, MemberAddRequest, MemberAddResponse, MemberRemoveRequest,
     MoveLeaderRequest, SnapshotRequest, SnapshotResponse,
 };
+use test_support::ports::free_address;
 use tonic::Code;
 
 use crate::cluster::{assert_revisions_rise, leader, listed, member, put, three};
-use crate::process::{Server, eventually, free_address, is_renewed, served};
+use crate::process::{Server, eventually, is_renewed, served};
 
 /// A repetition after a timeout may find its work done.
 async fn remove(server: &Server, id: u64) {
@@ -120,7 +121,7 @@ async fn move_leader_and_hash_kv() {
     assert!(!move_leader(&servers[old], 9).await);
     eventually(async || move_leader(&servers[leader(&servers[0]).await], new as u64 + 1).await)
         .await;
-    crate::timing::assert_timely(leader(&servers[old]).await == new, "another member leads");
+    test_support::timing::assert_timely(leader(&servers[old]).await == new, "another member leads");
 
     let hash = async |server: &Server, revision| {
         server.client.count("a").await;

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 
 use lessor::{LogIndex, MemberId};
 use lessor_raft::{Admin, Security};
+use test_support::ports::free_address;
+use test_support::timing::assert_timely;
 
 use crate::cluster::{member, put, three};
-use crate::process::{Server, eventually, free_address};
+use crate::process::{Server, eventually};
 use crate::recovery::{JOURNAL, STORE, file, put_keys};
 use crate::released::unpack;
-use crate::timing::assert_timely;
 
 fn addresses() -> Vec<String> {
     (0..3).map(|_| free_address()).collect()

@@ -5,11 +5,12 @@ use lessor_etcd::proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, RangeRequest, RangeResponse, WatchCreateRequest,
 };
 use lessor_raft::{Admin, Security};
+use test_support::ports::free_address;
+use test_support::timing::{self, assert_timely};
 use tonic::Code;
 
-use crate::process::{Server, eventually, free_address, is_renewed, served, within};
+use crate::process::{Server, eventually, is_renewed, served, within};
 use crate::protocol::{next, prefix, watch};
-use crate::timing::{self, assert_timely};
 
 const DAY: i64 = 86_400;
 

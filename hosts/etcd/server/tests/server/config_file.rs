@@ -1,7 +1,9 @@
 //! The YAML of `--config-file`. Each data directory is the one that etcd 3.5.16 chooses.
 
+use test_support::ports::free_address;
+
 use crate::cluster::{listed, put, three};
-use crate::process::{Server, free_address};
+use crate::process::Server;
 
 fn spawn(text: &str) -> Server {
     let mut server = Server::new("http", "--config-file etcd.yml");

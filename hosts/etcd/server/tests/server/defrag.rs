@@ -5,12 +5,12 @@ use lessor_etcd::proto::etcdserverpb::{
 };
 use lessor_etcd::proto::v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse};
 use lessor_etcd::proto::v3lockpb::LockRequest;
+use test_support::timing::assert_timely;
 use tonic::Status;
 
 use crate::cluster::{put, three};
 use crate::process::{Server, eventually, served, within};
 use crate::protocol::{prefix, watch};
-use crate::timing::assert_timely;
 
 async fn defragment(server: &Server) {
     eventually(async || {

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use lessor::MemberId;
 use lessor_raft::{Admin, Security};
+use test_support::ports::free_address;
 
 use crate::cluster::{member, put};
-use crate::process::{Server, command, eventually, free_address, on_small_disk, served, within};
+use crate::process::{Server, command, eventually, on_small_disk, served, within};
 use crate::recovery::file;
 
 #[tokio::test]

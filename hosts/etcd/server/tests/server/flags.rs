@@ -1,6 +1,8 @@
 //! Flags and variables that are honoured, ignored or refused.
 
-use crate::process::{Server, command, free_address, served, within};
+use test_support::ports::free_address;
+
+use crate::process::{Server, command, served, within};
 
 #[tokio::test]
 async fn invalid_settings_create_nothing() {

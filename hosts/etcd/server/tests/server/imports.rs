@@ -1,41 +1,38 @@
 //! Sibling modules have no import cycle. A module may use the items that its parent defines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use test_support::imports::{imports, sources};
 
 #[test]
 fn no_import_cycle() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let nested = entries(&source).filter(|path| path.is_dir()).map(|path| (path, "super::"));
-    for (directory, prefix) in nested.chain([(source.clone(), "crate::")]) {
-        let name = |path: &Path| path.file_stem().unwrap().to_str().unwrap().to_owned();
-        let modules = Vec::from_iter(entries(&directory).map(|path| (name(&path), text(&path))));
-        let cyclic = cyclic(&modules, prefix);
-        assert!(cyclic.is_empty(), "{} has an import cycle among {cyclic:?}", directory.display());
+    let files = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let nested = files.iter().filter_map(|(path, _)| Some(&path[..=path.find('/')?]));
+    for directory in BTreeSet::from_iter(nested.chain([""])) {
+        let cyclic = cyclic(&files, directory);
+        assert!(cyclic.is_empty(), "src/{directory} has an import cycle among {cyclic:?}");
     }
 }
 
 #[test]
 fn canary_import_cycle() {
-    for (text, expected) in [
-        ("use crate::a::A;", &["a", "b"][..]),
-        ("use crate::{\n    Failure, a,\n};", &["a", "b"]),
-        ("crate::a::run();", &["a", "b"]),
-        ("/// See [`crate::a`].", &[]),
-        ("use crate::b::a;", &[]),
-    ] {
-        let modules = [("a", "use crate::b;"), ("b", text), ("c", "use crate::a;")];
-        let modules = modules.map(|(name, text)| (name.to_owned(), text.to_owned()));
-        assert_eq!(cyclic(&modules, "crate::"), expected, "{text}");
+    for (code, expected) in [("use crate::a::A;", &["a", "b"][..]), ("use crate::b::a;", &[])] {
+        let files = [("a.rs", "use crate::b;"), ("b/inner.rs", code), ("c.rs", "use crate::a;")];
+        let files = files.map(|(path, code)| (path.to_owned(), code.to_owned()));
+        assert_eq!(cyclic(&files, ""), expected, "{code}");
     }
 }
 
-/// The modules on or between cycles, given the name and the source of each.
-fn cyclic<'a>(modules: &'a [(String, String)], prefix: &str) -> Vec<&'a str> {
-    let mut graph = BTreeMap::new();
-    for (name, text) in modules {
-        graph.entry(name.as_str()).or_insert(imports(text, prefix)).remove(name);
+/// The modules of a directory that are on or between cycles.
+fn cyclic<'a>(files: &'a [(String, String)], directory: &str) -> Vec<&'a str> {
+    let prefix = if directory.is_empty() { "crate::" } else { "super::" };
+    let mut graph = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (path, code) in files {
+        let Some(path) = path.strip_prefix(directory) else { continue };
+        let name = &path[..path.find(['/', '.']).unwrap()];
+        let others = imports(code, prefix).into_iter().filter(|other| other != name);
+        graph.entry(name).or_default().extend(others);
     }
     while let Some((&name, _)) = graph.iter().find(|(name, imports)| {
         !imports.iter().any(|it| graph.contains_key(it.as_str()))
@@ -44,29 +41,4 @@ fn cyclic<'a>(modules: &'a [(String, String)], prefix: &str) -> Vec<&'a str> {
         graph.remove(name);
     }
     graph.into_keys().collect()
-}
-
-/// The names that follow `prefix`, alone or in a group.
-fn imports(text: &str, prefix: &str) -> BTreeSet<String> {
-    let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-    let paths = code.split(prefix).skip(1).flat_map(|rest| match rest.strip_prefix('{') {
-        Some(group) => group[..group.find(';').unwrap()].split(',').collect(),
-        None => vec![rest],
-    });
-    let is_in_name = |letter: &char| letter.is_alphanumeric() || *letter == '_';
-    paths.map(|path| path.trim_start().chars().take_while(is_in_name).collect()).collect()
-}
-
-/// The source of a file, or of all files below a directory.
-fn text(path: &Path) -> String {
-    if path.is_dir() {
-        entries(path).map(|path| text(&path)).collect()
-    } else {
-        fs::read_to_string(path).unwrap()
-    }
-}
-
-fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
-    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.is_dir() || path.extension().is_some_and(|it| it == "rs"))
 }

@@ -10,13 +10,13 @@ use lessor_etcd::proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, WatchCreateRequest,
 };
+use test_support::timing::assert_timely;
 use tokio::net::TcpStream;
 use tonic::Code;
 
 use crate::client::Client;
 use crate::process::{Server, eventually, http, is_renewed, served};
 use crate::protocol::{next, prefix, watch};
-use crate::timing::assert_timely;
 
 /// Runs `abuse` while another client keeps a short lease alive.
 async fn beside_a_lease(server: &Server, abuse: impl Future<Output = ()>) {
@@ -216,7 +216,7 @@ async fn quota_alert_fires() {
     };
     let expect = async |expected| {
         let found = fires().await;
-        crate::timing::assert_timely(
+        test_support::timing::assert_timely(
             found == Some(expected),
             format_args!("the alert is {found:?}"),
         );

@@ -17,6 +17,4 @@ mod process;
 mod protocol;
 mod recovery;
 mod released;
-#[path = "../../../../raft/tests/it/timing.rs"]
-mod timing;
 mod tls;

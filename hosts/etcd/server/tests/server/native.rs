@@ -8,10 +8,11 @@ use lessor::concurrency::{self, Election, Mutex, Session};
 use lessor::driver::RejectionKind;
 use lessor::{Error, HostCommand, LeaseOrder, RequestId, Ttl};
 use lessor_raft::connect;
+use test_support::ports::free_address;
+use test_support::timing;
 use tonic::Code;
 
-use crate::process::{Server, command, eventually, free_address, within};
-use crate::timing;
+use crate::process::{Server, command, eventually, within};
 
 const DAY: Ttl = Ttl::from_secs(86_400);
 

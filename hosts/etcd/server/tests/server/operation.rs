@@ -5,6 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use lessor_etcd::proto::etcdserverpb::{PutRequest, PutResponse};
 use lessor_etcd::proto::health::{HealthCheckRequest, HealthCheckResponse};
 use lessor_etcd::proto::v3lockpb::{LockRequest, LockResponse};
+use test_support::ports::free_address;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tonic::client::Grpc;
@@ -14,7 +15,7 @@ use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
 use crate::cluster::three;
-use crate::process::{Server, eventually, free_address, served, within};
+use crate::process::{Server, eventually, served, within};
 
 #[tokio::test]
 async fn systemd_readiness_notification() {

@@ -1,34 +1,27 @@
 //! The peer port, when the peers' authority also vouches for clients.
 
 use lessor_raft::{Admin, Security, Tls};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use test_support::certificates::{self, Authority, DnType};
+use test_support::ports::free_address;
 
-use crate::process::{Server, eventually, free_address};
+use crate::process::{Server, eventually};
 
 const WARNING: &str = "a client can download the store";
 const FILES: &str = "--cert-file member --key-file member --trusted-ca-file clients \
     --peer-cert-file member --peer-key-file member --peer-trusted-ca-file peers";
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
-
 /// All have the same name, so that only signatures tell them apart.
 fn authority(parent: Option<&Authority>) -> Authority {
-    let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
-    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    match parent {
-        Some(parent) => CertifiedIssuer::signed_by(parameters, key, parent).unwrap(),
-        None => CertifiedIssuer::self_signed(parameters, key).unwrap(),
-    }
+    certificates::authority("authority", parent)
 }
 
 /// A key and its certificate, in PEM.
 fn issue(authority: &Authority, name: &str) -> String {
-    let mut parameters =
-        CertificateParams::new(["127.0.0.1".to_owned(), format!("{name}.test")]).unwrap();
-    parameters.distinguished_name.push(DnType::CommonName, name);
-    parameters.distinguished_name.push(DnType::OrganizationName, "member");
-    let key = KeyPair::generate().unwrap();
-    key.serialize_pem() + &parameters.signed_by(&key, authority).unwrap().pem()
+    let identity = certificates::issue(authority, &["127.0.0.1", &format!("{name}.test")], |it| {
+        it.distinguished_name.push(DnType::CommonName, name);
+        it.distinguished_name.push(DnType::OrganizationName, "member");
+    });
+    identity.key.serialize_pem() + &identity.certificate.pem()
 }
 
 fn write(server: &Server, name: &str, text: &str) {

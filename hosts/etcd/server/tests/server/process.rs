@@ -1,9 +1,7 @@
 //! A server process, and the requests that most tests make.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
 use lessor_etcd::proto::etcdserverpb::{
@@ -12,6 +10,8 @@ use lessor_etcd::proto::etcdserverpb::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::ports::free_address;
+use test_support::timing;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
@@ -21,7 +21,6 @@ use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
 use crate::client::Client;
-use crate::timing;
 
 pub(crate) struct Server {
     pub(crate) address: String,
@@ -33,17 +32,6 @@ pub(crate) struct Server {
     log: Arc<Mutex<String>>,
     child: Option<Child>,
     ready: Option<oneshot::Receiver<()>>,
-}
-
-/// Below the ephemeral range, so that no outgoing connection takes it before the server has.
-#[expect(clippy::disallowed_methods, reason = "parallel test processes need different ports")]
-pub(crate) fn free_address() -> String {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 12_000 + u16::try_from(std::process::id() % 200).unwrap() * 100;
-    let addresses = std::iter::repeat_with(|| {
-        format!("127.0.0.1:{}", base + NEXT.fetch_add(1, Ordering::Relaxed))
-    });
-    addresses.into_iter().find(|address| TcpListener::bind(address).is_ok()).unwrap()
 }
 
 pub(crate) fn command(directory: &Path) -> Command {

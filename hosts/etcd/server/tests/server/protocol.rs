@@ -8,12 +8,13 @@ use lessor_etcd::proto::v3electionpb::{
 };
 use lessor_etcd::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use serde_json::json;
+use test_support::ports::free_address;
+use test_support::timing::{self, assert_timely};
 use tokio::sync::mpsc::UnboundedSender;
 use tonic::{Code, Status, Streaming};
 
 use crate::client::Client;
-use crate::process::{Server, eventually, free_address, is_renewed, within};
-use crate::timing::{self, assert_timely};
+use crate::process::{Server, eventually, is_renewed, within};
 
 pub(crate) async fn watch(
     client: &Client,

@@ -7,10 +7,11 @@ use lessor::concurrency::{Mutex, Session};
 use lessor::driver::{Handle, WatchEvent};
 use lessor::{LogIndex, MemberId, Ttl};
 use lessor_raft::{Admin, Security, connect};
+use test_support::ports::free_address;
+use test_support::timing;
 
 use crate::cluster::{member, put, three};
-use crate::process::{Server, eventually, free_address, within};
-use crate::timing;
+use crate::process::{Server, eventually, within};
 
 pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";

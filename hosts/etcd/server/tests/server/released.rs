@@ -10,10 +10,11 @@ use lessor_etcd::proto::etcdserverpb::{
     RangeRequest, RangeResponse, WatchCreateRequest,
 };
 use lessor_etcd::proto::mvccpb::KeyValue;
+use test_support::ports::free_address;
 use tonic::{Code, Status};
 
 use crate::client::Client;
-use crate::process::{Server, free_address, served};
+use crate::process::{Server, served};
 use crate::protocol::{next, prefix, watch};
 
 #[tokio::test]

@@ -4,41 +4,34 @@ use std::sync::Arc;
 
 use lessor_raft::pem::provider;
 use lessor_raft::{Admin, Security, Tls};
-use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use test_support::certificates::{
+    Authority, CertificateParams, Identity, KeyPair, authority, expire, issue,
+};
+use test_support::ports::free_address;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::process::{Server, eventually, free_address, http};
+use crate::process::{Server, eventually, http};
 
 /// An authority, and a certificate of it for clients, servers and peers.
 struct Credentials {
-    authority: CertifiedIssuer<'static, KeyPair>,
-    certificate: Certificate,
-    key: KeyPair,
+    authority: Authority,
+    identity: Identity,
 }
 
 impl Credentials {
     fn new(name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> Self {
-        let mut parameters = CertificateParams::default();
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
-        let authority =
-            CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap();
-        let (key, mut parameters) = (
-            KeyPair::generate().unwrap(),
-            CertificateParams::new(["127.0.0.1".to_owned()]).unwrap(),
-        );
-        adjust(&mut parameters);
-        Self { certificate: parameters.signed_by(&key, &authority).unwrap(), authority, key }
+        let authority = authority(name, None);
+        Self { identity: issue(&authority, &["127.0.0.1"], adjust), authority }
     }
 
     fn install(&self, server: &Server) {
         let files = [
             ("ca", self.authority.pem()),
-            ("cert", self.certificate.pem()),
-            ("key", self.key.serialize_pem()),
+            ("cert", self.identity.certificate.pem()),
+            ("key", self.identity.key.serialize_pem()),
         ];
         for (name, pem) in files {
             std::fs::write(server.directory.path().join(name), pem).unwrap();
@@ -73,7 +66,7 @@ impl Credentials {
     }
 
     fn own(&self) -> Option<(&CertificateDer<'static>, &KeyPair)> {
-        Some((self.certificate.der(), &self.key))
+        Some((self.identity.certificate.der(), &self.identity.key))
     }
 }
 
@@ -116,10 +109,9 @@ async fn certificate_reload() {
     };
     let old_peer = load();
 
-    std::fs::write(path("cert"), new.certificate.pem()).unwrap();
+    std::fs::write(path("cert"), new.identity.certificate.pem()).unwrap();
     server.logged("not the key of the first certificate").await;
-    Credentials::new("expired", |it| it.not_after = rcgen::date_time_ymd(2001, 1, 1))
-        .install(&server);
+    Credentials::new("expired", expire).install(&server);
     server.logged("certificate expired").await;
     eventually(async || is_served(&old, &old_peer).await == [true; 2]).await;
 

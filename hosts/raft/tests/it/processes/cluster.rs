@@ -13,6 +13,8 @@ use lessor_raft::Status;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::ports::free_address;
+use test_support::timing::{assert_timely, eventually, within};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
@@ -20,8 +22,6 @@ use tokio::time::{sleep, timeout};
 
 use super::member::{GUARD_TTL, Op, REPLY, SPEC_VARIABLE, Spec};
 use super::network::Network;
-use crate::group::free_address;
-use crate::timing::{assert_timely, eventually, within};
 use crate::values::StreamingValues;
 
 pub(super) type Outcome = Result<Response, RequestError>;

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
+use test_support::timing::eventually;
 use tokio::process::Command;
 use tokio::time::sleep;
 
@@ -16,7 +17,6 @@ use super::member::{GUARD_TTL, Op};
 use super::network::Link;
 use super::number;
 use super::workload::Workload;
-use crate::timing::eventually;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {

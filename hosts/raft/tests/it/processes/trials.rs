@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use lessor::{MemberId, Request, RequestError, Response};
+use test_support::ports::free_address;
+use test_support::timing::{assert_timely, eventually, within};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, GRANT, Outcome, released};
 use super::member::{GUARD_TTL, Op};
 use super::network::Link;
 use super::number;
-use crate::timing::{assert_timely, eventually, within};
 
 const MIB: u64 = 1 << 20;
 
@@ -254,9 +255,7 @@ async fn restart_at_new_address() {
     // First it can send but not be reached, so it is no quorum with the leader.
     cluster.kill(3).await;
     let spec = cluster.spec(3);
-    cluster
-        .launch_as(super::member::Spec { listen: crate::group::free_address(), ..spec.clone() })
-        .await;
+    cluster.launch_as(super::member::Spec { listen: free_address(), ..spec.clone() }).await;
     sleep(Duration::from_millis(500)).await;
     assert!(!within("a refusal", cluster.call::<bool>(1, Op::Remove(2))).await);
 

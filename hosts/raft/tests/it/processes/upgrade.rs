@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use test_support::timing::assert_timely;
+
 use super::cluster::{Cluster, current, released};
 use super::member::Op;
 use super::torture::recover;
 use super::workload::Workload;
-use crate::timing::assert_timely;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_upgrade() {

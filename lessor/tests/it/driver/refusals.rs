@@ -8,7 +8,7 @@ use lessor::driver::{Handle, Rejection, RejectionKind};
 use lessor::{Item, Request, RequestError, Ttl};
 use tokio::time::sleep;
 
-use crate::concurrency::engine;
+use super::concurrency::engine;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

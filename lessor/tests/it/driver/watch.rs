@@ -3,7 +3,7 @@
 use lessor::driver::WatchEvent::{Attached, Detached, Holders, Lagged, Revoked};
 use lessor::{Item, RequestError, Ttl};
 
-use crate::concurrency::engine;
+use super::concurrency::engine;
 
 #[tokio::test(start_paused = true)]
 async fn watch_yields_holders_then_changes() {

@@ -1,4 +1,4 @@
-//! Runs a law on inputs from a fixed seed. The simulator's tests use this file too.
+//! Runs a law on inputs from a fixed seed.
 
 use std::fmt::Debug;
 use std::panic::{self, AssertUnwindSafe};
@@ -6,10 +6,10 @@ use std::panic::{self, AssertUnwindSafe};
 use quickcheck::{Arbitrary, Gen};
 
 /// The result of a law for one input.
-pub(super) type Outcome = Result<(), String>;
+pub type Outcome = Result<(), String>;
 
 /// Panics with the shrunk counterexample, if there is one.
-pub(super) fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
+pub fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     let Some((mut input, mut broken)) = find(cases, law) else { return };
     let mut smaller = input.shrink();
     while let Some(next) = smaller.next() {
@@ -23,11 +23,7 @@ pub(super) fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) 
 
 /// Panics unless some input violates the law with this message.
 #[track_caller]
-pub(super) fn assert_refuted<A: Arbitrary + Debug>(
-    cases: usize,
-    words: &str,
-    law: fn(&A) -> Outcome,
-) {
+pub fn assert_refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
     let (input, broken) = find(cases, law).expect("something breaks the law");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
@@ -47,7 +43,8 @@ fn check_law<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
     })
 }
 
-pub(super) fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Outcome {
+/// Turns a condition into an outcome.
+pub fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Outcome {
     if holds { Ok(()) } else { Err(broken()) }
 }
 

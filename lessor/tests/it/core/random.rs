@@ -16,7 +16,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::seed::{explore, failures};
+use crate::seed::{explore, failures};
 
 #[test]
 fn random_calls_match_model() {

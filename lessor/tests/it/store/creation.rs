@@ -183,7 +183,7 @@ struct Racer {
 impl Racer {
     fn spawn() -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "creation::child_opens_stores", "--nocapture"])
+            .args(["--exact", "store::creation::child_opens_stores", "--nocapture"])
             .env(RACER, "1")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -40,7 +40,7 @@ fn open_format_1_store() {
             items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
         },
     };
-    assert_opens_whole(include_bytes!("../fixtures/a143d00/store.redb.gz"), &expected);
+    assert_opens_whole(include_bytes!("../../fixtures/a143d00/store.redb.gz"), &expected);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn open_e71565a_store() {
             items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
         },
     };
-    assert_opens_whole(include_bytes!("../fixtures/e71565a/store.redb.gz"), &expected);
+    assert_opens_whole(include_bytes!("../../fixtures/e71565a/store.redb.gz"), &expected);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn open_3478caa_store() {
             items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
         },
     };
-    assert_opens_whole(include_bytes!("../fixtures/3478caa/store.redb.gz"), &expected);
+    assert_opens_whole(include_bytes!("../../fixtures/3478caa/store.redb.gz"), &expected);
 }
 
 #[test]
@@ -109,5 +109,5 @@ fn open_3c44aca_store() {
             items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
         },
     };
-    assert_opens_whole(include_bytes!("../fixtures/3c44aca/store.redb.gz"), &expected);
+    assert_opens_whole(include_bytes!("../../fixtures/3c44aca/store.redb.gz"), &expected);
 }

@@ -145,7 +145,7 @@ fn correct_stores_pass() {
 
 #[test]
 fn canary_each_rule_of_a_store() {
-    let guide = include_str!("../../../docs/CONTRACTS.md");
+    let guide = include_str!("../../../../docs/CONTRACTS.md");
     for (bug, rule) in [
         (Bug::StartsWithIndex, "load"),
         (Bug::ReordersChanges, "apply"),

@@ -4,11 +4,8 @@
 //! rejected and untouched, or it loads exactly what was stored.
 
 use std::fs::{self, OpenOptions};
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
@@ -16,12 +13,9 @@ use lessor::{
     Change, Checkpoint, Command, Config, Digest, Effect, Instant, Item, LeaseId, LeaseRecord,
     Lessor, LogIndex, RangeDelete, Snapshot, Transaction, Ttl, Write,
 };
-use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 use tempfile::TempDir;
-
-use super::crash_bugs::Bug;
-use super::disk::{Disk as _, SyncedDisk};
+use test_support::disk::{Disk, Fault};
 
 #[test]
 fn new_store_is_empty() {
@@ -193,7 +187,7 @@ fn old_store_gets_salt_on_commit() {
 
 #[test]
 fn custom_storage_starts_without_salt() {
-    let disk = FlakyDisk::default();
+    let disk = Disk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
     assert_eq!(backend.load().unwrap().id_salt, 0);
@@ -529,7 +523,7 @@ fn rollback_detected_after_host_transaction() {
 
 #[test]
 fn restored_savepoint_fails_next_commit() {
-    for disk in [None, Some(FlakyDisk::default())] {
+    for disk in [None, Some(Disk::default())] {
         let store = Store::new();
         let mut model = Model::default();
         let mut backend = match disk {
@@ -610,29 +604,30 @@ fn host_tables_share_file() {
 /// As with a log in the same file.
 #[test]
 fn host_transaction_syncs_deferred_commits() {
-    let disk = SyncedDisk::new(Bug::default());
+    let disk = Disk::default();
+    let open = |disk| RedbBackend::with_storage(disk).unwrap();
     let mut model = Model::default();
-    let mut backend = disk.mount().synced_by_host();
+    let mut backend = open(disk.clone()).synced_by_host();
     backend.commit(model.step([put(1, 10, None)])).unwrap();
     assert_eq!(held(&mut backend), model.stored());
-    assert_eq!(held(&mut disk.durable().mount()), Stored::default());
+    assert_eq!(held(&mut open(disk.after_power_loss())), Stored::default());
     insert(&backend.database(), HOSTS, "entry", 2);
-    assert_eq!(held(&mut disk.durable().mount()), model.stored());
+    assert_eq!(held(&mut open(disk.after_power_loss())), model.stored());
 }
 
 #[test]
 fn failed_commit_poisons_store() {
-    let disk = FlakyDisk::default();
+    let disk = Disk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
     backend.commit(model.step([put(1, 10, None)])).unwrap();
     let before = model.stored();
     let lost = model.step([put(2, 10, None)]);
-    disk.broken.store(true, Ordering::Relaxed);
+    disk.set_fault(Some(Fault::Full));
     let failed = backend.commit(lost.clone()).unwrap_err();
     assert!(matches!(failed, BackendError::Io { doing: "write", .. }), "{failed}");
     println!("{failed}");
-    disk.broken.store(false, Ordering::Relaxed);
+    disk.set_fault(None);
     let failed = backend.commit(lost.clone()).unwrap_err();
     assert!(matches!(failed, BackendError::Io { doing: "write", .. }), "{failed}");
     println!("{failed}");
@@ -648,7 +643,7 @@ fn failed_commit_poisons_store() {
 
 #[test]
 fn custom_storage_create_and_reopen() {
-    let disk = FlakyDisk::default();
+    let disk = Disk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
     assert_eq!(held(&mut backend), Stored::default());
@@ -660,13 +655,13 @@ fn custom_storage_create_and_reopen() {
 #[test]
 fn interrupted_creation_is_redone() {
     // The length is set, and the header is missing or lacks only the magic number.
-    let lengthened = FlakyDisk::default();
+    let lengthened = Disk::default();
     lengthened.set_len(1_000_000).unwrap();
-    let without_magic = FlakyDisk::default();
+    let without_magic = Disk::default();
     without_magic.set_len(1_000_000).unwrap();
     without_magic.write(9, &[7; 300]).unwrap();
     // A redb database without our tables.
-    let bare = FlakyDisk::default();
+    let bare = Disk::default();
     drop(Database::builder().create_with_backend(bare.clone()).unwrap());
     for disk in [lengthened, without_magic, bare] {
         assert_eq!(RedbBackend::with_storage(disk).unwrap().load().unwrap(), Stored::default());
@@ -675,11 +670,11 @@ fn interrupted_creation_is_redone() {
 
 #[test]
 fn foreign_storage_rejected_and_untouched() {
-    let text = FlakyDisk::default();
+    let text = Disk::default();
     text.set_len(5_000).unwrap();
     text.write(0, b"dear diary").unwrap();
     // Nine zero bytes do not make it an incomplete store.
-    let zeros = FlakyDisk::default();
+    let zeros = Disk::default();
     zeros.set_len(10_000).unwrap();
     zeros.write(9_000, b"dear diary").unwrap();
     for disk in [text, zeros] {
@@ -688,7 +683,7 @@ fn foreign_storage_rejected_and_untouched() {
         assert!(matches!(refused, BackendError::Foreign { .. }), "{refused}");
         assert_eq!(disk.bytes(), before);
     }
-    let theirs = FlakyDisk::default();
+    let theirs = Disk::default();
     let database = Database::builder().create_with_backend(theirs.clone()).unwrap();
     insert(&database, HOSTS, "theirs", 1);
     drop(database);
@@ -703,7 +698,7 @@ fn foreign_storage_rejected_and_untouched() {
 
 #[test]
 fn custom_storage_detects_tampered_rows() {
-    let disk = FlakyDisk::default();
+    let disk = Disk::default();
     let mut model = Model::default();
     let mut backend = RedbBackend::with_storage(disk.clone()).unwrap();
     backend.commit(model.step([put(1, 10, None)])).unwrap();
@@ -838,53 +833,6 @@ impl Model {
 
     pub(crate) fn stored(&self) -> Stored {
         self.0.clone().load().unwrap()
-    }
-}
-
-/// Memory that fails every write while it is broken. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FlakyDisk {
-    memory: Arc<InMemoryBackend>,
-    broken: Arc<AtomicBool>,
-}
-
-impl FlakyDisk {
-    fn bytes(&self) -> Vec<u8> {
-        let mut bytes = vec![0; usize::try_from(self.memory.len().unwrap()).unwrap()];
-        self.memory.read(0, &mut bytes).unwrap();
-        bytes
-    }
-
-    fn check(&self) -> io::Result<()> {
-        if self.broken.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the disk is full"));
-        }
-        Ok(())
-    }
-}
-
-impl StorageBackend for FlakyDisk {
-    fn len(&self) -> io::Result<u64> {
-        self.memory.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.memory.read(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.check()?;
-        self.memory.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.check()?;
-        self.memory.sync_data()
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.check()?;
-        self.memory.write(offset, data)
     }
 }
 

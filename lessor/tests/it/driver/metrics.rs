@@ -1,18 +1,19 @@
 //! Every metric by its name, on a test recorder.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lessor::backend::{Backend, BackendError, MemoryBackend, Stored, Undeleted};
-use lessor::driver::{Driver, Handle, LocalLog, Runtime, TokioRuntime};
-use lessor::{Config, Instant, LeaseId, Transaction};
+use lessor::driver::{Driver, Handle, LocalLog};
+use lessor::{Config, LeaseId, Transaction};
 use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
     SharedString, Unit, with_local_recorder,
 };
 use tokio::time::sleep;
+
+use super::slow_disk::SlowDisk;
 
 #[test]
 fn lease_lifecycle_counters() {
@@ -49,27 +50,23 @@ fn lease_lifecycle_counters() {
 #[test]
 fn commit_latency_and_queue_depth() {
     let seen = Seen::default();
-    seen.run_on(
-        SlowDisk { stall: 3 * SECOND, ..SlowDisk::default() },
-        MemoryBackend::new(),
-        async |engine| {
-            let grant = |number| {
-                let engine = engine.clone();
-                tokio::spawn(async move { engine.grant(Some(id(number)), 60 * SECOND).await })
-            };
-            let first = grant(1);
-            sleep(SECOND).await;
-            let others = [grant(2), grant(3)];
-            sleep(SECOND).await;
-            assert_eq!(seen.of("lessor_requests_pending"), [3.0]);
-            first.await.unwrap().unwrap();
-            for other in others {
-                other.await.unwrap().unwrap();
-            }
-            sleep(SECOND).await;
-            assert_eq!(seen.of("lessor_requests_pending"), [0.0]);
-        },
-    );
+    seen.run_on(SlowDisk::with_latency(3 * SECOND), MemoryBackend::new(), async |engine| {
+        let grant = |number| {
+            let engine = engine.clone();
+            tokio::spawn(async move { engine.grant(Some(id(number)), 60 * SECOND).await })
+        };
+        let first = grant(1);
+        sleep(SECOND).await;
+        let others = [grant(2), grant(3)];
+        sleep(SECOND).await;
+        assert_eq!(seen.of("lessor_requests_pending"), [3.0]);
+        first.await.unwrap().unwrap();
+        for other in others {
+            other.await.unwrap().unwrap();
+        }
+        sleep(SECOND).await;
+        assert_eq!(seen.of("lessor_requests_pending"), [0.0]);
+    });
     assert_eq!(seen.of("lessor_backend_commit_duration_seconds"), [3.0, 3.0]);
 }
 
@@ -267,35 +264,6 @@ impl Backend for UndeletableStore {
     fn undeleted(&self) -> Vec<Undeleted> {
         let undeleted = |number| Undeleted { lease: id(number), items: 1, reason: String::new() };
         [7, 8].map(undeleted).into()
-    }
-}
-
-/// Tokio's clock, with a delay for blocking work.
-#[derive(Default)]
-struct SlowDisk {
-    clock: TokioRuntime,
-    stall: Duration,
-}
-
-impl Runtime for SlowDisk {
-    fn now(&self) -> Instant {
-        self.clock.now()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
-        self.clock.sleep_until(deadline)
-    }
-
-    fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static
-    where
-        T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
-    {
-        let stall = self.stall;
-        async move {
-            sleep(stall).await;
-            work()
-        }
     }
 }
 

@@ -20,7 +20,7 @@ struct Limits {
 }
 
 /// Watches all other tests. Then checks the watchdog, in child processes in which the test `name` hangs.
-pub(crate) fn watch_all(name: &str) {
+pub fn watch_all(name: &str) {
     match env::var(HANGS).as_deref() {
         Ok("loops") => {
             watch(Limits { cpu: POLL, idle: Duration::ZERO });

@@ -63,7 +63,7 @@ fn report(what: std::fmt::Arguments<'_>) {
 
 fn spawn_child(store: &Path) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "kill::child_grants_until_killed", "--nocapture"])
+        .args(["--exact", "store::kill::child_grants_until_killed", "--nocapture"])
         .env(STORE, store)
         .stdout(Stdio::piped())
         .spawn()

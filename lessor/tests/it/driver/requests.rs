@@ -2,7 +2,6 @@
 //!
 //! Tokio's clock is paused, so no test waits in real time.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc as blocking};
@@ -21,6 +20,8 @@ use lessor::{
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{advance, sleep, timeout};
+
+use super::slow_disk::SlowDisk;
 
 #[tokio::test(start_paused = true)]
 async fn queued_requests_share_next_commit() {
@@ -327,9 +328,9 @@ async fn driver_panic_fails_all_callers() {
 
 #[tokio::test(start_paused = true)]
 async fn abort_skips_pending_commit() {
-    let disk = StallingDisk::default();
+    let disk = SlowDisk::default();
     let engine = Engine::on(disk.clone(), &Config::default()).await;
-    disk.stall(3_600 * SECOND);
+    disk.stall_next(3_600 * SECOND);
     let grant = engine.grant(7);
     settle().await;
 
@@ -344,10 +345,10 @@ async fn abort_skips_pending_commit() {
 
 #[tokio::test(start_paused = true)]
 async fn abort_during_hung_close() {
-    let disk = StallingDisk::default();
+    let disk = SlowDisk::default();
     let engine = Engine::on(disk.clone(), &Config::default()).await;
     engine.handle.grant(Some(id(7)), 600 * SECOND).await.unwrap();
-    disk.stall(3_600 * SECOND);
+    disk.stall_next(3_600 * SECOND);
     assert!(timeout(60 * SECOND, engine.handle.stop()).await.is_err(), "it waits for the disk");
 
     engine.handle.abort();
@@ -388,7 +389,7 @@ async fn guard_reports_runtime_shutdown() {
 /// A stall of 6 s must end none of 50 sessions that have a TTL of 5 s and renew every 1.5 s.
 #[tokio::test(start_paused = true)]
 async fn disk_stall_keeps_renewed_lease() {
-    let disk = StallingDisk::default();
+    let disk = SlowDisk::default();
     let engine = Engine::on(disk.clone(), &Config::default()).await;
     for number in 1..=50 {
         engine.handle.grant(Some(id(number)), 5 * SECOND).await.unwrap();
@@ -404,7 +405,7 @@ async fn disk_stall_keeps_renewed_lease() {
     });
     let sessions: Vec<_> = sessions.collect();
     sleep(SECOND).await;
-    disk.stall(6 * SECOND);
+    disk.stall_next(6 * SECOND);
     let other = engine.grant(500);
     sleep(6 * SECOND - TICK).await;
 
@@ -440,9 +441,9 @@ async fn timely_renew_succeeds_despite_delay() {
 #[tokio::test(start_paused = true)]
 async fn request_times_out_during_disk_stall() {
     let config = Config::default().with_request_timeout(SECOND);
-    let disk = StallingDisk::default();
+    let disk = SlowDisk::default();
     let engine = Engine::on(disk.clone(), &config).await;
-    disk.stall(8 * SECOND);
+    disk.stall_next(8 * SECOND);
     let began = tokio_now();
     let grant = engine.grant(7);
     settle().await;
@@ -463,10 +464,10 @@ async fn request_times_out_during_disk_stall() {
 #[tokio::test(start_paused = true)]
 async fn blocked_renews_hold_no_permit() {
     let config = Config::default().with_queue(1.try_into().unwrap());
-    let disk = StallingDisk::default();
+    let disk = SlowDisk::default();
     let engine = Engine::on(disk.clone(), &config).await;
     engine.handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
-    disk.stall(5 * SECOND);
+    disk.stall_next(5 * SECOND);
     sleep(3 * SECOND).await;
     let late: Vec<_> = (0..100).map(|_| engine.renew(7)).collect();
 
@@ -1077,7 +1078,7 @@ impl Engine {
     }
 
     /// Commits take as long as the test says.
-    async fn on(disk: StallingDisk, config: &Config) -> Self {
+    async fn on(disk: SlowDisk, config: &Config) -> Self {
         let taken = Arc::new(AtomicUsize::new(0));
         Self::with(config, false, disk, CountRequests(taken.clone()), taken).await
     }
@@ -1277,48 +1278,6 @@ impl Log for TestLog {
             biased;
             () = self.switch.ended.notified() => Err("it was ended".into()),
             event = self.log.next() => event,
-        }
-    }
-}
-
-/// A runtime that can delay blocking work while its clock advances.
-#[derive(Clone)]
-struct StallingDisk {
-    clock: TokioRuntime,
-    stall: Arc<Mutex<Duration>>,
-}
-
-impl StallingDisk {
-    /// The delay of the next blocking call.
-    fn stall(&self, span: Duration) {
-        *self.stall.lock().unwrap() = span;
-    }
-}
-
-impl Default for StallingDisk {
-    fn default() -> Self {
-        Self { clock: TokioRuntime::new(), stall: Arc::default() }
-    }
-}
-
-impl Runtime for StallingDisk {
-    fn now(&self) -> Instant {
-        self.clock.now()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
-        self.clock.sleep_until(deadline)
-    }
-
-    fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static
-    where
-        T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
-    {
-        let stall = std::mem::take(&mut *self.stall.lock().unwrap());
-        async move {
-            sleep(stall).await;
-            work()
         }
     }
 }

@@ -11,9 +11,9 @@ use proptest::prelude::*;
 use proptest::test_runner::Config as RunnerConfig;
 use proptest_state_machine::{ReferenceStateMachine, StateMachineTest};
 
+use super::bugs::Bug;
 use super::group::{Group, Step};
-use super::member_bugs::Bug;
-use super::seed::{explore, failures};
+use crate::seed::{explore, failures};
 
 #[test]
 fn cluster_matches_specification() {

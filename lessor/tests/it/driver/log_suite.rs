@@ -19,6 +19,25 @@ async fn local_log_contract() {
     }
 }
 
+/// A restart derives its term from the applied index, so promotions without a write must raise that too.
+#[tokio::test]
+async fn local_log_term_stays_below_next_index() {
+    let mut log = LocalLog::new();
+    log.start(LogIndex(0)).unwrap();
+    for _ in 0..3 {
+        log.resign();
+        log.campaign();
+    }
+    log.propose(proposal(4, 1));
+    loop {
+        if let LogEvent::Committed(entries) = log.next().await.unwrap()
+            && let Some(entry) = entries.iter().find(|entry| entry.proposal.is_some())
+        {
+            return assert_eq!((entry.term, entry.index), (Term(4), LogIndex(4)));
+        }
+    }
+}
+
 /// A log that loses every proposal.
 #[derive(Default)]
 struct LossyLog(LocalLog);

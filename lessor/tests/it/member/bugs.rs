@@ -11,7 +11,7 @@ use lessor::{
 use lessor_spec::harness::Subject;
 use lessor_spec::{Clause, Deviation, MILLI, Specification};
 
-use super::history::is_picked;
+use super::group::REQUESTS;
 
 /// A bug between a member and its host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -304,4 +304,9 @@ impl Subject for Adapter {
     fn check(&self, specification: &mut Specification) -> Result<(), Deviation> {
         specification.seen(&self.member, self.outputs().iter(), self.poll_timeout())
     }
+}
+
+/// Whether a member generated this ID.
+fn is_picked(id: lessor::LeaseId) -> bool {
+    id.get() > 1 << 32 && REQUESTS.iter().all(|request| request.lease() != id)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::{
     Command, Config, Entry, Error, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder,
-    MemberInput, Output, Proposal, Request, RequestError, Response, Role, StateAt, Term,
+    MemberInput, Output, Proposal, Request, RequestError, RequestId, Response, Role, StateAt, Term,
     Transaction, Ttl,
 };
 use lessor_spec::harness::{self, Action, Proposals};
@@ -16,8 +16,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::Union;
 
-use super::history::REQUESTS;
-use super::member_bugs::{Adapter, Bug};
+use super::bugs::{Adapter, Bug};
+
+/// The request IDs of idempotent grants, each of which is used many times.
+pub(crate) const REQUESTS: [RequestId; 3] = [RequestId(0), RequestId(1), RequestId(u64::MAX)];
 
 #[derive(Clone)]
 pub(crate) struct Group {

@@ -1,4 +1,4 @@
-//! Lets tests in real time hold on a slow machine. The tests of `lessor-raft-cli` and `lessor-server` use it too.
+//! Lets tests in real time hold on a slow machine.
 //!
 //! A test waits for a condition, and repeats a call that may time out. Only a promise that is itself about time, such
 //! as "no keep-alive is lost", goes through [`assert_timely`]. The simulator checks those exactly.
@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// Turns a hang into a failure. The limit is hundreds of times what a step needs.
-pub(crate) async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
+pub async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
     static MONITOR: Once = Once::new();
     MONITOR.call_once(|| drop(std::thread::spawn(record_stalls)));
     timeout(Duration::from_secs(600), work).await.unwrap_or_else(|_| panic!("timed out: {what}"))
 }
 
 /// Retries until there is a value.
-pub(crate) async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Option<T>) -> T {
+pub async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Option<T>) -> T {
     let retry = async {
         loop {
             if let Some(value) = attempt().await {
@@ -34,7 +34,7 @@ pub(crate) async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Option<
 /// Asserts a promise that needs a processor and a disk. If it is broken while the machine is measurably overloaded, it
 /// prints that and passes, unless `STRICT_TIMING` is set.
 #[track_caller]
-pub(crate) fn assert_timely(holds: bool, message: impl Display) {
+pub fn assert_timely(holds: bool, message: impl Display) {
     if holds {
         return;
     }

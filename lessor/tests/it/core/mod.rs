@@ -1,0 +1,6 @@
+//! The sans-IO core.
+
+mod allocations;
+mod conformance;
+mod random;
+mod values;

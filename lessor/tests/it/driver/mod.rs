@@ -1,0 +1,18 @@
+//! The driver on tokio, its handle and its logs.
+
+mod aborted;
+mod commit_faults;
+mod concurrency;
+mod contract;
+mod deferral;
+mod flight_recorder;
+mod group_suite;
+mod ids;
+mod log_suite;
+mod metrics;
+mod refusals;
+mod requests;
+mod runtimes;
+mod slow_disk;
+mod spawnable;
+mod watch;
