@@ -85,7 +85,7 @@ pub mod simulation {
     pub use crate::storage::backup::strip_log;
     pub use crate::storage::disk::saved_starts;
     pub use crate::storage::files::FileSystem;
-    pub use crate::storage::journal_file::JournalFile;
+    pub use crate::storage::journal_file::BesideStore;
     pub use crate::storage::snapshot::Spools;
     pub use crate::transport::activity::Activity;
     pub use crate::transport::describe::{StreamDescriber, describe_message};

@@ -1,26 +1,25 @@
 //! Concurrent creation of one store. Several engines run the steps of [`RedbBackend::open`] in a
 //! simulated directory, in a random interleaving. The machine may lose power meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::future::{Future, poll_fn};
+use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use lessor::backend::{Backend, BackendError, Files, OpenFile, RedbBackend};
+use lessor::backend::{Backend, BackendError, RedbBackend};
 use lessor::{
     Change, Command, Config, Instant, LeaseId, LeaseRecord, Lessor, Transaction, Ttl, Write,
 };
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
-use redb::StorageBackend;
 
-use super::disk::FaultyDisk;
-use crate::scenario::Unsynced;
+use self::directory::Directory;
+use super::disk::finish;
+
+mod directory;
 
 /// The outcome of a concurrent creation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -68,18 +67,17 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let directory = Directory::default();
     // The errors of file systems without hard links.
-    directory.entries().link_error = match random.next_u64() % 8 {
+    directory.faults().link_error = match random.next_u64() % 8 {
         0 => Some(io::ErrorKind::Unsupported),
         1 => Some(io::ErrorKind::PermissionDenied),
         _ => None,
     };
     let mut creation = Creation::default();
     if random.next_u64().is_multiple_of(4) {
-        directory.entries().full = true;
+        directory.disk().set_full(true);
         let opened = finish(RedbBackend::open_in(&directory, Path::new(STORE), || 0)).is_ok();
-        let Entries { now, full, .. } = &mut *directory.entries();
-        *full = false;
-        creation.left_over = now.len();
+        directory.disk().set_full(false);
+        creation.left_over = directory.count();
         if opened {
             creation.errors.push("a store was created on a disk without room".to_owned());
         }
@@ -89,7 +87,7 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     for power_fails in [true, false].into_iter().filter(|fails| power_fails || !fails) {
         let leases = leases.by_ref().take(engines.into());
         let steps = power_fails.then(|| random.next_u64() % (u64::from(engines) * YIELD_POINTS));
-        let is_new = !directory.entries().now.contains_key(Path::new(STORE));
+        let is_new = directory.store().is_none();
         let stores = start_together(&directory, leases, steps, &mut random);
         creation.opened = stores.iter().filter(|(_, store)| store.is_ok()).count();
         for (lease, store) in &stores {
@@ -101,15 +99,15 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
         }
         // Only an engine that creates the store removes temporary files.
         if is_new && !power_fails {
-            creation.left_over += directory.entries().now.len().saturating_sub(1);
+            creation.left_over += directory.count().saturating_sub(1);
         }
     }
-    if directory.entries().now.contains_key(Path::new(STORE)) {
+    if directory.store().is_some() {
         race_with_rival(&directory, &mut leases, &mut random, &mut granted, &mut creation.errors);
         let mut replace = |how| replace_open_file(&directory, &mut leases, how, &mut granted);
         creation.errors.extend(replace(REPLACEMENTS[(random.next_u64() % 4) as usize]));
         // A small cache makes redb read and write pages before it touches the header.
-        directory.entries().cache_bytes = Some((random.next_u64() % 10) as usize * 4_096);
+        directory.faults().cache_bytes = Some((random.next_u64() % 10) as usize * 4_096);
         creation.errors.extend(replace(Replacement::Overwrite));
         creation.errors.extend(open_invalid_file(&directory, &mut random));
     }
@@ -142,11 +140,11 @@ fn race_with_rival(
     let (lease, rival_lease, copies) = (next(), next(), random.next_u64().is_multiple_of(2));
     let rival_ran = Arc::new(AtomicBool::new(false));
     let (rival_directory, rival_flag) = (directory.clone(), rival_ran.clone());
-    let disk = directory.entries().now[Path::new(STORE)].disk.clone();
+    let disk = directory.disk();
     let after = 1 + u32::try_from(random.next_u64() % 3).expect("it is below 3");
     disk.set_rival(after, move || {
         if copies {
-            rival_directory.entries().move_copy_over(Path::new(STORE));
+            rival_directory.rename_copy_over_store();
         } else {
             rival_flag
                 .store(finish(start(&rival_directory, rival_lease)).is_ok(), Ordering::Relaxed);
@@ -183,10 +181,9 @@ fn replace_open_file(
     how: Replacement,
     granted: &mut Vec<LeaseId>,
 ) -> Option<String> {
-    let (path, mut next) = (Path::new(STORE), || leases.next().expect("there are more ids"));
-    let (lease, another) = (next(), next());
-    let own = directory.entries().now[path].clone();
-    let old = own.disk.copy();
+    let lease = leases.next().expect("there are more ids");
+    let another = leases.next().expect("there are more ids");
+    let old = directory.store();
     let opened = finish(start(directory, lease));
     let opened = opened.and_then(|mut store| grant(&mut store, another).map(|next| (store, next)));
     let (mut store, next) = match opened {
@@ -194,26 +191,24 @@ fn replace_open_file(
         Err(error) => return Some(not_opened(&error)),
     };
     granted.push(lease);
-    let intact = own.disk.copy();
+    let intact = directory.store();
     match how {
-        Replacement::RenameCopy => directory.entries().move_copy_over(path),
-        Replacement::Remove => drop(directory.entries().now.remove(path)),
-        Replacement::Overwrite => own.disk.mount().write(0, &old).expect("the disk is sound"),
-        Replacement::DenyAccess => directory.entries().is_denied = true,
+        Replacement::RenameCopy => directory.rename_copy_over_store(),
+        Replacement::Remove => directory.put_store(None),
+        Replacement::Overwrite => directory.overwrite_store(&old.unwrap_or_default()),
+        Replacement::DenyAccess => directory.faults().is_denied = true,
     }
-    let there = || directory.entries().now.get(path).map(|inode| inode.disk.copy());
-    let before = there();
+    let before = directory.store();
     let committed = store.commit(next);
     drop(store);
-    let is_modified = there() != before;
-    directory.entries().now.insert(path.into(), own.clone());
-    if std::mem::take(&mut directory.entries().is_denied) {
+    let is_modified = directory.store() != before;
+    if std::mem::take(&mut directory.faults().is_denied) {
         granted.push(another);
         return committed.err().map(|error| {
             format!("an engine without access to its store's directory fails: {error}")
         });
     }
-    own.disk.put_back(&intact);
+    directory.put_store(intact.as_deref());
     match committed {
         Ok(()) => {
             Some("a lease was granted in a store whose file was removed or replaced".to_owned())
@@ -231,8 +226,8 @@ fn replace_open_file(
 /// engine must report what it found, and leave it unchanged.
 fn open_invalid_file(directory: &Directory, random: &mut ChaCha8Rng) -> Option<String> {
     let path = Path::new(STORE);
-    let own = directory.entries().now.remove(path)?;
-    let mut content = own.disk.copy();
+    let own = directory.store()?;
+    let mut content = own.clone();
     let (expected, open_error) = match random.next_u64() % 6 {
         0 => {
             content.clear();
@@ -254,13 +249,12 @@ fn open_invalid_file(directory: &Directory, random: &mut ChaCha8Rng) -> Option<S
         4 => ("it is a directory", Some(io::ErrorKind::IsADirectory)),
         _ => ("not a lease store (not a regular file)", Some(io::ErrorKind::InvalidInput)),
     };
-    let other = directory.entries().create(path).expect("the name is free");
-    other.disk.put_back(&content);
-    directory.entries().open_error = open_error;
+    directory.put_store(Some(&content));
+    directory.faults().open_error = open_error;
     let opened = finish(RedbBackend::open_in(directory, path, || 0));
-    directory.entries().open_error = None;
-    let is_modified = other.disk.copy() != content;
-    directory.entries().now.insert(path.into(), own);
+    directory.faults().open_error = None;
+    let is_modified = directory.store() != Some(content);
+    directory.put_store(Some(&own));
     match opened {
         _ if is_modified => {
             Some(format!("an engine wrote to what it found in place of its store: {expected}"))
@@ -294,14 +288,16 @@ fn start_together(
         steps = steps.map(|left| left - 1);
         let next = usize::try_from(random.next_u64() % starting.len() as u64);
         let next = next.expect("it is below their number");
-        if let Poll::Ready(one) = poll(starting[next].as_mut()) {
+        if let Poll::Ready(one) =
+            starting[next].as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
             started.push(one);
             drop(starting.remove(next));
         }
     }
     if steps.is_some() {
         // Cut the power first, so that destructors write nothing.
-        directory.lose_power(random);
+        directory.lose_power(random.next_u64());
     }
     started
 }
@@ -328,206 +324,6 @@ pub(crate) fn grant(store: &mut RedbBackend, lease: LeaseId) -> Result<Transacti
         reset: false,
         changes: vec![Change::Write(Write::PutLease(record))],
     })
-}
-
-fn poll<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
-    future.poll(&mut Context::from_waker(Waker::noop()))
-}
-
-/// Polls a future to completion, without competing tasks.
-pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
-    let mut future = Box::pin(future);
-    loop {
-        if let Poll::Ready(result) = poll(future.as_mut()) {
-            return result;
-        }
-    }
-}
-
-/// A simulated directory. Clones share its entries.
-#[derive(Clone, Default)]
-struct Directory(Arc<Mutex<Entries>>);
-
-#[derive(Default)]
-struct Entries {
-    /// For the next opens, instead of the default.
-    cache_bytes: Option<usize>,
-    now: BTreeMap<PathBuf, Inode>,
-    /// The entries that survive a power loss.
-    durable: BTreeMap<PathBuf, Inode>,
-    /// The number of files created so far.
-    files: u64,
-    /// The error for a hard link, if this file system has none.
-    link_error: Option<io::ErrorKind>,
-    /// Whether new files are on a full disk.
-    full: bool,
-    /// Whether running engines are denied access to the directory.
-    is_denied: bool,
-    /// The error for opening something that is not a regular file.
-    open_error: Option<io::ErrorKind>,
-}
-
-impl Entries {
-    fn create(&mut self, path: &Path) -> io::Result<Inode> {
-        if self.now.contains_key(path) {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        self.files += 1;
-        let inode = Inode { file: self.files, disk: FaultyDisk::new() };
-        inode.disk.set_full(self.full);
-        self.now.insert(path.into(), inode.clone());
-        Ok(inode)
-    }
-
-    /// Replaces a file with a copy of it.
-    fn move_copy_over(&mut self, path: &Path) {
-        if let Some(inode) = self.now.remove(path) {
-            let copy = self.create(path).expect("the name is free");
-            copy.disk.put_back(&inode.disk.copy());
-        }
-    }
-}
-
-#[derive(Clone)]
-struct Inode {
-    /// The inode number. Listings sort by it, because file names contain a process ID.
-    file: u64,
-    disk: FaultyDisk,
-}
-
-impl Directory {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Yields once to the scheduler.
-    async fn yield_now(&self) -> MutexGuard<'_, Entries> {
-        let mut waited = false;
-        poll_fn(
-            |_| if std::mem::replace(&mut waited, true) { Poll::Ready(()) } else { Poll::Pending },
-        )
-        .await;
-        self.entries()
-    }
-
-    /// The RNG decides whether each name creation or removal since the last sync persists.
-    fn lose_power(&self, random: &mut ChaCha8Rng) {
-        let mut entries = self.entries();
-        let Entries { now, durable, .. } = &mut *entries;
-        let mut all: Vec<_> =
-            durable.iter().chain(&*now).map(|(path, inode)| (inode.file, path.clone())).collect();
-        all.sort_unstable();
-        all.dedup();
-        for (_, path) in all {
-            if random.next_u64().is_multiple_of(2) {
-                match now.get(&path) {
-                    Some(inode) => durable.insert(path, inode.clone()),
-                    None => durable.remove(&path),
-                };
-            }
-        }
-        for inode in now.values().chain(durable.values()) {
-            inode.disk.cut_power(Unsynced::Tear, random.next_u64());
-        }
-        for inode in durable.values() {
-            inode.disk.power_on();
-        }
-        now.clone_from(durable);
-    }
-
-    fn open(&self, inode: &Inode) -> OpenFile {
-        let (directory, file) = (self.clone(), inode.file);
-        OpenFile {
-            content: Box::new(inode.disk.mount()),
-            is_at: Box::new(move |path| {
-                let entries = directory.entries();
-                if entries.is_denied {
-                    return Err(io::ErrorKind::PermissionDenied.into());
-                }
-                entries.now.get(path).map(|found| found.file == file).ok_or_else(missing)
-            }),
-        }
-    }
-}
-
-impl Files for Directory {
-    fn cache_bytes(&self) -> usize {
-        self.entries().cache_bytes.unwrap_or_else(|| lessor::knobs::CACHE_BYTES.get())
-    }
-
-    async fn open(&self, path: &Path) -> io::Result<OpenFile> {
-        let file = {
-            let entries = self.yield_now().await;
-            if let Some(error) = entries.open_error {
-                return Err(error.into());
-            }
-            entries.now.get(path).map(|inode| self.open(inode))
-        };
-        // Other engines may run before the file is locked.
-        drop(self.yield_now().await);
-        file.ok_or_else(missing)
-    }
-
-    async fn create(&self, path: &Path) -> io::Result<OpenFile> {
-        let inode = self.yield_now().await.create(path)?;
-        drop(self.yield_now().await);
-        Ok(self.open(&inode))
-    }
-
-    async fn exists(&self, path: &Path) -> bool {
-        self.yield_now().await.now.contains_key(path)
-    }
-
-    async fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut entries = self.yield_now().await;
-        if let Some(error) = entries.link_error {
-            return Err(error.into());
-        }
-        let inode = entries.now.get(from).cloned().ok_or_else(missing)?;
-        if entries.now.contains_key(to) {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        entries.now.insert(to.into(), inode);
-        Ok(())
-    }
-
-    async fn rename_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
-        let mut entries = self.yield_now().await;
-        if entries.now.contains_key(to) {
-            return Ok(false);
-        }
-        let inode = entries.now.remove(from).ok_or_else(missing)?;
-        entries.now.insert(to.into(), inode);
-        Ok(true)
-    }
-
-    async fn remove(&self, path: &Path) -> io::Result<()> {
-        self.yield_now().await.now.remove(path).map(drop).ok_or_else(missing)
-    }
-
-    async fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
-        let entries = self.yield_now().await;
-        require_root(directory)?;
-        let mut all: Vec<_> = entries.now.iter().map(|(path, inode)| (inode.file, path)).collect();
-        all.sort_unstable();
-        Ok(all.into_iter().filter_map(|(_, path)| path.file_name()).map(OsString::from).collect())
-    }
-
-    async fn sync(&self, directory: &Path) -> io::Result<()> {
-        let mut entries = self.yield_now().await;
-        require_root(directory)?;
-        entries.durable = entries.now.clone();
-        Ok(())
-    }
-}
-
-/// Only the root directory exists.
-fn require_root(directory: &Path) -> io::Result<()> {
-    if directory == Path::new("/") { Ok(()) } else { Err(missing()) }
-}
-
-fn missing() -> io::Error {
-    io::ErrorKind::NotFound.into()
 }
 
 #[cfg(test)]

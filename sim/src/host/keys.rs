@@ -14,8 +14,8 @@ use redb::{
 };
 
 use super::{Shared, data, lock};
-use crate::env::creation::finish;
 use crate::env::disk::Mount;
+use crate::env::disk::finish;
 use crate::judge::Kind;
 use crate::model::Store;
 
@@ -88,6 +88,8 @@ impl KeyHost {
         let salt = || self.shared.world().draw_for_store();
         let disk = self.shared.world().disk(self.member);
         if self.shared.world().scenario().deployment.custom_storage {
+            // A backup reads the store by its name.
+            disk.name_store();
             return RedbBackend::with_storage(disk.mount());
         }
         if mount.len().is_ok_and(|len| len == 0) && salt().is_multiple_of(8) {

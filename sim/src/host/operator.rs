@@ -90,7 +90,7 @@ impl Operator {
         let open = || reopen::open(&disk, has_commands);
         let detach_with = |journal: &[u8], min_index| -> Result<_, HostError> {
             disk.put_back_journal(journal);
-            detach(open()?, &disk.mount_journal(0), min_index)
+            detach(open()?, &disk.journal(0), min_index)
         };
         let journal = self.shared.world().disk(member).copy_journal();
         let report = |what| {

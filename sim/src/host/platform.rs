@@ -1,7 +1,6 @@
 //! The operating system under `lessor-raft`: sockets, timers, tasks and the store's file.
 
 use std::future::{pending, ready};
-use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use std::{fmt, io};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lessor::{MemberId, Request};
-use lessor_raft::simulation::{Callback, Listener, Platform, Stream};
+use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform, Stream};
 use madsim::runtime::NodeHandle;
 use tokio::sync::mpsc;
 
@@ -107,8 +106,17 @@ impl Platform for SimPlatform {
         self.sleep(Duration::ZERO)
     }
 
-    fn open_file(&self, _: &Path) -> io::Result<Box<dyn io::Read>> {
-        Ok(Box::new(io::Cursor::new(self.shared.world().disk(self.member).copy())))
+    fn files(&self) -> Arc<dyn FileSystem> {
+        self.shared.world().disk(self.member).files(0)
+    }
+
+    fn draw_keys(&self, config: lessor::Config) -> lessor::Config {
+        let draw = || self.shared.world().draw_for_store();
+        config.with_hash_key(u128::from(draw())).with_id_salt(draw())
+    }
+
+    fn unix_micros(&self) -> u64 {
+        self.shared.time.unix_micros()
     }
 
     fn observe_request(&self, request: &Request) -> Option<Callback> {

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use super::log::{AnyLog, LogSeat, Network};
 use super::platform::SimPlatform;
 use super::{HostError, Mount, Shared, lock};
-use crate::env::creation::finish;
+use crate::env::disk::finish;
 use crate::judge::ClusterEvent;
 
 /// What the stages of a member's start-up leave for each other.
@@ -51,7 +51,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
         let transport = finish(startup.bind())?;
         // Small, so that it fills up.
         let blocks = 2 << (seat.random() % 5);
-        let journal = Box::new(shared.world().disk(member).mount_journal(blocks));
+        let journal = Box::new(shared.world().disk(member).journal(blocks));
         let (log, server) = startup.open_log(
             seat.runtime(),
             transport,

@@ -37,12 +37,12 @@ pub(super) fn load(store: &mut RedbBackend) -> Result<(Stored, Option<HostData>)
 fn recover(disk: &FaultyDisk, has_commands: bool) -> Result<(Recovered, RedbBackend), HostError> {
     let mut store = open(disk, has_commands)?.synced_by_host();
     let (stored, data) = load(&mut store)?;
-    let log = SavedLog::read(&store.database(), &disk.mount_journal(0), stored.applied)?;
+    let log = SavedLog::read(&store.database(), &disk.journal(0), stored.applied)?;
     Ok((Recovered { stored, data, log, detached: None }, store))
 }
 
 fn recover_and_detach(disk: &FaultyDisk, has_commands: bool) -> Result<Recovered, HostError> {
     let (recovered, store) = recover(disk, has_commands)?;
-    detach(store, &disk.mount_journal(0), LogIndex(0))?;
+    detach(store, &disk.journal(0), LogIndex(0))?;
     Ok(Recovered { detached: Some(load(&mut open(disk, has_commands)?)?), ..recovered })
 }

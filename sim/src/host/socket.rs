@@ -18,6 +18,15 @@ pub(super) struct Socket {
     outgoing: Arc<Mutex<Direction>>,
     /// Held by an accepted connection, so that its listener can count those that are open.
     descriptor: Option<Arc<()>>,
+    idle: Option<IdleTimeout>,
+}
+
+/// Fails a read once nothing has arrived for a while.
+struct IdleTimeout {
+    limit: Duration,
+    last_arrival: Duration,
+    /// When a timer wakes the reader.
+    armed: Duration,
 }
 
 struct Direction {
@@ -61,11 +70,18 @@ impl Socket {
             incoming,
             outgoing,
             descriptor: None,
+            idle: None,
         })
     }
 
     pub(super) fn counted_by(mut self, open: &Arc<()>) -> Self {
         self.descriptor = Some(open.clone());
+        self
+    }
+
+    pub(super) fn with_idle_timeout(mut self, limit: Duration) -> Self {
+        self.idle =
+            Some(IdleTimeout { limit, last_arrival: self.shared.now(), armed: Duration::ZERO });
         self
     }
 
@@ -117,15 +133,33 @@ impl Waiter {
     }
 }
 
+impl IdleTimeout {
+    fn poll_expired(&mut self, shared: &Shared, reader: &Waiter) -> Poll<io::Result<()>> {
+        let deadline = self.last_arrival + self.limit;
+        if deadline <= shared.now() {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        if self.armed <= shared.now() {
+            self.armed = deadline;
+            shared.time.wake_at(deadline, &reader.slot);
+        }
+        Poll::Pending
+    }
+}
+
 impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let incoming = &mut *lock(&self.incoming);
-        match self.shared.world().read_stream(&mut incoming.pipe) {
+        let Self { shared, incoming, idle, .. } = self.get_mut();
+        let incoming = &mut *lock(incoming);
+        match shared.world().read_stream(&mut incoming.pipe) {
             Readable::Bytes(bytes) => {
+                if let Some(idle) = idle {
+                    idle.last_arrival = shared.now();
+                }
                 let count = bytes.len().min(buffer.remaining());
                 buffer.put_slice(&bytes[..count]);
                 incoming.pipe.consume(count);
@@ -134,8 +168,9 @@ impl AsyncRead for Socket {
             }
             Readable::Pending(until) => {
                 incoming.reader.slot.register(cx.waker());
-                incoming.reader.wake_at(&self.shared, until);
-                Poll::Pending
+                incoming.reader.wake_at(shared, until);
+                idle.as_mut()
+                    .map_or(Poll::Pending, |idle| idle.poll_expired(shared, &incoming.reader))
             }
             Readable::Closed => Poll::Ready(Ok(())),
             Readable::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),

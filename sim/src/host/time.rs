@@ -30,6 +30,12 @@ impl Time {
         self.0.now_time()
     }
 
+    /// The wall clock of a server, which starts on a day in 2027, in microseconds since 1970.
+    pub(super) fn unix_micros(&self) -> u64 {
+        const START_MICROS: u64 = 1_800_000_000_000_000;
+        START_MICROS + u64::try_from(self.elapsed().as_micros()).expect("a run is short")
+    }
+
     /// Takes at least 1 ms, like tokio's.
     pub(super) fn sleep(&self, duration: Duration) -> Sleep {
         Sleep { timer: self.0.sleep(duration), slot: None }

@@ -1,6 +1,5 @@
 //! The service over any byte streams, with the clock and tasks of the current tokio runtime.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
@@ -22,8 +21,8 @@ use crate::engine::Engine;
 use crate::flags::Args;
 use crate::recorder::Metrics;
 use crate::series::Statistics;
-use crate::service::{FAREWELL, Process, Service};
-use crate::{connection, monitor, native, rpc, serving};
+use crate::service::{Process, Service};
+use crate::{connection, rpc, serving};
 
 /// A running member whose store is a `KeyStore`.
 pub struct Member {
@@ -46,25 +45,9 @@ pub async fn serve(
     connections: impl Stream<Item: AsyncRead + AsyncWrite + Send + Unpin + 'static>,
     terminated: impl Future<Output = ()>,
 ) {
-    serve_intercepted(member, connections.map(|stream| (stream, None)), terminated).await;
-}
-
-/// As [`serve`], and a connection's requests go through its interceptor. Not a stable API.
-pub async fn serve_intercepted<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    Member { id, client_url, handle, group, replica }: Member,
-    connections: impl Stream<Item = (S, Option<Interceptor>)>,
-    terminated: impl Future<Output = ()>,
-) {
-    let config = Config::embedded(id, client_url);
-    let engine = Engine::new(handle, group, replica, &config);
-    let accept = async |service: Arc<Service>| {
-        let mut connections = pin!(connections);
-        while let Some((stream, interceptor)) = connections.next().await {
-            let stream = Box::new(stream);
-            tokio::spawn(connection::serve(stream, "a client", service.clone(), true, interceptor));
-        }
-    };
-    attach(config, engine, Process::default(), accept, terminated).await;
+    let connections = connections.map(|stream| (stream, None));
+    // The program that has opened the member gets its error from the handle.
+    let _ = run(Options::for_member(member), connections, |_| {}, terminated).await;
 }
 
 /// Initialises what all servers of a process share. Otherwise the first of them does, and its run differs from the others.
@@ -73,54 +56,46 @@ pub fn preload() {
     drop(Metrics::new());
 }
 
-/// A server with its flags, for a member that another program opens.
-pub struct Server {
+/// What [`run`] starts.
+pub struct Options {
     config: Config,
+    /// Without one, the server opens its data directory.
+    pub member: Option<Member>,
     /// Whether `/metrics` has the server's own metrics. Default false.
     pub has_metrics: bool,
 }
 
-impl Server {
-    /// Its ports are those of `platform`. The error is the program's last message.
-    pub fn new(platform: Arc<dyn Platform>, flags: &str) -> Result<Self, String> {
-        Ok(Self { config: configure(platform, flags)?, has_metrics: false })
+impl Options {
+    /// The program with these flags, on a simulated machine. The error is its last message.
+    pub fn from_flags(platform: Arc<dyn Platform>, flags: &str) -> Result<Self, String> {
+        let args =
+            Args::try_parse_from(["lessor-server"].into_iter().chain(flags.split_whitespace()));
+        let args = args.map_err(|error| error.to_string())?;
+        let mut config =
+            Config::new(args, platform, &mut Vec::new()).map_err(|failure| failure.message)?;
+        // Blocking reads need threads.
+        config.node.blocking_reads = 0;
+        Ok(Self { config, member: None, has_metrics: false })
+    }
+
+    /// The default flags, without a port.
+    #[must_use]
+    pub fn for_member(member: Member) -> Self {
+        let config = Config::embedded(member.id, member.client_url.clone());
+        Self { config, member: Some(member), has_metrics: false }
     }
 
     /// For values that no flag allows.
     pub fn settings(&mut self) -> &mut Settings {
         &mut self.config.node
     }
-
-    /// As [`serve`], on the ports that the flags name. It cannot defragment, or take a snapshot.
-    pub async fn serve(
-        self,
-        Member { handle, group, replica, .. }: Member,
-        on_start: impl FnOnce(Load),
-        terminated: impl Future<Output = ()>,
-    ) -> Result<(), String> {
-        let Self { config, has_metrics } = self;
-        let (listeners, permits) = (listen(&config).await?, permits(&config));
-        let native_port = native::bind(&config, permits.clone()).await?;
-        let engine = Engine::new(handle, group, replica.clone(), &config);
-        let accept = async |service: Arc<Service>| {
-            on_start(Load { service: Arc::downgrade(&service), permits, replica });
-            native::spawn(native_port, &service);
-            accept(listeners, service).await;
-        };
-        let metrics = has_metrics.then(Metrics::new);
-        let statistics = Statistics::register(metrics.as_ref());
-        let process = Process { metrics, statistics, ..Process::default() };
-        attach(config, engine, process, accept, terminated).await;
-        Ok(())
-    }
 }
 
-/// Measures the bounded resources of a [`Server`].
+/// Measures the bounded resources of a server.
 #[derive(Clone)]
 pub struct Load {
     service: Weak<Service>,
     permits: Arc<Semaphore>,
-    replica: Replica,
 }
 
 impl Load {
@@ -131,7 +106,7 @@ impl Load {
         let native = service.config.max_connections as usize - self.permits.available_permits();
         let others = [
             ("native connections", native),
-            ("subscribers", self.replica.subscribers()),
+            ("subscribers", service.engine().replica.subscribers()),
             ("waiters", service.engine().node.has_waiters().into()),
         ];
         service.admission.load().into_iter().chain(others).filter(|(_, used)| *used > 0).collect()
@@ -147,45 +122,47 @@ pub struct Started {
     pub handle: Handle,
     /// Its view of the group.
     pub group: Group,
-    /// For `snapshot save`.
-    pub backups: BackupSource,
+    /// For `snapshot save`. `None` if another program has opened the member.
+    pub backups: Option<BackupSource>,
+    /// Its resources.
+    pub load: Load,
 }
 
-/// Runs the program with these flags on a simulated machine. `on_start` is called again after each defragmentation. The
-/// error is its last message.
-pub async fn run(
-    platform: Arc<dyn Platform>,
-    flags: &str,
+/// Runs the server until its member ends, `terminated` completes or `connections` ends. It serves those connections
+/// besides its ports, each through its interceptor. `on_start` is called again after each defragmentation. The error is
+/// the program's last message.
+pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+    Options { config, member, has_metrics }: Options,
+    connections: impl Stream<Item = (S, Option<Interceptor>)>,
     mut on_start: impl FnMut(Started),
     terminated: impl Future<Output = ()>,
 ) -> Result<(), String> {
-    let config = configure(platform, flags)?;
-    let (listeners, permits) = (listen(&config).await?, permits(&config));
-    let on_engine = |engine: &Engine| {
+    let listeners = listen(&config).await?;
+    let permits =
+        Arc::new(Semaphore::new((config.max_connections as usize).min(Semaphore::MAX_PERMITS)));
+    let engine = member.map(|it| Engine::new(it.handle, it.group, it.replica, &config));
+    let metrics = has_metrics.then(Metrics::new);
+    let statistics = Statistics::register(metrics.as_ref());
+    let process = Process { metrics, statistics, ..Process::default() };
+    let on_engine = |service: &Arc<Service>| {
+        let engine = service.engine();
         on_start(Started {
             node: engine.node.clone(),
             handle: engine.handle.clone(),
             group: engine.group.clone(),
-            backups: engine.backups.clone().expect("it has opened the store"),
+            backups: engine.backups.clone(),
+            load: Load { service: Arc::downgrade(service), permits: permits.clone() },
         });
     };
-    let accept = |service| accept(listeners, service);
-    let ended = serving::run(config, Process::default(), permits, accept, on_engine, terminated);
+    let accept = |service| accept(listeners, connections, service);
+    let ended =
+        serving::run(config, engine, process, permits.clone(), accept, on_engine, terminated);
     ended.await.map_err(|failure| failure.message)
 }
 
-fn configure(platform: Arc<dyn Platform>, flags: &str) -> Result<Config, String> {
-    let args = Args::try_parse_from(["lessor-server"].into_iter().chain(flags.split_whitespace()));
-    let mut config =
-        Config::new(args.map_err(|error| error.to_string())?, platform, &mut Vec::new())
-            .map_err(|failure| failure.message)?;
-    // They need threads.
-    config.node.blocking_reads = 0;
-    Ok(config)
-}
-
-fn permits(config: &Config) -> Arc<Semaphore> {
-    Semaphore::new(config.max_connections as usize).into()
+/// For a server that has only its ports.
+pub fn no_connections() -> impl Stream<Item = (tokio::io::Empty, Option<Interceptor>)> {
+    futures_util::stream::pending()
 }
 
 /// Each connection, and whether its listener serves RPCs.
@@ -203,36 +180,26 @@ async fn listen(config: &Config) -> Result<Listeners, String> {
     Ok(listeners)
 }
 
-async fn accept(listeners: Listeners, service: Arc<Service>) -> Infallible {
-    let mut connections = select_all(listeners);
-    while let Some((Ok(stream), serves_rpcs)) = connections.next().await {
+async fn accept<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+    listeners: Listeners,
+    connections: impl Stream<Item = (S, Option<Interceptor>)>,
+    service: Arc<Service>,
+) {
+    let mut listeners = select_all(listeners);
+    let mut connections = pin!(connections);
+    loop {
+        let (stream, serves_rpcs, interceptor): (Box<dyn connection::Stream>, _, _) = tokio::select! {
+            biased;
+            Some((Ok(stream), serves_rpcs)) = listeners.next() => (Box::new(stream), serves_rpcs, None),
+            next = connections.next() => match next {
+                Some((stream, interceptor)) => (Box::new(stream), true, interceptor),
+                None => return,
+            },
+        };
         let served = service.clone();
         service.config.platform.spawn_detached(Box::pin(async move {
             // A client that leaves is no failure of the server.
-            let _ =
-                connection::serve(Box::new(stream), "a client", served, serves_rpcs, None).await;
+            let _ = connection::serve(stream, "a client", served, serves_rpcs, interceptor).await;
         }));
     }
-    std::future::pending().await
-}
-
-/// Serves an engine that another program has opened.
-async fn attach<A: Future<Output = ()>>(
-    config: Config,
-    engine: Engine,
-    process: Process,
-    accept: impl FnOnce(Arc<Service>) -> A,
-    terminated: impl Future<Output = ()>,
-) {
-    let Ok(status) = engine.group.status().await else { return };
-    let service = Arc::new(Service::new(config, engine, status, process));
-    let engine = service.engine();
-    tokio::select! {
-        biased;
-        () = terminated => {}
-        _ = monitor::run(&service, &engine) => {}
-        () = accept(service.clone()) => {}
-    }
-    let _ = service.stop().await;
-    tokio::time::sleep(FAREWELL).await;
 }

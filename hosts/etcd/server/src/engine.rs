@@ -19,6 +19,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Engine {
     pub(crate) node: Node,
     pub(crate) group: Group,
+    pub(crate) replica: Replica,
     /// Has no permits; closing it ends the streams that wait for this replica.
     pub(crate) closing: Arc<Semaphore>,
     pub(crate) handle: Handle,
@@ -78,12 +79,12 @@ impl Engine {
             open_on(config.platform.clone(), config.raft.clone(), wrap).await?;
         self.node.resume(handle.clone());
         let (node, closing) = (self.node.clone(), self.closing.clone());
-        Ok(Self { node, group, closing, handle, backups: Some(backups) })
+        Ok(Self { node, group, replica: replica.clone(), closing, handle, backups: Some(backups) })
     }
 
     pub(crate) fn new(handle: Handle, group: Group, replica: Replica, config: &Config) -> Self {
-        let node = Node::new(handle.clone(), replica, config.node.clone());
-        Self { node, group, closing: Semaphore::new(0).into(), handle, backups: None }
+        let node = Node::new(handle.clone(), replica.clone(), config.node.clone());
+        Self { node, group, replica, closing: Semaphore::new(0).into(), handle, backups: None }
     }
 
     /// Ends the streams, and returns when the waiters among them have left their queues.

@@ -86,10 +86,23 @@ impl Running {
         Ok(Self { service: Arc::new(Service::new(config, engine, status, process)), is_new })
     }
 
+    /// Serves an engine that another program has opened. The server then has no data directory.
+    pub(crate) async fn attach(
+        config: Config,
+        engine: Engine,
+        process: Process,
+    ) -> Result<Self, Failure> {
+        let status = engine.group.status().await.map_err(|error| error.to_string())?;
+        Ok(Self { service: Arc::new(Service::new(config, engine, status, process)), is_new: false })
+    }
+
     /// `ended` is why it stops. An error of the engine takes precedence.
     pub(crate) async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
         let (service, directory) = (&self.service, &self.service.config.data_dir);
         let stopped = service.stop().await;
+        if service.engine().backups.is_none() {
+            return stopped.map_err(Failure::from).and(ended);
+        }
         let rejected = service.engine().rejected().await;
         let is_unused = self.is_new && !service.was_healthy() && service.status().term.0 <= 1;
         let cleaned = if rejected.is_some() && is_unused {

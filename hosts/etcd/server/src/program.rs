@@ -56,13 +56,13 @@ async fn run(config: Config, logs: Vec<LogQueue>) -> Result<(), Failure> {
     let accept = async |service: Arc<Service>| {
         tokio::select! {
             biased;
-            never = listeners.serve(&service) => never,
+            never = listeners.serve(&service) => match never {},
             never = tls_reload::run(&service.config) => match never {},
         }
     };
     let statistics = Statistics::register(metrics.as_ref());
     let process = Process { metrics, statistics, logs, is_real: true, ..Process::default() };
-    serving::run(config, process, permits, accept, |_| {}, terminated).await
+    serving::run(config, None, process, permits, accept, |_| {}, terminated).await
 }
 
 #[cfg(unix)]

@@ -27,7 +27,7 @@ pub(crate) type Defragmented = oneshot::Sender<Result<(), String>>;
 /// How long a shutdown waits for calls in flight.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// After the engine has stopped, streams get so long to tell their clients.
-pub(crate) const FAREWELL: Duration = Duration::from_millis(50);
+pub(crate) const STREAM_CLOSE_GRACE: Duration = Duration::from_millis(50);
 
 /// What a service has besides its member. By default it uses no file and no socket.
 #[derive(Default)]

@@ -1,6 +1,5 @@
 //! A server's life from its data directory to its exit, on a real machine or a simulated one.
 
-use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
@@ -11,50 +10,58 @@ use tracing::{info, warn};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::lifecycle::{self, Running};
-use crate::service::{Defragmented, FAREWELL, Process, Service};
+use crate::service::{Defragmented, Process, STREAM_CLOSE_GRACE, Service};
 use crate::{Failure, defrag, monitor, native};
 
-/// `accept` serves the listeners, and `permits` limits the connections of clients in any protocol. `on_engine` is called
-/// whenever an engine has started.
-pub(crate) async fn run<A: Future<Output = Infallible>>(
+/// Opens the data directory, unless another program has `opened` the engine. `accept` serves the listeners, and ends the
+/// server if it returns. `permits` limits the connections of clients in any protocol. `on_engine` is called whenever an
+/// engine has started.
+pub(crate) async fn run<A: Future<Output = ()>>(
     mut config: Config,
+    opened: Option<Engine>,
     process: Process,
     permits: Arc<Semaphore>,
     accept: impl FnOnce(Arc<Service>) -> A,
-    on_engine: impl FnMut(&Engine),
+    on_engine: impl FnMut(&Arc<Service>),
     terminated: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let mut terminated = pin!(terminated);
-    tokio::select! {
-        biased;
-        () = &mut terminated => return Ok(()),
-        prepared = lifecycle::prepare(&mut config) => prepared?,
+    if opened.is_none() {
+        tokio::select! {
+            biased;
+            () = &mut terminated => return Ok(()),
+            prepared = lifecycle::prepare(&mut config) => prepared?,
+        }
     }
     let native_port = native::bind(&config, permits).await?;
     let (sender, defragmentations) = mpsc::unbounded_channel();
-    let running =
-        Running::open(config, Process { defragmentations: Some(sender), ..process }).await?;
+    let running = match opened {
+        Some(engine) => Running::attach(config, engine, process).await?,
+        None => {
+            Running::open(config, Process { defragmentations: Some(sender), ..process }).await?
+        }
+    };
     native::spawn(native_port, &running.service);
     let ended = tokio::select! {
         biased;
         ended = run_engines(&running.service, defragmentations, on_engine, terminated) => ended,
-        never = accept(running.service.clone()) => match never {},
+        () = accept(running.service.clone()) => Ok(()),
     };
     let stopped = running.stop(ended).await;
-    sleep(FAREWELL).await;
+    sleep(STREAM_CLOSE_GRACE).await;
     stopped
 }
 
 /// Returns when the server is to exit. A defragmentation restarts the engine, while the listeners stay.
 async fn run_engines(
-    service: &Service,
+    service: &Arc<Service>,
     mut defragmentations: mpsc::UnboundedReceiver<Defragmented>,
-    mut on_engine: impl FnMut(&Engine),
+    mut on_engine: impl FnMut(&Arc<Service>),
     mut terminated: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), Failure> {
     loop {
         let engine = service.engine();
-        on_engine(&engine);
+        on_engine(service);
         let reply = tokio::select! {
             biased;
             () = &mut terminated => break,

@@ -11,7 +11,7 @@ use lessor_etcd::proto::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, CompactionRequest,
 };
 use lessor_etcd::{KeyStore, Node, Replica, Settings};
-use lessor_server::embedded::{Handler, Interceptor, Member, serve_intercepted};
+use lessor_server::embedded::{self, Handler, Interceptor, Member, Options};
 use lessor_sim::server::{Caller, Machine, MachineProgram, ServerSeat};
 use tonic::body::Body;
 
@@ -42,7 +42,8 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
         (stream, Some(interceptor(format!("member-{id}"), caller, connection)))
     });
     let member = Member { id, client_url: channel::url(id), handle, group, replica };
-    serve_intercepted(member, connections, stop.notified()).await;
+    // The simulator reports how the engine has ended.
+    let _ = embedded::run(Options::for_member(member), connections, |_| {}, stop.notified()).await;
 }
 
 /// Reports the calls of a client that cannot do so itself.

@@ -62,7 +62,7 @@ impl BackupSource {
         // Applied entries reach the file with the next durable commit.
         disk::commit(&database, |_| Ok(()))?;
         let _write_lock = database.begin_write()?;
-        Ok(copy(self.platform.open_file(&self.path)?, out)?)
+        Ok(copy(self.platform.files().read(&self.path)?, out)?)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Where a store's journal is: a file beside it, or one on a simulated disk.
+//! Where a store's journal is: in a file beside it.
 
 use std::fmt::{self, Display};
 use std::io;
@@ -38,7 +38,7 @@ pub trait JournalFile: Display + Send + Sync {
 pub(crate) type WrapJournal = fn(Box<dyn StorageBackend>) -> Box<dyn StorageBackend>;
 
 /// `<store>.journal`.
-pub(crate) struct BesideStore {
+pub struct BesideStore {
     files: Arc<dyn FileSystem>,
     store: PathBuf,
     path: PathBuf,
@@ -49,7 +49,8 @@ pub(crate) struct BesideStore {
 }
 
 impl BesideStore {
-    pub(crate) fn new(files: Arc<dyn FileSystem>, store: &Path, wrap: Option<WrapJournal>) -> Self {
+    /// Without `wrap`, the member reads an existing journal but writes none.
+    pub fn new(files: Arc<dyn FileSystem>, store: &Path, wrap: Option<WrapJournal>) -> Self {
         // The same place, whichever symlink or working directory the store is opened through.
         let store = files.resolve(store);
         let path = store.with_added_extension("journal");

@@ -2,7 +2,6 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -30,31 +29,16 @@ pub trait Platform: Debug + Send + Sync {
     fn spawn_detached(&self, task: BoxFuture<'static, ()>);
     /// Runs work that blocks.
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()>;
-
     /// Its file system.
-    fn files(&self) -> Arc<dyn FileSystem> {
-        Arc::new(SystemFiles)
-    }
-
-    /// Opens a file for reading. This blocks.
-    fn open_file(&self, path: &Path) -> io::Result<Box<dyn io::Read>> {
-        self.files().read(path)
-    }
-
+    fn files(&self) -> Arc<dyn FileSystem>;
     /// Gives settings the random keys that they lack.
-    fn draw_keys(&self, config: lessor::Config) -> lessor::Config {
-        config.with_drawn_keys()
-    }
+    fn draw_keys(&self, config: lessor::Config) -> lessor::Config;
+    /// The wall clock, in microseconds since 1970.
+    fn unix_micros(&self) -> u64;
 
-    /// What the executors of its handles use in place of tokio and the system.
+    /// What the executors of its handles use in place of tokio.
     fn executor(&self) -> Option<Arc<dyn ExecutorPlatform>> {
         None
-    }
-
-    /// The wall clock, in microseconds since 1970.
-    fn unix_micros(&self) -> u64 {
-        let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        elapsed.as_micros().try_into().unwrap_or(0)
     }
 
     /// Notes a request that a client sends, or that a member has received from another. At a member the callback runs
@@ -192,6 +176,19 @@ impl Platform for TokioPlatform {
 
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
         Box::pin(TokioRuntime::new().run_blocking(work))
+    }
+
+    fn files(&self) -> Arc<dyn FileSystem> {
+        Arc::new(SystemFiles)
+    }
+
+    fn draw_keys(&self, config: lessor::Config) -> lessor::Config {
+        config.with_drawn_keys()
+    }
+
+    fn unix_micros(&self) -> u64 {
+        let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        elapsed.as_micros().try_into().unwrap_or(0)
     }
 }
 

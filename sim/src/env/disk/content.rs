@@ -13,8 +13,10 @@ pub(super) struct FileId(pub(super) usize);
 
 impl FileId {
     pub(super) const STORE: Self = Self(0);
-    /// The journal of the Raft log. It exists while it is not empty.
-    pub(super) const JOURNAL: Self = Self(1);
+    /// Has no content. Its fsync is that of the directory.
+    pub(super) const DIRECTORY: Self = Self(1);
+    /// The first of the other files, such as the Raft log's journal.
+    pub(super) const FIRST_OTHER: Self = Self(2);
 }
 
 #[derive(Clone, Default)]

@@ -1,4 +1,4 @@
-//! The names of a disk's files. Changes become durable in their order, and all of them at an fsync of the directory.
+//! The names of a disk's files. An fsync of the directory makes their changes durable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,28 +8,34 @@ use super::content::FileId;
 use crate::scenario::Unsynced;
 
 pub(super) const STORE: &str = "/leases.redb";
+pub(super) const JOURNAL: &str = "/leases.redb.journal";
 
-type Names = BTreeMap<PathBuf, FileId>;
-
-/// Empty if the disk is used as raw storage.
+/// A store without a name is raw storage.
 #[derive(Clone, Default)]
 pub(super) struct Directory {
-    cached: Names,
-    /// The earlier states that a power cut may bring back, beginning with the durable one.
-    earlier: Vec<Names>,
-    /// Distinguishes an unlinked file from raw storage.
-    has_unlinked: bool,
+    cached: BTreeMap<PathBuf, FileId>,
+    /// Each change since the last fsync, as the name and the file that it had before.
+    unsynced: Vec<(PathBuf, Option<FileId>)>,
+    /// Distinguishes an unlinked store from raw storage.
+    was_store_named: bool,
 }
 
 impl Directory {
-    /// A directory with a durable entry for the store.
-    pub(super) fn with_store() -> Self {
-        Self { cached: [(STORE.into(), FileId::STORE)].into(), ..Self::default() }
+    /// Makes this the only name of the store, durably. Without one, the store becomes raw storage.
+    pub(super) fn name_store(&mut self, path: Option<&str>) {
+        self.cached.retain(|_, file| *file != FileId::STORE);
+        self.cached.extend(path.map(|path| (path.into(), FileId::STORE)));
+        self.was_store_named = path.is_some();
+        self.fsync();
     }
 
     /// Whether the store has only a temporary name, or had one.
     pub(super) fn is_creating(&self) -> bool {
-        (self.has_unlinked || !self.cached.is_empty()) && self.find(STORE.as_ref()).is_err()
+        self.was_store_named && self.find(STORE.as_ref()).is_err()
+    }
+
+    pub(super) fn is_named(&self, file: FileId) -> bool {
+        self.cached.values().any(|named| *named == file)
     }
 
     pub(super) fn find(&self, path: &Path) -> io::Result<FileId> {
@@ -48,42 +54,36 @@ impl Directory {
     }
 
     pub(super) fn link(&mut self, path: &Path, file: FileId) {
-        self.earlier.push(self.cached.clone());
-        self.cached.insert(path.into(), file);
+        self.was_store_named |= file == FileId::STORE;
+        self.unsynced.push((path.into(), self.cached.insert(path.into(), file)));
     }
 
     pub(super) fn unlink(&mut self, path: &Path) -> io::Result<FileId> {
         let file = self.find(path)?;
-        self.earlier.push(self.cached.clone());
-        self.cached.remove(path);
-        self.has_unlinked = true;
+        self.unsynced.push((path.into(), self.cached.remove(path)));
         Ok(file)
     }
 
-    /// This is one change, so a power cut leaves exactly one of the names.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let file = self.unlink(from)?;
-        self.cached.insert(to.into(), file);
-        Ok(())
+        self.unlink(from).map(|file| self.link(to, file))
     }
 
     pub(super) fn fsync(&mut self) {
-        self.earlier.clear();
+        self.unsynced.clear();
     }
 
-    /// Keeps a prefix of the unsynced changes. Returns whether the store has lost its last name.
-    pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) -> bool {
-        let had_one = !self.cached.is_empty();
-        let changes = self.earlier.len() as u64;
-        let lost = match unsynced {
-            Unsynced::Keep => 0,
-            Unsynced::Drop => changes,
-            Unsynced::Tear => seed % (changes + 1),
-        };
-        for _ in 0..lost {
-            self.cached = self.earlier.pop().expect("there are so many changes");
+    /// A tear leaves each name in any of its states since the last fsync, whatever happens to the others.
+    pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) {
+        for (bit, (path, before)) in (0..).zip(self.unsynced.drain(..).rev()) {
+            let is_lost = match unsynced {
+                Unsynced::Keep => false,
+                Unsynced::Drop => true,
+                Unsynced::Tear => seed.rotate_right(bit) & 1 == 1,
+            };
+            if is_lost {
+                self.cached.remove(&path);
+                self.cached.extend(before.map(|file| (path, file)));
+            }
         }
-        self.fsync();
-        had_one && self.cached.is_empty()
     }
 }

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::content::{Content, FileId};
-use super::directory::Directory;
+use super::content::Content;
+use super::directory::{JOURNAL, STORE};
 use super::event::Noted;
 use super::media::DiskFailures;
 use super::power::{Fuse, PowerCut};
@@ -211,19 +211,18 @@ impl FaultyDisk {
         let mut state = self.state();
         state.drop_images();
         *state.store() = Content::of(copy);
-        state.directory =
-            if copy.is_empty() { Directory::default() } else { Directory::with_store() };
+        state.directory.name_store(Some(STORE).filter(|_| !copy.is_empty()));
         state.invalidate_mounts();
     }
 
     /// Like [`copy`](Self::copy), of the Raft log's journal. Empty if there is none.
     pub(crate) fn copy_journal(&self) -> Vec<u8> {
-        self.state().file(FileId::JOURNAL).cache.clone()
+        self.state().get(JOURNAL.as_ref()).unwrap_or_default()
     }
 
     /// Restores a [copy of a journal](Self::copy_journal).
     pub(crate) fn put_back_journal(&self, copy: &[u8]) {
-        *self.state().file(FileId::JOURNAL) = Content::of(copy);
+        self.state().put(JOURNAL.as_ref(), Some(copy).filter(|copy| !copy.is_empty()));
     }
 
     /// Cancels all pending faults.
@@ -241,12 +240,12 @@ impl FaultyDisk {
 
     /// Marks the disk's content as a store that is still being created.
     pub(crate) fn name_temporary(&self) {
-        self.state().directory.link("/temporary".as_ref(), FileId::STORE);
+        self.state().directory.name_store(Some("/temporary"));
     }
 
     /// Links the disk's content under the path of a member's store.
     pub(crate) fn name_store(&self) {
-        self.state().directory = Directory::with_store();
+        self.state().directory.name_store(Some(STORE));
     }
 
     /// From now on, fsync returns `Ok` and persists nothing.

@@ -20,11 +20,12 @@ pub use self::event::{Noted, OnPlatter};
 pub use self::handle::FaultyDisk;
 pub use self::media::DiskFailures;
 pub use self::mount::Mount;
+pub(crate) use self::mount::finish;
 pub use self::power::{Fuse, FuseAt, PowerCut};
 pub use self::state::Counters;
+pub(crate) use self::volume::DiskFiles;
 #[doc(hidden)]
 pub use self::volume::Volume;
-pub(crate) use self::volume::VolumeMount;
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! A process's view of the disk: redb's storage interface, named files, and the Raft log's journal.
+//! A process's view of the disk: redb's storage interface, and named files.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -6,9 +6,9 @@ use std::io;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::MutexGuard;
+use std::task::{Context, Poll, Waker};
 
 use lessor::backend::{Files, OpenFile};
-use lessor_raft::simulation::JournalFile;
 use redb::{BackendError, StorageBackend};
 
 use super::content::{FileId, out_of_range};
@@ -28,12 +28,6 @@ pub struct Mount {
     file: FileId,
 }
 
-/// A process's access to the journal on a disk.
-pub(crate) struct JournalMount {
-    mount: Mount,
-    bytes: u64,
-}
-
 impl FaultyDisk {
     /// Gives a process access to the disk, until the next power cut or kill.
     ///
@@ -45,11 +39,6 @@ impl FaultyDisk {
         state.drop_stale_cache();
         state.mounts += 1;
         Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts, file: FileId::STORE }
-    }
-
-    /// Like [`mount`](Self::mount), for a journal that is created with so many blocks.
-    pub(crate) fn mount_journal(&self, blocks: u64) -> JournalMount {
-        JournalMount { mount: Mount { file: FileId::JOURNAL, ..self.mount() }, bytes: blocks << 12 }
     }
 }
 
@@ -123,7 +112,7 @@ impl StorageBackend for Mount {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut state = self.state()?;
         let end = usize::try_from(offset).map_err(|_| out_of_range())?.saturating_add(data.len());
-        if state.is_volume && end > state.file(self.file).cache.len() {
+        if self.file != FileId::STORE && end > state.file(self.file).cache.len() {
             state.submit(self.file, Operation::SetLen(end))?;
         }
         let start = state.file(self.file).range(offset, data.len())?.start;
@@ -162,6 +151,8 @@ impl Files for Mount {
         let mut state = self.step()?;
         if !state.is_volume {
             state.erase();
+            state.directory.link(path, FileId::STORE);
+            return Ok(self.open_file(state, FileId::STORE));
         }
         state.directory.require_free(path)?;
         let file = state.find_or_create(path);
@@ -180,7 +171,9 @@ impl Files for Mount {
 
     async fn rename_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
         let directory = &mut self.step()?.directory;
-        directory.require_free(to)?;
+        if directory.find(to).is_ok() {
+            return Ok(false);
+        }
         directory.rename(from, to).map(|()| true)
     }
 
@@ -197,46 +190,26 @@ impl Files for Mount {
 
     async fn sync(&self, _directory: &Path) -> io::Result<()> {
         let mut state = self.step()?;
-        // On a disk with one store, this lets fuses and failing fsyncs hit the directory too.
-        if !state.is_volume {
-            state.fsync(self.file)?;
-        }
+        // Fuses and failing fsyncs hit the directory too.
+        state.fsync(FileId::DIRECTORY)?;
         state.directory.fsync();
         Ok(())
-    }
-}
-
-impl JournalFile for JournalMount {
-    fn open(&self) -> io::Result<Box<dyn StorageBackend>> {
-        if self.mount.len()? == 0 {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        Ok(Box::new(self.mount.duplicate()))
-    }
-
-    fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>> {
-        self.mount.set_len(self.bytes)?;
-        Ok(Some(Box::new(self.mount.duplicate())))
-    }
-
-    fn remove(&self) -> io::Result<()> {
-        self.mount.set_len(0)
-    }
-
-    fn has_room(&self, _: u64) -> bool {
-        !self.mount.is_full()
-    }
-}
-
-impl fmt::Display for JournalMount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.journal", Mount::STORE)
     }
 }
 
 impl fmt::Debug for Mount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Mount").field("epoch", &self.epoch).field("id", &self.id).finish()
+    }
+}
+
+/// Runs a future that waits for nothing outside itself, as those of [`Files`] do.
+pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
+    let mut future = Box::pin(future);
+    loop {
+        if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return result;
+        }
     }
 }
 

@@ -36,7 +36,7 @@ type Callback = Box<dyn FnOnce() + Send>;
 pub(super) struct DiskState {
     /// By their IDs, the files that were ever used.
     pub(super) files: Vec<Content>,
-    /// Whether it has any number of named files. Otherwise it has one store, and that store's journal.
+    /// Whether it can have several stores. Otherwise a new store replaces the one that the fault injectors know.
     pub(super) is_volume: bool,
     /// Whether the writes that a failed fsync has lost stay cached for later processes.
     pub(super) caches_failed_writes: bool,
@@ -77,11 +77,28 @@ impl DiskState {
 
     pub(super) fn find_or_create(&mut self, path: &Path) -> FileId {
         self.directory.find(path).unwrap_or_else(|_| {
-            let file = FileId(self.files.len());
-            self.files.push(Content::default());
+            let file = FileId(self.files.len()).max(FileId::FIRST_OTHER);
+            self.file(file);
             self.directory.link(path, file);
             file
         })
+    }
+
+    /// The content of a file, as a process would read it.
+    pub(super) fn get(&mut self, path: &Path) -> Option<Vec<u8>> {
+        let file = self.directory.find(path).ok()?;
+        Some(self.file(file).cache.clone())
+    }
+
+    /// Overwrites a file in place, or unlinks it, durably.
+    pub(super) fn put(&mut self, path: &Path, content: Option<&[u8]>) {
+        if let Some(content) = content {
+            let file = self.find_or_create(path);
+            *self.file(file) = Content::of(content);
+        } else {
+            let _ = self.directory.unlink(path);
+        }
+        self.directory.fsync();
     }
 
     /// Counts a step, and returns the trap's callback if it is due.
@@ -181,7 +198,9 @@ impl DiskState {
         for file in (0..self.files.len()).map(FileId) {
             self.resolve_unsynced(file, unsynced, seed, &mut cut);
         }
-        if self.directory.cut_power(unsynced, seed) {
+        let was_named = self.directory.is_named(FileId::STORE);
+        self.directory.cut_power(unsynced, seed);
+        if was_named && !self.directory.is_named(FileId::STORE) {
             self.store().durable.clear();
         }
         self.off = true;
@@ -236,7 +255,7 @@ impl DiskState {
 
     fn record(&mut self, file: FileId, event: Noted) {
         if let Some(events) = &mut self.events {
-            events.push((if file == FileId::STORE { "store" } else { "journal" }, event));
+            events.push((if file < FileId::FIRST_OTHER { "store" } else { "journal" }, event));
         }
     }
 

@@ -2,25 +2,40 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use lessor::backend::{BackendError, Files, OpenFile, RedbBackend};
-use lessor_raft::simulation::FileSystem;
+use lessor_raft::simulation::{BesideStore, FileSystem};
 use redb::StorageBackend;
 
-use super::content::Content;
 use super::handle::FaultyDisk;
-use super::mount::Mount;
-use crate::env::creation::finish;
+use super::mount::{Mount, finish};
 use crate::scenario::Unsynced;
 
 /// A disk with named files, as an operator sees it. Directories are only parts of names.
 #[derive(Debug)]
 pub struct Volume(pub(crate) FaultyDisk);
 
-/// A process's access to a [`Volume`].
-pub(crate) struct VolumeMount {
+/// A process's access to the files of a disk.
+pub(crate) struct DiskFiles {
     pub(crate) mount: Mount,
+    /// Draws the salt of a new store.
     pub(crate) random: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// The size of a new journal, in blocks of 4 KiB. A small one fills up.
+    pub(crate) journal_blocks: u64,
+}
+
+impl FaultyDisk {
+    /// For a process that opens the store itself.
+    pub(crate) fn files(&self, journal_blocks: u64) -> Arc<dyn FileSystem> {
+        let random = Box::new(|| unreachable!("the process does not open a store by its path"));
+        Arc::new(DiskFiles { mount: self.mount(), random, journal_blocks })
+    }
+
+    /// The journal of the member's store. It is created with so many blocks.
+    pub(crate) fn journal(&self, blocks: u64) -> BesideStore {
+        BesideStore::new(self.files(blocks), Mount::STORE.as_ref(), Some(|storage| storage))
+    }
 }
 
 impl Default for Volume {
@@ -36,21 +51,12 @@ impl Volume {
     /// The content of a file, as a process would read it.
     #[must_use]
     pub fn get(&self, path: &str) -> Option<Vec<u8>> {
-        let mut state = self.0.state();
-        let file = state.directory.find(path.as_ref()).ok()?;
-        Some(state.file(file).cache.clone())
+        self.0.state().get(path.as_ref())
     }
 
     /// Overwrites a file in place, or unlinks it, durably.
-    pub fn put(&self, path: &str, content: Option<Vec<u8>>) {
-        let mut state = self.0.state();
-        if let Some(content) = content {
-            let file = state.find_or_create(path.as_ref());
-            *state.file(file) = Content::of(&content);
-        } else {
-            let _ = state.directory.unlink(path.as_ref());
-        }
-        state.directory.fsync();
+    pub fn put(&self, path: &str, content: Option<&[u8]>) {
+        self.0.state().put(path.as_ref(), content);
     }
 
     /// Deletes all files.
@@ -69,15 +75,14 @@ impl Volume {
     }
 }
 
-impl FileSystem for VolumeMount {
+impl FileSystem for DiskFiles {
     fn open_store(&self, path: &Path, _: usize) -> Result<RedbBackend, BackendError> {
         finish(RedbBackend::open_in(&self.mount, path, &self.random))
     }
 
     fn read(&self, path: &Path) -> io::Result<Box<dyn io::Read>> {
-        let mut state = self.mount.state()?;
-        let file = state.directory.find(path)?;
-        Ok(Box::new(io::Cursor::new(state.file(file).cache.clone())))
+        let content = self.mount.state()?.get(path).ok_or(io::ErrorKind::NotFound)?;
+        Ok(Box::new(io::Cursor::new(content)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
@@ -107,7 +112,8 @@ impl FileSystem for VolumeMount {
     }
 
     fn persist(&self, temporary: &Path, to: &Path) -> io::Result<()> {
-        finish(self.mount.rename_unless_taken(temporary, to)).map(drop)
+        let is_renamed = finish(self.mount.rename_unless_taken(temporary, to))?;
+        if is_renamed { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) }
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -130,13 +136,12 @@ impl FileSystem for VolumeMount {
         self.mount.is_full().then_some(0)
     }
 
-    /// Most journals are so small that they fill up.
     fn journal_bytes(&self) -> u64 {
-        [2, 16, 64, 128][((self.random)() % 4) as usize] << 12
+        self.journal_blocks << 12
     }
 }
 
-impl std::fmt::Debug for VolumeMount {
+impl std::fmt::Debug for DiskFiles {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.mount.fmt(f)
     }
@@ -146,14 +151,14 @@ impl std::fmt::Debug for VolumeMount {
 mod tests {
     use super::*;
 
-    fn mount(volume: &Volume) -> VolumeMount {
-        VolumeMount { mount: volume.0.mount(), random: Box::new(|| 0) }
+    fn mount(volume: &Volume) -> Arc<dyn FileSystem> {
+        volume.0.files(0)
     }
 
     #[test]
     fn failed_write_stays_cached_until_its_page_is_written_again() {
         let volume = Volume::default();
-        volume.put("/file", Some(b"old.".into()));
+        volume.put("/file", Some(b"old."));
         let file = mount(&volume).open("/file".as_ref()).unwrap();
         file.write(0, b"new").unwrap();
         volume.0.fail_syncs(1, Unsynced::Drop, 0);
@@ -169,14 +174,15 @@ mod tests {
     }
 
     #[test]
-    fn names_become_durable_in_order() {
+    fn names_need_a_directory_fsync() {
         let volume = Volume::default();
         let files = mount(&volume);
         files.create("/a".as_ref(), None).unwrap();
         files.rename("/a".as_ref(), "/b".as_ref()).unwrap();
         let names = |seed| ["/a", "/b"].map(|name| volume.snapshot(seed).get(name).is_some());
-        assert_eq!([0, 1, 2].map(names), [[false, true], [true, false], [false, false]]);
+        let outcomes = std::collections::BTreeSet::from_iter((0..8).map(names));
+        assert_eq!(outcomes.len(), 4, "each name persists or not, whatever the other does");
         files.sync_directory("/".as_ref()).unwrap();
-        assert_eq!([0, 1, 2].map(names), [[false, true]; 3]);
+        assert!((0..8).map(names).all(|names| names == [false, true]));
     }
 }

@@ -1,6 +1,7 @@
 //! The host names, IP addresses and ports of the simulated machines.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use lessor::MemberId;
@@ -8,9 +9,9 @@ use lessor::MemberId;
 use crate::world::{Endpoint, World};
 
 /// The port of a server program, as etcd's.
-const SERVER_PORT: u16 = 2379;
+pub(super) const SERVER_PORT: u16 = 2379;
 /// The port for `lessor_raft::connect`.
-const NATIVE_PORT: u16 = 7401;
+pub(super) const NATIVE_PORT: u16 = 7401;
 
 /// In the block that RFC 2544 reserves for tests, so that no program's own setting names one by chance.
 const MEMBERS: u32 = Ipv4Addr::new(198, 18, 0, 0).to_bits();
@@ -32,6 +33,11 @@ pub(super) fn of(endpoint: Endpoint) -> Ipv4Addr {
         Endpoint::Client(client) => CLIENTS + offset(client as u64),
         Endpoint::Member(member) => MEMBERS + offset(member.0),
     })
+}
+
+pub(super) fn split(address: &str) -> io::Result<(&str, u16)> {
+    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    parts.ok_or_else(|| io::Error::other(format!("{address:?} is not HOST:PORT")))
 }
 
 /// By their names in lower case.

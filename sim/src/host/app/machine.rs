@@ -16,16 +16,14 @@ use lessor::driver::{Runtime as _, TokioRuntime};
 use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform, Stream};
 use tokio::sync::{Notify, mpsc};
 
+use super::addresses::split;
 use super::net::{Acceptor, ClientNetwork};
 use super::{Client, process};
 pub use crate::env::disk::Volume;
-use crate::env::disk::{FaultyDisk, VolumeMount};
+use crate::env::disk::{DiskFiles, FaultyDisk};
 use crate::host::socket::Socket;
 use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::{ScriptStep, Unsynced};
-
-/// The wall clock at the start of a run: a day in 2027, in microseconds since 1970.
-const START_MICROS: u64 = 1_800_000_000_000_000;
 
 /// A host name with its ports, and a lane in the timeline.
 #[derive(Clone)]
@@ -42,7 +40,7 @@ pub struct Process {
     network: Arc<ClientNetwork>,
     clock: TokioRuntime,
     disk: FaultyDisk,
-    files: Arc<VolumeMount>,
+    files: Arc<DiskFiles>,
     was_interrupted: Arc<AtomicBool>,
 }
 
@@ -89,6 +87,7 @@ impl Host {
         let shared = self.operator.shared.clone();
         let life =
             process::Process::new(shared, self.client, self.operator.options.clone(), None, None);
+        let journal_blocks = [2, 16, 64, 128][(life.random() % 4) as usize];
         let source = life.clone();
         let random = Box::new(move || source.random());
         Process {
@@ -96,7 +95,7 @@ impl Host {
             network: self.network.clone(),
             clock: TokioRuntime::new(),
             disk: volume.0.clone(),
-            files: Arc::new(VolumeMount { mount: volume.0.mount(), random }),
+            files: Arc::new(DiskFiles { mount: volume.0.mount(), random, journal_blocks }),
             was_interrupted: Arc::default(),
         }
     }
@@ -238,7 +237,7 @@ impl Platform for Process {
     }
 
     fn unix_micros(&self) -> u64 {
-        START_MICROS + u64::try_from(self.life.shared.now().as_micros()).expect("a run is short")
+        self.life.shared.time.unix_micros()
     }
 }
 
@@ -274,9 +273,4 @@ impl Acceptor for mpsc::UnboundedSender<Stream> {
     fn accept(&self, _: &ClientNetwork, _: &process::Process, socket: Socket, _: SocketAddr) {
         let _ = self.send(Box::new(socket));
     }
-}
-
-fn split(address: &str) -> io::Result<(&str, u16)> {
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    parts.ok_or_else(|| io::Error::other(format!("{address:?} is not HOST:PORT")))
 }

@@ -54,11 +54,14 @@ pub(super) struct ClientNetwork {
     node: OnceLock<NodeHandle>,
     /// By client and port.
     ports: Mutex<BTreeMap<(usize, u16), Port>>,
-    /// With the number of the process that listens.
-    servers: Mutex<BTreeMap<MemberId, (u64, Arc<Accept>)>>,
+    /// By member and port.
+    servers: Mutex<BTreeMap<(MemberId, u16), MemberPort>>,
     /// Of both ends of each open connection.
     wakers: Mutex<Vec<Weak<WakerSlot>>>,
 }
+
+/// The number of the process that listens, and its listener.
+type MemberPort = (u64, Arc<Accept>);
 
 /// Takes the client, and the server's end of its connection.
 type Accept = dyn Fn(&Process, Origin, Socket) + Send + Sync;
@@ -173,18 +176,19 @@ impl ClientNetwork {
         Ok(near)
     }
 
-    pub(super) fn serve(&self, member: MemberId, process: u64, accept: Arc<Accept>) {
-        lock(&self.servers).insert(member, (process, accept));
+    pub(super) fn serve(&self, member: MemberId, port: u16, process: u64, accept: Arc<Accept>) {
+        lock(&self.servers).insert((member, port), (process, accept));
     }
 
     pub(super) async fn connect_to_member(
         &self,
         process: &Process,
         member: MemberId,
+        port: u16,
         origin: Origin,
     ) -> io::Result<Socket> {
         reach(process, Endpoint::Member(member)).await?;
-        let server = lock(&self.servers).get(&member).cloned().filter(|(number, _)| {
+        let server = lock(&self.servers).get(&(member, port)).cloned().filter(|(number, _)| {
             let world = process.shared.world();
             world.is_running(member, *number) && !world.refuses_connections(member)
         });

@@ -1,6 +1,5 @@
 //! Both ends of `lessor_raft::connect`, on simulated machines.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -10,10 +9,11 @@ use lessor::driver::simulation::Platform as _;
 use lessor::driver::{Handle, Rejection, RejectionKind};
 use lessor::{MemberId, Request, RequestError};
 use lessor_raft::serving::{ClientServer, Engine, Outcome};
-use lessor_raft::simulation::{Callback, Listener, Platform, Stream, start_client};
+use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform, Stream, start_client};
 use lessor_raft::{ClientConfig, Security};
 use tokio::sync::oneshot;
 
+use super::addresses::NATIVE_PORT;
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::server::MemberProcess;
@@ -42,7 +42,7 @@ pub(super) fn serve(process: MemberProcess, network: &ClientNetwork) {
         let observed = Observed { process: process.clone(), caller: caller.clone(), origin };
         server.accept(Box::new(socket), Arc::new(observed));
     };
-    network.serve(member, number, Arc::new(accept));
+    network.serve(member, NATIVE_PORT, number, Arc::new(accept));
 }
 
 /// A member, as one client's connection uses it.
@@ -94,8 +94,11 @@ impl Platform for ClientPlatform {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         let member = MemberId(address.parse().expect("it is an ID"));
         Box::pin(async move {
-            Ok(Box::new(self.network.connect_to_member(&self.process, member, Origin::Seam).await?)
-                as Stream)
+            Ok(Box::new(
+                self.network
+                    .connect_to_member(&self.process, member, NATIVE_PORT, Origin::Seam)
+                    .await?,
+            ) as Stream)
         })
     }
 
@@ -127,8 +130,16 @@ impl Platform for ClientPlatform {
         unreachable!("a client does not block")
     }
 
-    fn open_file(&self, _: &Path) -> io::Result<Box<dyn io::Read>> {
+    fn files(&self) -> Arc<dyn FileSystem> {
         unreachable!("a client has no files")
+    }
+
+    fn draw_keys(&self, _: lessor::Config) -> lessor::Config {
+        unreachable!("a client opens no engine")
+    }
+
+    fn unix_micros(&self) -> u64 {
+        unreachable!("a client reads no wall clock")
     }
 }
 

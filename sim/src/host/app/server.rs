@@ -7,23 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt as _};
 use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder};
 use lessor::driver::simulation::{Platform, Task};
 use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
 use lessor::{Instant, Item, LogIndex, MemberId, Request};
 use lessor_raft::Group;
-use lessor_raft::simulation::Platform as _;
+use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform as _, Stream};
 use madsim::runtime::NodeHandle;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::Client;
+use super::addresses::{SERVER_PORT, split};
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::supervisor::Responders;
+use crate::env::disk::FaultyDisk;
 use crate::host::platform::SimPlatform;
 use crate::host::seat::{Service, Services};
+use crate::host::socket::Socket;
 use crate::host::{Shared, SimRuntime, lock};
 use crate::scenario::client_fault::ClientWindow;
 use crate::world::World;
@@ -34,7 +38,7 @@ pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;
 /// A [`Program`] that also uses its machine.
 pub type MachineProgram = Box<dyn FnOnce(ServerSeat, Machine) -> BoxFuture<'static, ()> + Send>;
 
-/// Those that a server accepts.
+/// Accepted client connections.
 pub type Connections = mpsc::UnboundedReceiver<(DuplexStream, Caller)>;
 
 /// What a server program gets.
@@ -45,7 +49,7 @@ pub struct ServerSeat {
     pub handle: Handle,
     /// The member's view of the group.
     pub group: Group,
-    /// The connections of clients.
+    /// The connections of clients to etcd's port, until the program listens there itself.
     pub connections: Connections,
     /// Notified as by SIGTERM.
     pub stop: Arc<Notify>,
@@ -85,16 +89,75 @@ impl Machine {
         self.process.runtime.shared.world().disk_hang(self.process.member)
     }
 
-    /// Connects to a peer port.
-    ///
-    /// # Errors
-    ///
-    /// If no member listens there.
-    pub async fn connect(&self, address: &str) -> io::Result<DuplexStream> {
-        let socket = self.process.platform.connect(address).await?;
-        Ok(self.network.adapt(&self.process.runtime.shared, socket))
+    /// Replaces any earlier listener on this port.
+    fn accept(&self, port: u16, idle_timeout: Option<Duration>) -> Connections {
+        let (backlog, connections) = mpsc::unbounded_channel();
+        let shared = self.process.runtime.shared.clone();
+        let relays = self.network.clone();
+        let accept = move |process: &Process, origin, mut socket: Socket| {
+            if let Some(limit) = idle_timeout {
+                socket = socket.with_idle_timeout(limit);
+            }
+            let caller = Caller { process: process.clone(), origin };
+            drop(backlog.send((relays.adapt(&shared, socket), caller)));
+        };
+        self.network.serve(self.process.member, port, self.process.number, Arc::new(accept));
+        connections
     }
 }
+
+/// The member's own platform, with the tasks and timers of the program's tokio runtime.
+impl lessor_raft::simulation::Platform for Machine {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let socket = self.process.platform.connect(address).await?;
+            Ok(Box::new(self.network.adapt(&self.process.runtime.shared, socket)) as Stream)
+        })
+    }
+
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        Box::pin(async move {
+            let mut connections = self.accept(split(address)?.1, Some(IDLE_TIMEOUT));
+            let accepted = stream::poll_fn(move |cx| connections.poll_recv(cx));
+            Ok(accepted.map(|(stream, _)| Ok(Box::new(stream) as Stream)).boxed())
+        })
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
+
+    fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
+        let task = tokio::spawn(async { work() });
+        Box::pin(async { task.await.expect("the work has panicked") })
+    }
+
+    /// The simulator has opened the member's store, so the program sees an empty disk.
+    fn files(&self) -> Arc<dyn FileSystem> {
+        FaultyDisk::new().files(0)
+    }
+
+    fn draw_keys(&self, config: lessor::Config) -> lessor::Config {
+        self.process.platform.draw_keys(config)
+    }
+
+    fn unix_micros(&self) -> u64 {
+        self.process.platform.unix_micros()
+    }
+}
+
+impl Debug for Machine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.process.platform.fmt(f)
+    }
+}
+
+/// Stands in for the TCP keep-alive by which a server ends a half-open connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A step of a client that only its server's protocol can tell.
 pub enum Observation<'a> {
@@ -152,7 +215,13 @@ impl<S: Debug + Send + 'static> Client<S> {
 
     #[doc(hidden)]
     pub async fn connect_to_member(&self, member: MemberId) -> io::Result<DuplexStream> {
-        let socket = self.network.connect_to_member(&self.process, member, Origin::Seam).await?;
+        self.connect_to_port(member, SERVER_PORT).await
+    }
+
+    #[doc(hidden)]
+    pub async fn connect_to_port(&self, member: MemberId, port: u16) -> io::Result<DuplexStream> {
+        let socket =
+            self.network.connect_to_member(&self.process, member, port, Origin::Seam).await?;
         Ok(self.network.adapt(&self.process.shared, socket))
     }
 
@@ -270,13 +339,8 @@ impl MemberProcess {
     }
 
     pub(super) fn start(self, program: MachineProgram, network: &Arc<ClientNetwork>) -> Control {
-        let (backlog, connections) = mpsc::unbounded_channel();
-        let (shared, relays) = (self.runtime.shared.clone(), network.clone());
-        let accept = move |process: &Process, origin, socket| {
-            let caller = Caller { process: process.clone(), origin };
-            drop(backlog.send((relays.adapt(&shared, socket), caller)));
-        };
-        network.serve(self.member, self.number, Arc::new(accept));
+        let machine = Machine { process: self.clone(), network: network.clone() };
+        let connections = machine.accept(SERVER_PORT, None);
         let (proxy, handle) = Proxy::new(Some(Arc::new(self.clone())));
         let (stop, compact) = <(Arc<Notify>, Arc<Notify>)>::default();
         let control =
@@ -284,7 +348,6 @@ impl MemberProcess {
         let (member, group) = (self.member, self.group.clone());
         let seat = ServerSeat { member, handle, group, connections, stop, compact };
         self.spawn(Box::pin(self.clone().relay(proxy)));
-        let machine = Machine { process: self.clone(), network: network.clone() };
         self.spawn(Box::pin(on_tokio(self.runtime.clone(), program(seat, machine))));
         control
     }

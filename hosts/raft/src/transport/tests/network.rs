@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, ready};
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, W
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use crate::storage::files::FileSystem;
 use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::{Callback, Listener, Platform, Stream, TokioPlatform};
 use crate::{Security, Tcp, Transport as _, lock};
@@ -142,8 +142,16 @@ impl Platform for Network {
         TokioPlatform::current().run_blocking(work)
     }
 
-    fn open_file(&self, _: &Path) -> io::Result<Box<dyn io::Read>> {
-        Err(io::ErrorKind::Unsupported.into())
+    fn files(&self) -> Arc<dyn FileSystem> {
+        unreachable!("the transport has no files")
+    }
+
+    fn draw_keys(&self, _: lessor::Config) -> lessor::Config {
+        unreachable!("the transport draws no keys")
+    }
+
+    fn unix_micros(&self) -> u64 {
+        unreachable!("the transport reads no wall clock")
     }
 }
 

@@ -71,7 +71,8 @@ async fn dial(
         Some((name, endpoint @ Endpoint::Member(member)))
             if Some(to.port()) == process.member_port() =>
         {
-            let connected = network.connect_to_member(process, member, Origin::Socket).await;
+            let connected =
+                network.connect_to_member(process, member, to.port(), Origin::Socket).await;
             let note = |error: &io::Error| {
                 process.note("call", &format!("cannot connect to {name}: {error}"));
             };

@@ -199,12 +199,14 @@ impl Cluster {
             Some(_) if self.run.one_in(2) => {
                 let file = save_snapshot(machine).await.map_err(|status| status.message().into());
                 let write = |file| {
-                    lock(&machine.disk).put(BACKUP, Some(file));
+                    lock(&machine.disk).put(BACKUP, Some(&file[..]));
                 };
                 (machine, file.map(write))
             }
             Some(server) => {
-                let saved = process.run(server.backups.save(BACKUP.into())).await;
+                let saved = process
+                    .run(server.backups.expect("it has opened its store").save(BACKUP.into()))
+                    .await;
                 (machine, saved.unwrap_or(Err("it has ended".into())).map(drop))
             }
             None => (
@@ -238,8 +240,8 @@ impl Cluster {
         self.run_tool(machine, &format!("restore of {}", backup.name), |recovery| {
             lock(&machine.disk).clear();
             lock(&machine.served).clear();
-            lock(&machine.disk).put(BACKUP, backup.store.clone());
-            lock(&machine.disk).put(BACKUP_JOURNAL, backup.journal.clone());
+            lock(&machine.disk).put(BACKUP, backup.store.as_deref());
+            lock(&machine.disk).put(BACKUP_JOURNAL, backup.journal.as_deref());
             recovery.restore(BACKUP.as_ref(), STORE.as_ref(), |store| store).map(drop)
         })?;
         lock(&machine.disk).put(BACKUP, None);

@@ -48,7 +48,7 @@ impl Damage {
     pub(crate) fn undo(&mut self, machine: &Machine) {
         for (path, original) in std::mem::take(self).originals {
             machine.note(format_args!("gets {path} back"));
-            lock(&machine.disk).put(path, Some(original));
+            lock(&machine.disk).put(path, Some(&original));
         }
     }
 }
@@ -74,7 +74,7 @@ fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
         _ => ("vanishes", 0, None),
     };
     run.note(format_args!("{machine}:{path} {what} at byte {offset} of {len}"));
-    lock(&machine.disk).put(path, content);
+    lock(&machine.disk).put(path, content.as_deref());
     offset
 }
 

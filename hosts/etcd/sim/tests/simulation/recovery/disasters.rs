@@ -178,7 +178,7 @@ impl Cluster {
             ];
             let (what, content) = self.run.pick(&losses);
             machine.note(format_args!("has its journal {what}"));
-            lock(&machine.disk).put(JOURNAL, content);
+            lock(&machine.disk).put(JOURNAL, content.as_deref());
             self.must_serve(machine).await;
         }
     }
@@ -270,8 +270,8 @@ impl Cluster {
                         if error.contains("--force-new-cluster, on this directory or a copy") =>
                     {
                         machine.wipe();
-                        lock(&machine.disk).put(STORE, backup.store);
-                        lock(&machine.disk).put(JOURNAL, backup.journal);
+                        lock(&machine.disk).put(STORE, backup.store.as_deref());
+                        lock(&machine.disk).put(JOURNAL, backup.journal.as_deref());
                         Start::Forced
                     }
                     Err(error) => self.has_no_remedy(machine, &error).await,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use lessor_raft::simulation::Platform as _;
-use lessor_server::embedded::{self, Started};
+use lessor_server::embedded::{self, Options, Started, no_connections};
 use lessor_sim::machine::{self, Host, Interruption, Volume};
 use tokio::sync::Notify;
 
@@ -69,7 +69,11 @@ impl Machine {
         self.process().platform.spawn_detached(Box::pin(async move {
             let on_start = |server| *lock(&process.server) = Some(server);
             let platform = Arc::new(process.platform.clone());
-            let server = embedded::run(platform, &flags, on_start, process.terminated.notified());
+            let server = async {
+                let options = Options::from_flags(platform, &flags)?;
+                embedded::run(options, no_connections(), on_start, process.terminated.notified())
+                    .await
+            };
             if let Err(message) = Box::pin(server).await
                 && !process.has_ended()
             {

@@ -152,7 +152,8 @@ fn fix_member_id(machine: &Machine, error: &str, damage: &Damage) -> bool {
         && error.contains(MEMBER_ID)
         && (line.is_some() || error.contains("delete it"));
     if applies {
-        lock(&machine.disk).put(MEMBER_ID, line.map(|(line, _)| format!("{line}\n").into()));
+        let line = line.map(|(line, _)| format!("{line}\n"));
+        lock(&machine.disk).put(MEMBER_ID, line.as_deref().map(str::as_bytes));
     }
     applies
 }

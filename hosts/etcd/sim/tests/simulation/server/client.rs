@@ -24,6 +24,18 @@ impl Client {
         Self { model: process.state(|state| state.model.clone()), process }
     }
 
+    /// Returns `None` unless it has reached this process of its member.
+    pub(crate) async fn connect(
+        &self,
+        process: usize,
+        port: u16,
+    ) -> Option<tokio::io::DuplexStream> {
+        let member = self.model(|model| model.process(process).member);
+        let connect = self.process.connect_to_port(member, port);
+        let stream = tokio::time::timeout(Duration::from_secs(1), connect).await.ok()?.ok()?;
+        (self.model(|model| model.last_process(member)) == Some(process)).then_some(stream)
+    }
+
     pub(crate) fn name(&self) -> &str {
         self.process.name()
     }

@@ -26,7 +26,6 @@ mod connection;
 mod engine_faults;
 mod front;
 mod model;
-mod ports;
 mod profile;
 mod program;
 mod property;

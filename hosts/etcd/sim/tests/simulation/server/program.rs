@@ -10,14 +10,21 @@ use lessor::backend::Backend;
 use lessor::driver::Handle;
 use lessor_etcd::proto::etcdserverpb;
 use lessor_etcd::{Node, Settings};
-use lessor_server::embedded::{self, Load, Member};
+use lessor_server::embedded::{self, Load, Member, Options, Started, no_connections};
 use lessor_sim::server::{Machine, MachineProgram, ServerSeat};
 
 use crate::server::model::Model;
-use crate::server::ports::{self, Host};
 use crate::server::profile::{Profile, Retention, pick};
 use crate::server::store::ObservedStore;
 use crate::server::{State, engine_faults, lock};
+
+pub(crate) const CLIENT_PORT: u16 = 2379;
+pub(crate) const METRICS_PORT: u16 = 2381;
+pub(crate) const NATIVE_PORT: u16 = 2382;
+
+pub(crate) fn url(member: MemberId, port: u16) -> String {
+    format!("http://member-{member}:{port}")
+}
 
 /// What the clients know of a running server.
 #[derive(Clone)]
@@ -45,7 +52,7 @@ pub(crate) fn open(
 }
 
 async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine: Machine) {
-    let ServerSeat { member: id, mut handle, group, connections, stop, .. } = seat;
+    let ServerSeat { member: id, mut handle, group, stop, .. } = seat;
     let executor = handle.executor().clone();
     let random = || executor.random();
     let (profile, replica) = {
@@ -53,8 +60,7 @@ async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine
         (model.profile(&random), model.process(process).replica.clone())
     };
     let (flags, text) = draw_flags(id, &machine.peers(), profile, &random);
-    let host = Arc::new(Host::Server(machine.clone(), Mutex::default()));
-    let mut server = embedded::Server::new(host.clone(), &text).unwrap();
+    let mut server = Options::from_flags(Arc::new(machine.clone()), &text).unwrap();
     server.has_metrics = profile.has_metrics;
     draw_settings(server.settings(), profile, &random);
     let settings = server.settings().clone();
@@ -64,16 +70,17 @@ async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine
         tokio::spawn(write_stale_members(reader, handle.clone(), model.clone()));
         handle = engine_faults::inject(handle, &machine, model.clone(), process);
     }
-    let on_start = |load| {
+    let on_start = |Started { load, .. }| {
+        let settings = settings.clone();
         lock(&model).process_mut(process).server = Some(Server { settings, flags, load });
-        tokio::spawn(host.dispatch(connections));
     };
     let terminated = async {
         stop.notified().await;
         lock(&model).process_mut(process).has_stopped = true;
     };
-    let member = Member { id, client_url: ports::url(id, ports::CLIENTS), handle, group, replica };
-    server.serve(member, on_start, terminated).await.unwrap();
+    server.member = Some(Member { id, client_url: url(id, CLIENT_PORT), handle, group, replica });
+    // The simulator reports how the engine has ended.
+    let _ = embedded::run(server, no_connections(), on_start, terminated).await;
 }
 
 /// Gives the store a node with which to read during its commits. After a sync it needs no leader for that.
@@ -118,10 +125,10 @@ fn draw_flags(
     let cluster =
         Vec::from_iter(peers.iter().map(|(id, address)| format!("{id}=http://{address}")));
     let [clients, metrics, native] =
-        [ports::CLIENTS, ports::METRICS, ports::NATIVE].map(|port| ports::url(id, port));
-    // The simulator has opened the store, so there must be no data directory.
+        [CLIENT_PORT, METRICS_PORT, NATIVE_PORT].map(|port| url(id, port));
+    // The simulator has opened the store, so the data directory stays empty.
     let mut text = format!(
-        "--name {id} --data-dir /dev/null/data --allow-insecure=true --initial-cluster {} \
+        "--name {id} --data-dir /data --allow-insecure=true --initial-cluster {} \
         --listen-client-urls {clients} --listen-metrics-urls {metrics} --listen-native-url {native} \
         --max-streams {max_streams} --enable-grpc-gateway={serves_json} --enable-admin-api={serves_admin} \
         --experimental-watch-progress-notify-interval 400ms",

@@ -23,8 +23,8 @@ use crate::server::checkers::stream::{ALL, Sent};
 use crate::server::checkers::watch::WatchChecker;
 use crate::server::client::Client;
 use crate::server::connection::Connection;
-use crate::server::ports;
 use crate::server::profile::Retention;
+use crate::server::program::{CLIENT_PORT, url};
 use crate::server::spec::RESERVED_LEASE;
 
 pub(crate) async fn run(client: &Client) {
@@ -183,7 +183,7 @@ async fn reports(connection: &Connection<'_>, step: &impl Fn(&'static str)) -> O
         id: member.0,
         name: member.to_string(),
         peer_ur_ls: vec![format!("http://10.0.0.{member}:7400")],
-        client_ur_ls: vec![ports::url(member, ports::CLIENTS)],
+        client_ur_ls: vec![url(member, CLIENT_PORT)],
         is_learner: false,
     };
     let expected = Vec::from_iter(client.process.remaining_members().into_iter().map(entry));

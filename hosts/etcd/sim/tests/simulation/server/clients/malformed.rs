@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 use crate::server::client::Client;
 use crate::server::connection::Connection;
 use crate::server::front::{Route, body, error_of, frame, http_status, is_shed};
-use crate::server::ports;
+use crate::server::program::{CLIENT_PORT, METRICS_PORT};
 use crate::server::property::Property::Protocol;
 
 const RANGE: &str = "etcdserverpb.KV/Range";
@@ -69,10 +69,10 @@ async fn json(connection: &Connection<'_>) -> Option<()> {
     let route = client.pick(&[
         Route::Http2,
         Route::Http2,
-        Route::Http1(ports::CLIENTS),
-        Route::Http1(ports::METRICS),
+        Route::Http1(CLIENT_PORT),
+        Route::Http1(METRICS_PORT),
     ]);
-    if route == Route::Http1(ports::METRICS) {
+    if route == Route::Http1(METRICS_PORT) {
         expected = (NotFound, "this listener has /health");
     } else if !connection.api.server.flags.serves_json {
         expected = (NotFound, "--enable-grpc-gateway");

@@ -3,16 +3,18 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use futures_util::future::BoxFuture;
 use lessor::driver::proxy::REFUSED;
 use lessor::driver::{CallError, Handle};
 use lessor::{HostCommand, LeaseId, LeaseOrder, RequestId, Ttl};
 use lessor_raft::ClientConfig;
-use lessor_raft::simulation::{Platform, start_client};
+use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform, Stream, start_client};
 
 use crate::server::client::Client;
 use crate::server::connection::Connection;
-use crate::server::ports::Host;
+use crate::server::program::NATIVE_PORT;
 use crate::server::property::Property::{Native, Quota};
 use crate::server::spec::{ITEM_BYTES, KeySpace, LEASE_BYTES, RESERVED_LEASE};
 
@@ -31,7 +33,8 @@ pub(super) async fn run(client: &Client) {
 /// Returns `Some` if the member has served it throughout.
 pub(super) async fn session(connection: &Connection<'_>) -> Option<()> {
     let client = connection.client;
-    let platform: Arc<dyn Platform> = Arc::new(Host::Client(client.clone(), connection.process));
+    let platform: Arc<dyn Platform> =
+        Arc::new(Dialer { client: client.clone(), process: connection.process });
     let mut config = ClientConfig::new(["member"]);
     config.request_timeout = Duration::from_secs(1);
     if client.one_in(4) {
@@ -157,4 +160,53 @@ fn is_refusal(error: &CallError) -> bool {
 
 fn has_reached_engine(error: &CallError) -> bool {
     matches!(error, CallError::Request(lessor::RequestError::Refused(_)))
+}
+
+/// Connects only to one process of a member, whose settings the checks rely on.
+struct Dialer {
+    client: Client,
+    process: usize,
+}
+
+impl Platform for Dialer {
+    fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let stream = self.client.connect(self.process, NATIVE_PORT).await;
+            Ok(Box::new(stream.ok_or(io::ErrorKind::ConnectionRefused)?) as Stream)
+        })
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
+
+    fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        unreachable!("a client does not listen")
+    }
+
+    fn run_blocking(&self, _: Callback) -> BoxFuture<'static, ()> {
+        unreachable!("a client does not block")
+    }
+
+    fn files(&self) -> Arc<dyn FileSystem> {
+        unreachable!("a client has no files")
+    }
+
+    fn draw_keys(&self, _: lessor::Config) -> lessor::Config {
+        unreachable!("a client opens no engine")
+    }
+
+    fn unix_micros(&self) -> u64 {
+        unreachable!("a client reads no wall clock")
+    }
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dialer").finish_non_exhaustive()
+    }
 }

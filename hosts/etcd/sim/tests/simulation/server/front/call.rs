@@ -21,7 +21,7 @@ use tonic::body::Body;
 
 use super::reader::{Reader, Sent};
 use super::{Front, Route, body, status};
-use crate::server::ports;
+use crate::server::program::CLIENT_PORT;
 
 static SCHEMA: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).unwrap());
@@ -67,7 +67,7 @@ impl Front {
         if let Encoding::Json(_) = encoding {
             sent.is_too_large = bytes.trim_ascii().len() > limit / 2 * 3;
             if !sent.method.is_server_streaming() && self.client.one_in(4) {
-                route = Route::Http1(ports::CLIENTS);
+                route = Route::Http1(CLIENT_PORT);
             }
             if message.is_empty() && self.client.one_in(2) {
                 bytes.clear();

@@ -17,8 +17,7 @@ use tonic::{Code, Status};
 pub(crate) use self::call::{Method, Replies, frame, grpc_request, preload};
 pub(crate) use self::status::{error_of, http_status, is_shed};
 use crate::server::client::Client;
-use crate::server::ports;
-use crate::server::program::Server;
+use crate::server::program::{CLIENT_PORT, METRICS_PORT, Server};
 
 mod call;
 mod reader;
@@ -49,7 +48,7 @@ impl Front {
     /// `window` is how many bytes of a response the server may send before they are read.
     pub(crate) async fn connect(client: &Client, process: usize, window: u32) -> Option<Self> {
         let server = client.model(|model| model.process(process).server.clone())?;
-        let stream = ports::connect(client, process, ports::CLIENTS).await?;
+        let stream = client.connect(process, CLIENT_PORT).await?;
         let mut http = http2::Builder::new(TokioExecutor::new());
         http.timer(TokioTimer::new()).keep_alive_interval(PING).keep_alive_timeout(PING);
         http.initial_stream_window_size(window);
@@ -71,7 +70,7 @@ impl Front {
             return self.sender.clone().send_request(request).map(Result::ok).boxed_local();
         };
         Box::pin(async move {
-            let stream = ports::connect(&client, process, port).await?;
+            let stream = client.connect(process, port).await?;
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
             tokio::spawn(connection);
             // It has no pings with which to notice a silent connection.
@@ -92,7 +91,7 @@ impl Front {
 
     /// From any port that has the endpoints for monitoring.
     pub(crate) async fn get(&self, path: &str) -> Option<(StatusCode, String)> {
-        let routes = [Route::Http2, Route::Http1(ports::CLIENTS), Route::Http1(ports::METRICS)];
+        let routes = [Route::Http2, Route::Http1(CLIENT_PORT), Route::Http1(METRICS_PORT)];
         let request = Request::get(format!("http://member{path}")).body(Body::empty()).unwrap();
         let (status, body) = self.fetch(request, self.client.pick(&routes)).await?;
         Some((status, String::from_utf8(body.into()).unwrap()))
