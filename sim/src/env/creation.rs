@@ -84,6 +84,9 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     }
     let mut granted = Vec::new();
     let mut leases = (1..).filter_map(LeaseId::new);
+    if power_fails && random.next_u64().is_multiple_of(2) {
+        creation.errors.extend(kill_creator(&mut random));
+    }
     for power_fails in [true, false].into_iter().filter(|fails| power_fails || !fails) {
         let leases = leases.by_ref().take(engines.into());
         let steps = power_fails.then(|| random.next_u64() % (u64::from(engines) * YIELD_POINTS));
@@ -121,6 +124,32 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
         Err(error) => creation.errors.push(not_opened(&error)),
     }
     creation
+}
+
+/// Kills an engine at each step of a creation in turn. Returns the violation, if any: the next engine's lease must
+/// survive a power loss.
+fn kill_creator(random: &mut ChaCha8Rng) -> Option<String> {
+    let lease = LeaseId::new(1).expect("it is not 0");
+    (YIELD_POINTS / 4..YIELD_POINTS * 3 / 4).find_map(|steps| {
+        let directory = Directory::default();
+        let mut first = Box::pin(RedbBackend::open_in(&directory, Path::new(STORE), || 0));
+        let _ = (0..steps).any(|_| poll(first.as_mut()).is_ready());
+        directory.disk().kill_process();
+        drop(first);
+        let second = finish(start(&directory, lease));
+        directory.lose_power(random.next_u64());
+        let third = second.and_then(|_| finish(RedbBackend::open_in(&directory, Path::new(STORE), || 0)));
+        match third.and_then(|mut store| store.load()) {
+            Ok(stored) => stored.snapshot.leases.is_empty().then(|| {
+                "a lease was granted in a store whose creator was killed, and is lost with the power".to_owned()
+            }),
+            Err(error) => Some(not_opened(&error)),
+        }
+    })
+}
+
+fn poll<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
 fn not_opened(error: &BackendError) -> String {
@@ -288,9 +317,7 @@ fn start_together(
         steps = steps.map(|left| left - 1);
         let next = usize::try_from(random.next_u64() % starting.len() as u64);
         let next = next.expect("it is below their number");
-        if let Poll::Ready(one) =
-            starting[next].as_mut().poll(&mut Context::from_waker(Waker::noop()))
-        {
+        if let Poll::Ready(one) = poll(starting[next].as_mut()) {
             started.push(one);
             drop(starting.remove(next));
         }

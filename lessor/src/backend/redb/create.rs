@@ -16,7 +16,7 @@ use redb::{Builder, Database};
 
 use super::error::{io_error, redb_error};
 use super::file::{StoreFile, lock_whole};
-use super::files::{Files, TEMPORARY_SUFFIX, temporary_path};
+use super::files::{Files, TEMPORARY_SUFFIX, parent_of, temporary_path};
 use super::tables::initialize;
 use crate::backend::error::BackendError;
 
@@ -153,13 +153,6 @@ async fn remove_if_unlocked(files: &impl Files, leftover: &Path) -> Result<(), r
         files.remove(leftover).await?;
     }
     Ok(())
-}
-
-fn parent_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    }
 }
 
 #[cfg(test)]

@@ -68,6 +68,13 @@ impl fmt::Debug for OpenFile {
     }
 }
 
+pub(super) fn parent_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
+}
+
 pub(super) fn temporary_path(path: &Path, end: &str) -> PathBuf {
     let mut name = OsString::from(path.file_name().unwrap_or_default());
     name.push(TEMPORARY_SUFFIX);

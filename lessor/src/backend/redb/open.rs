@@ -9,7 +9,7 @@ use redb::{Builder, Database, ReadableDatabase, StorageBackend};
 
 use super::error::{REDB_FORMAT, corrupt, foreign, io_error, open_error, panic_message};
 use super::file::{StoreFile, lock_whole};
-use super::files::Files;
+use super::files::{Files, parent_of};
 use super::overlay::{BLOCK, Overlay};
 use super::read::read;
 use crate::backend::error::BackendError;
@@ -39,6 +39,9 @@ pub(super) async fn open_file(
     if file.renamed().is_some() {
         return Ok(None);
     }
+    // A process that was killed while it created the store may not have fsynced the name. Only the store itself needs to
+    // be accessible, so an error is ignored.
+    let _ = files.sync(parent_of(path)).await;
     let database = Builder::new()
         .set_cache_size(files.cache_bytes())
         .create_with_backend(file.clone())
