@@ -559,6 +559,8 @@ fn settings(scenario: &Script) -> Vec<Script> {
     for name in scenario.deployment.knobs.keys() {
         change(&|s| _ = s.deployment.knobs.remove(name));
     }
+    change(&|s| s.deployment.bridged = false);
+    change(&|s| s.deployment.caches_failed_writes = false);
     change(&|s| s.deployment.linger = false);
     change(&|s| s.deployment.legacy = None);
     change(&|s| s.deployment.datagrams = false);

@@ -31,17 +31,19 @@ mod triggers;
 
 /// The weight of each profile, in about a thousand seeds: by default, with `--log modelled`, and with `--log raft`.
 const PROFILES: &[(Profile, [u32; 3])] = &[
-    (Profile::Swarm, [500, 500, 800]),
+    (Profile::Swarm, [370, 380, 680]),
     (Profile::Modelled(Subject::Checkpoints), [64, 68, 0]),
     (Profile::Modelled(Subject::Deadlines), [43, 45, 0]),
     (Profile::Modelled(Subject::Guards), [43, 45, 0]),
     (Profile::Modelled(Subject::Locks), [107, 114, 0]),
+    (Profile::Modelled(Subject::Overlaps), [110, 120, 0]),
     (Profile::Modelled(Subject::Restores), [21, 23, 0]),
     (Profile::Modelled(Subject::Silence), [64, 68, 0]),
     (Profile::Modelled(Subject::Storage), [85, 91, 0]),
     (Profile::Modelled(Subject::Subscribers), [43, 45, 0]),
     (Profile::Raft(Subject::Deadlines), [2, 0, 20]),
     (Profile::Raft(Subject::Locks), [19, 0, 60]),
+    (Profile::Raft(Subject::Overlaps), [20, 0, 120]),
     (Profile::Raft(Subject::Storage), [9, 0, 120]),
 ];
 
@@ -73,6 +75,8 @@ impl Selection {
         staged::add_staged(&mut scenario);
         if self.is_built_in() {
             add_stress(&mut scenario, &[]);
+            scenario.deployment.bridged =
+                scenario.can_be_bridged() && Draw::stream(seed, "bridge").chance(20);
         }
         scenario.steps.iter_mut().for_each(|step| step.at = whole_millis(step.at));
         scenario

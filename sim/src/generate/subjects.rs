@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use lessor::knobs::{EXPIRED_BATCHES, WATCH_CAPACITY};
-use lessor::{Item, LeaseId, MemberId, Request, Ttl};
+use lessor::{Item, LeaseId, LeaseOrder, MemberId, Request, Ttl};
+use strum::VariantArray as _;
 
 use super::clients::add_focused_recipes;
 use super::draw::Draw;
@@ -30,6 +31,8 @@ pub(super) enum Subject {
     Storage,
     Restores,
     Locks,
+    /// One kind of unfinished work meets one input after another.
+    Overlaps,
 }
 
 pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
@@ -37,7 +40,7 @@ pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
     let draw = &mut Draw::stream(seed, "focus");
     let until = match subject {
         Silence => draw.span(10, 16),
-        Locks => draw.span(6, 9),
+        Locks | Overlaps => draw.span(6, 9),
         Checkpoints | Deadlines | Guards | Subscribers | Storage | Restores => draw.span(4, 6),
     };
     let members = if is_raft { 3 } else { draw.weighted(&[(2, 1), (1, 2), (5, 3)]) };
@@ -50,13 +53,20 @@ pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
         apply: draw.span_ms(1, 100),
         confirm: draw.span_ms(1, 100),
     };
+    if subject == Overlaps && (is_raft || draw.chance(20)) {
+        scenario.store = PartName::REDB;
+    }
     let mut focus = Focus { draw, scenario, until };
     focus.arrange(subject);
     if is_raft {
         focus.scenario = focus.scenario.on_log(PartName::RAFT);
         deploy(focus.draw, &mut focus.scenario, false);
     }
-    focus.disturb(subject);
+    if subject == Overlaps {
+        focus.overlap();
+    } else {
+        focus.disturb(subject);
+    }
     focus.finish()
 }
 
@@ -129,6 +139,7 @@ impl Focus<'_> {
             Subject::Silence => self.silence(),
             Subject::Storage => self.storage(),
             Subject::Restores => self.restores(),
+            Subject::Overlaps => self.overlaps(),
             Subject::Locks => {
                 self.scenario.config.all.queue = lessor::Config::default().queue;
                 self.scenario.log.apply = whole_millis(self.scenario.log.apply / 4);
@@ -251,6 +262,78 @@ impl Focus<'_> {
             let at = copied + self.draw.moment(self.until - copied);
             self.add(at, Instruction::Fault(Fault::Restore { member }));
         }
+    }
+
+    /// Opens every window again and again: leases with several items are granted, checkpointed, listed, renewed too late
+    /// and revoked, while the leader changes and members stop.
+    fn overlaps(&mut self) {
+        let config = &mut self.scenario.config.all;
+        config.piece = rate(self.draw.pick(&[1, 2]));
+        config.checkpoint_interval = self.draw.span_ms(200, 500);
+        config.request_timeout = self.draw.span(1, 5);
+        self.scenario.forwards = self.scenario.members > 1 && self.draw.chance(40);
+        self.herd(2, Duration::from_secs(3), Some(Duration::from_millis(900)));
+        let ttl = Duration::from_millis(400);
+        for (id, turn) in (7..).filter_map(LeaseId::new).zip(1..self.until.as_secs() * 2) {
+            let at = Duration::from_millis(500 * turn);
+            let items =
+                Vec::from_iter((0..6).map(|item| Item::from(format!("{}/{item}", turn % 3))));
+            self.add(at, to_leader(Request::Grant { id: Some(id), ttl: ttl.into() }));
+            self.add(at + Duration::from_millis(1), to_leader(Request::Attach { id, items }));
+            let late = at + ttl + self.scenario.log.commit + self.draw.span_ms(1, 100);
+            self.add(late, to_leader(Request::Renew { id }));
+        }
+    }
+
+    fn overlap(&mut self) {
+        let log = self.scenario.log_name.clone();
+        let exists = |window: &Window| log == PartName::RAFT || !window.needs_raft();
+        let on = self.draw.pick(&Vec::from_iter(Window::VARIANTS.iter().copied().filter(exists)));
+        let operations = if self.scenario.store == PartName::JOURNAL { 3 } else { 24 };
+        let limits = &Limits { members: self.scenario.members, until: self.until, operations };
+        for second in 1..self.until.as_secs() {
+            let at = Duration::from_secs(second);
+            let trigger = triggers::overlap(self.draw, on, &log, limits);
+            self.add(at, trigger);
+            self.open(on, at + Duration::from_millis(10));
+        }
+    }
+
+    /// Opens a window that the clients do not.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the clients open the others")]
+    fn open(&mut self, window: Window, at: Duration) {
+        let member = self.draw.member(self.scenario.members);
+        let restart = (Duration::from_millis(600), Instruction::Fault(Fault::Restart { member }));
+        let now = |action| (Duration::ZERO, action);
+        let steps = match window {
+            Window::Open | Window::Stop => {
+                vec![now(Instruction::Fault(Fault::Stop { member })), restart]
+            }
+            Window::Election
+            | Window::Promotion
+            | Window::Demotion
+            | Window::Vote
+            | Window::Handover => {
+                vec![now(Instruction::request(Some(member), Request::Promote))]
+            }
+            Window::Listing => {
+                let order = self.draw.pick(&[LeaseOrder::Id, LeaseOrder::Expiry]);
+                vec![now(to_leader(Request::Leases { order, after: None, limit: 5 }))]
+            }
+            Window::Pause => {
+                vec![now(Instruction::Fault(Fault::Pause {
+                    member,
+                    span: Span(self.draw.span_ms(100, 700)),
+                }))]
+            }
+            Window::Snapshot | Window::SnapshotSend | Window::SnapshotReceive => {
+                self.scenario.upkeep.compact_every = Some(2);
+                self.scenario.deployment.keep = 1;
+                vec![now(Instruction::Fault(Fault::Kill { member })), restart]
+            }
+            _ => Vec::new(),
+        };
+        steps.into_iter().for_each(|(after, action)| self.add(at + after, action));
     }
 
     /// Aims at the subject's windows, and repeats a kind of fault or two.

@@ -67,6 +67,50 @@ pub(super) fn repeated(
     arm(MemberId(1), spec)
 }
 
+/// A trigger that holds a window open while one input arrives, once or twice. Every request, fault and snapshot is as
+/// likely as any other.
+pub(super) fn overlap(draw: &mut Draw, on: Window, log: &PartName, limits: &Limits) -> Instruction {
+    let count = draw.pick(&[1, 2]);
+    let mut spec = TriggerSpec {
+        hold: Some(Span(draw.span_ms(100, 600))),
+        gap: draw.chance(50).then(|| Span(draw.span_ms(1, 50))),
+        requests: Vec::new(),
+        faults: Vec::new(),
+        restart_after: None,
+        times: None,
+        ..trigger(draw, on, limits)
+    };
+    let requests = Related::VARIANTS.len();
+    let kinds = Vec::from_iter(FaultKind::drawn().chain([FaultKind::Elect]));
+    let inputs = Vec::from_iter(0..=requests + kinds.len());
+    let input = draw.pick(&inputs);
+    if let Some(request) = Related::VARIANTS.get(input) {
+        spec.requests = vec![*request; count];
+    } else if let Some(kind) = kinds.get(input - requests) {
+        spec.faults.extend((0..count).filter_map(|_| fault_of(*kind, draw, limits)));
+        spec.faults.iter_mut().for_each(shorten);
+        spec.restart_after = Some(Span(draw.span_ms(50, 300)));
+    } else if *log == PartName::MODELLED && limits.members > 1 {
+        spec.snapshot = true;
+        spec.times = Some(draw.pick(&[1, 2]));
+    }
+    arm(MemberId(1), spec)
+}
+
+/// Leaves time for the next overlap.
+fn shorten(fault: &mut Fault) {
+    let longest = Duration::from_millis(700);
+    match fault {
+        Fault::Pause { span, .. }
+        | Fault::Isolate { span: Some(span), .. }
+        | Fault::Partition { span: Some(span), .. }
+        | Fault::FullDisk { span: Some(span), .. }
+        | Fault::HoldStore { span: Some(span), .. }
+        | Fault::LoseRequests { span: Some(span), .. } => span.0 = span.0.min(longest),
+        _ => {}
+    }
+}
+
 /// A trigger that makes the modelled log deliver a follower's next entries as a snapshot, a few times.
 pub(super) fn snapshots(draw: &mut Draw, limits: &Limits) -> Instruction {
     let spec = TriggerSpec {

@@ -28,6 +28,7 @@ use self::watchdog::Pulse;
 pub(crate) mod app;
 mod audit;
 mod backend;
+mod bridged;
 mod cluster;
 mod data;
 mod deferring;

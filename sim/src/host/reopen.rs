@@ -5,7 +5,7 @@ use lessor::{LogIndex, MemberId};
 use lessor_raft::simulation::{SavedLog, detach};
 
 use super::{HostError, Shared, data};
-use crate::env::disk::FaultyDisk;
+use crate::env::disk::{FaultyDisk, Mount, finish};
 use crate::model::HostData;
 use crate::world::Recovered;
 
@@ -13,7 +13,7 @@ use crate::world::Recovered;
 pub(super) fn all(shared: &Shared) {
     shared.update(|world| {
         let has_commands = world.scenario().has_host_commands();
-        world.check_crash_images(|disk| recover_and_detach(disk, has_commands));
+        world.check_crash_images(|disk, seed| recover_and_detach(disk, has_commands, seed));
     });
 }
 
@@ -21,7 +21,9 @@ pub(super) fn all(shared: &Shared) {
 pub(super) fn images(shared: &Shared, member: MemberId) {
     shared.update(|world| {
         let has_commands = world.scenario().has_host_commands();
-        world.check_fsync_images(member, |disk| Ok(recover(disk, has_commands)?.0));
+        world.check_fsync_images(member, |disk| {
+            recover(open(disk, has_commands)?.synced_by_host(), disk)
+        });
     });
 }
 
@@ -34,15 +36,38 @@ pub(super) fn load(store: &mut RedbBackend) -> Result<(Stored, Option<HostData>)
     Ok((store.load()?, HostData::decode(&store.host_state()?)))
 }
 
-fn recover(disk: &FaultyDisk, has_commands: bool) -> Result<(Recovered, RedbBackend), HostError> {
-    let mut store = open(disk, has_commands)?.synced_by_host();
+fn recover(mut store: RedbBackend, disk: &FaultyDisk) -> Result<Recovered, HostError> {
     let (stored, data) = load(&mut store)?;
     let log = SavedLog::read(&store.database(), &disk.journal(0), stored.applied)?;
-    Ok((Recovered { stored, data, log, detached: None }, store))
+    Ok(Recovered { stored, data, log, detached: None })
 }
 
-fn recover_and_detach(disk: &FaultyDisk, has_commands: bool) -> Result<Recovered, HostError> {
-    let (recovered, store) = recover(disk, has_commands)?;
-    detach(store, &disk.journal(0), LogIndex(0))?;
+/// Each of the two steps meets an I/O error, which must make it fail or leave its result unchanged.
+fn recover_and_detach(
+    disk: &FaultyDisk,
+    has_commands: bool,
+    seed: u64,
+) -> Result<Recovered, HostError> {
+    let recovered = despite_io_error(disk, has_commands, seed % 128, |store| {
+        recover(store.synced_by_host(), disk)
+    })?;
+    despite_io_error(disk, has_commands, (seed >> 32) % 512, |store| {
+        detach(store, &disk.journal(0), LogIndex(0))
+    })?;
     Ok(Recovered { detached: Some(load(&mut open(disk, has_commands)?)?), ..recovered })
+}
+
+/// Runs a step whose disk fails after so many operations, and repeats it if it fails by that.
+fn despite_io_error<T>(
+    disk: &FaultyDisk,
+    has_commands: bool,
+    operations: u64,
+    step: impl Fn(RedbBackend) -> Result<T, HostError>,
+) -> Result<T, HostError> {
+    // Without a cache, any access to a table can fail.
+    let mount = disk.mount().with_cache(0);
+    let store = finish(RedbBackend::open_in(&mount, Mount::STORE.as_ref(), || 0))?;
+    disk.arm_io_error(usize::try_from(operations).expect("it is small"));
+    let result = step(if has_commands { data::in_store(store) } else { store });
+    if disk.disarm_io_error() && result.is_err() { step(open(disk, has_commands)?) } else { result }
 }

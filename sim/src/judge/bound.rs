@@ -13,6 +13,8 @@ use crate::scenario::{PartName, Script};
 pub(crate) enum Promise {
     /// A forwarded request returns once its member knows of a new leader.
     Release,
+    /// A Raft cluster takes the next step of a request: a member receives bytes, stores an entry or responds.
+    Step,
     /// A successor leads after `stop` or `demote`.
     Handover,
     /// All members learn of an election or a commit.
@@ -89,6 +91,7 @@ impl Bounds {
         let request = 4 * self.log_delay + 12 * self.hop;
         match promise {
             Promise::Release => Duration::from_millis(100),
+            Promise::Step => 8 * self.hop + Duration::from_millis(10),
             Promise::Handover => Duration::from_millis(800),
             Promise::Propagation => secs(1),
             Promise::FailureDetection => Duration::from_millis(1_500),

@@ -13,6 +13,8 @@ pub(crate) struct Settings {
     pub(crate) custom_storage: bool,
     /// Whether the writes that a failed fsync has lost stay in the page cache for the next process, as on ext4.
     pub(crate) caches_failed_writes: bool,
+    /// Whether the driver reaches its log through a `Bridge`.
+    pub(crate) bridged: bool,
     /// Whether the built-in store defers commits on the Raft host, as that of `lessor-server` does.
     pub(crate) defers_commits: bool,
     /// Whether the operator registers a member's address before adding it, as `etcdctl member add` does.
@@ -36,6 +38,7 @@ pub(crate) struct Settings {
 pub(crate) struct Keys {
     custom_storage: Option<bool>,
     caches_failed_writes: Option<bool>,
+    bridged: Option<bool>,
     defers_commits: Option<bool>,
     registers_addresses: Option<bool>,
     linger: Option<bool>,
@@ -71,6 +74,7 @@ impl Settings {
         Self {
             custom_storage: keys.custom_storage.unwrap_or(seed.is_multiple_of(4)),
             caches_failed_writes: keys.caches_failed_writes.unwrap_or(false),
+            bridged: keys.bridged.unwrap_or(false),
             defers_commits: keys.defers_commits.unwrap_or(seed % 3 == 1),
             registers_addresses: keys.registers_addresses.unwrap_or(seed.is_multiple_of(2)),
             linger: keys.linger.unwrap_or(false),
@@ -108,6 +112,7 @@ impl Settings {
         Keys {
             custom_storage: (scenario.store != PartName::JOURNAL).then_some(self.custom_storage),
             caches_failed_writes: self.caches_failed_writes.then_some(true),
+            bridged: self.bridged.then_some(true),
             defers_commits: is_raft.then_some(self.defers_commits),
             registers_addresses: is_raft.then_some(self.registers_addresses),
             linger: self.linger.then_some(true),

@@ -131,6 +131,17 @@ impl Script {
             && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
     }
 
+    /// Whether its log behaves as the library behind a `Bridge` must. The local log begins no term with an entry, and the
+    /// transport of `lessor-raft` spools snapshots that bypass the log's interface.
+    pub(crate) fn can_be_bridged(&self) -> bool {
+        self.log_name == PartName::MODELLED
+            || self.log_name == PartName::RAFT && !self.offers(&[super::Need::Streams])
+    }
+
+    pub(crate) fn is_bridged(&self) -> bool {
+        self.deployment.bridged && self.can_be_bridged()
+    }
+
     /// Whether the members have redb stores that can be replaced once they are rejected.
     pub(crate) fn has_editable_stores(&self) -> bool {
         [PartName::REDB, PartName::REDB_KEYS].contains(&self.store)

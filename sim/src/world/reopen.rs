@@ -25,8 +25,8 @@ pub(crate) struct Recovered {
 type Recovery = Result<Recovered, Box<dyn Error + Send + Sync>>;
 
 impl World {
-    /// Checks images of all disks, taken now.
-    pub(crate) fn check_crash_images(&mut self, recover: impl Fn(&FaultyDisk) -> Recovery) {
+    /// Checks images of all disks, taken now. `recover` gets a random number with each.
+    pub(crate) fn check_crash_images(&mut self, recover: impl Fn(&FaultyDisk, u64) -> Recovery) {
         if let Err(broken) = self.verify_cluster(recover) {
             self.report_violation(broken);
         }
@@ -52,12 +52,16 @@ impl World {
         !storage.has_lost_log() && !storage.is_corrupt() && !self.deployment.is_restoring()
     }
 
-    fn verify_cluster(&mut self, recover: impl Fn(&FaultyDisk) -> Recovery) -> Result<(), Broken> {
+    fn verify_cluster(
+        &mut self,
+        recover: impl Fn(&FaultyDisk, u64) -> Recovery,
+    ) -> Result<(), Broken> {
         let mut logs = BTreeMap::new();
         for member in self.members() {
-            let image = self.disk(member).crash_image(self.machines.draw_for_disk());
+            let seed = self.machines.draw_for_disk();
+            let image = self.disk(member).crash_image(seed);
             if let Some(image) = image.filter(|_| self.owes_recovery(member))
-                && let Some(log) = self.verify_image(member, recover(&image))?
+                && let Some(log) = self.verify_image(member, recover(&image, seed))?
             {
                 logs.insert(member, log);
             }

@@ -79,7 +79,7 @@ Examples:
   cargo sim bugs 07 24 --seeds 500                     two of them, by their numbers
   cargo sim bugs --list                                the bugs and their baseline
   cargo sim bugs --check                               does each patch still apply?
-  cargo sim bugs --gate --no-tests                     do campaigns still find the same bugs?
+  cargo sim bugs --all --gate --no-tests               do campaigns still find the same bugs?
   cargo sim bugs --mutants 40 --seeds 300 --no-tests   what does a campaign alone find, of 40 mutants?
   cargo sim bugs --folder scenarios/bugs/etcd          the etcd host's bugs, under the server's model
   cargo sim bugs --shard 1/4                           a quarter of the bugs

@@ -68,6 +68,10 @@ impl Directory {
         self.unlink(from).map(|file| self.link(to, file))
     }
 
+    pub(super) fn is_dirty(&self) -> bool {
+        !self.unsynced.is_empty()
+    }
+
     pub(super) fn fsync(&mut self) {
         self.unsynced.clear();
     }

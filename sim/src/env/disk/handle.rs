@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::content::Content;
 use super::directory::{JOURNAL, STORE};
 use super::event::Noted;
-use super::media::DiskFailures;
+use super::media::{DiskFailures, IoError};
 use super::power::{Fuse, PowerCut};
 use super::state::{Counters, DiskState};
 use crate::scenario::Unsynced;
@@ -156,6 +156,16 @@ impl FaultyDisk {
     /// become durable. The process still sees them all; the next one sees only durable data.
     pub fn fail_syncs(&self, count: u32, unsynced: Unsynced, seed: u64) {
         self.state().media.failing = Some((count, unsynced, seed));
+    }
+
+    /// Lets so many reads, writes and other operations succeed, and fails the next.
+    pub(crate) fn arm_io_error(&self, operations: usize) {
+        self.state().media.io_error = IoError::After(operations);
+    }
+
+    /// Returns whether it has happened.
+    pub(crate) fn disarm_io_error(&self) -> bool {
+        std::mem::take(&mut self.state().media.io_error) == IoError::Happened
     }
 
     /// From now on, later processes too see the writes that a failed fsync has lost, until the power is cut.

@@ -1,4 +1,4 @@
-//! Faults other than power cuts: a full disk, failed fsyncs and bit rot.
+//! Faults other than power cuts: a full disk, failed fsyncs, I/O errors and bit rot.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -24,6 +24,17 @@ pub(super) struct Media {
     /// How many fsyncs will fail, what happens to their writes, and the seed for that.
     pub(super) failing: Option<(u32, Unsynced, u64)>,
     pub(super) failures: DiskFailures,
+    pub(super) io_error: IoError,
+}
+
+/// A single operation of any kind that fails without an effect.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum IoError {
+    #[default]
+    None,
+    /// So many operations succeed first.
+    After(usize),
+    Happened,
 }
 
 /// The pages of one file.
@@ -49,6 +60,19 @@ impl Media {
         }
         file.allocated[pages].fill(true);
         true
+    }
+
+    /// Counts an operation, and fails if its error is due.
+    pub(super) fn poll_io_error(&mut self) -> std::io::Result<()> {
+        match &mut self.io_error {
+            IoError::None | IoError::Happened => {}
+            IoError::After(0) => {
+                self.io_error = IoError::Happened;
+                return Err(std::io::Error::other("input/output error"));
+            }
+            IoError::After(left) => *left -= 1,
+        }
+        Ok(())
     }
 
     /// If the current fsync must fail, returns the mode and the seed for its writes.

@@ -26,6 +26,7 @@ pub struct Mount {
     epoch: u64,
     id: u64,
     file: FileId,
+    cache_bytes: usize,
 }
 
 impl FaultyDisk {
@@ -38,7 +39,13 @@ impl FaultyDisk {
         // An aborted engine leaves its process alive, so no kill has dropped the cache.
         state.drop_stale_cache();
         state.mounts += 1;
-        Mount { disk: self.clone(), epoch: state.epoch, id: state.mounts, file: FileId::STORE }
+        Mount {
+            disk: self.clone(),
+            epoch: state.epoch,
+            id: state.mounts,
+            file: FileId::STORE,
+            cache_bytes: usize::MAX,
+        }
     }
 }
 
@@ -66,7 +73,18 @@ impl Mount {
         if let Some(callback) = trap {
             callback();
         }
-        self.state()
+        self.io()
+    }
+
+    /// Like [`state`](Self::state), for an operation that can meet an I/O error.
+    pub(super) fn io(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let mut state = self.state()?;
+        state.media.poll_io_error().map(|()| state)
+    }
+
+    /// Sets how much redb may cache of a store that is opened by its name. With 0, it reads each page that it needs.
+    pub(crate) fn with_cache(self, cache_bytes: usize) -> Self {
+        Self { cache_bytes, ..self }
     }
 
     fn duplicate(&self) -> Self {
@@ -88,11 +106,11 @@ impl Mount {
 
 impl StorageBackend for Mount {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.state()?.file(self.file).cache.len() as u64)
+        Ok(self.io()?.file(self.file).cache.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut state = self.state()?;
+        let mut state = self.io()?;
         let file = state.file(self.file);
         let range = file.range(offset, out.len()).map_err(|_| io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(&file.cache[range]);
@@ -110,7 +128,7 @@ impl StorageBackend for Mount {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut state = self.state()?;
+        let mut state = self.io()?;
         let end = usize::try_from(offset).map_err(|_| out_of_range())?.saturating_add(data.len());
         if self.file != FileId::STORE && end > state.file(self.file).cache.len() {
             state.submit(self.file, Operation::SetLen(end))?;
@@ -140,8 +158,12 @@ impl StorageBackend for Mount {
 }
 
 impl Files for Mount {
+    fn cache_bytes(&self) -> usize {
+        self.cache_bytes.min(lessor::knobs::CACHE_BYTES.get())
+    }
+
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {
-        let state = self.state()?;
+        let state = self.io()?;
         let file = state.directory.find(path)?;
         Ok(self.open_file(state, file))
     }
@@ -182,7 +204,7 @@ impl Files for Mount {
     }
 
     async fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
-        let state = self.state()?;
+        let state = self.io()?;
         let is_listed = |path: &&Path| !state.is_volume || path.parent() == Some(directory);
         let paths = state.directory.paths().into_iter().filter(is_listed);
         Ok(paths.filter_map(Path::file_name).map(Into::into).collect())
@@ -190,8 +212,10 @@ impl Files for Mount {
 
     async fn sync(&self, _directory: &Path) -> io::Result<()> {
         let mut state = self.step()?;
-        // Fuses and failing fsyncs hit the directory too.
-        state.fsync(FileId::DIRECTORY)?;
+        // Fuses and failing fsyncs hit the directory too, if it has something to write.
+        if state.directory.is_dirty() {
+            state.fsync(FileId::DIRECTORY)?;
+        }
         state.directory.fsync();
         Ok(())
     }

@@ -81,7 +81,7 @@ impl FileSystem for DiskFiles {
     }
 
     fn read(&self, path: &Path) -> io::Result<Box<dyn io::Read>> {
-        let content = self.mount.state()?.get(path).ok_or(io::ErrorKind::NotFound)?;
+        let content = self.mount.io()?.get(path).ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(io::Cursor::new(content)))
     }
 
@@ -104,7 +104,7 @@ impl FileSystem for DiskFiles {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        Ok(self.mount.state()?.directory.find(path).is_ok())
+        Ok(self.mount.io()?.directory.find(path).is_ok())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

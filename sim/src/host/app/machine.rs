@@ -84,10 +84,12 @@ impl Host {
     /// Starts a process without a task. End the last one on this volume first.
     #[must_use]
     pub fn boot(&self, volume: &Volume) -> Process {
+        volume.0.disarm_io_error();
         let shared = self.operator.shared.clone();
         let life =
             process::Process::new(shared, self.client, self.operator.options.clone(), None, None);
         let journal_blocks = [2, 16, 64, 128][(life.random() % 4) as usize];
+        let cache_bytes = if life.random().is_multiple_of(2) { 0 } else { usize::MAX };
         let source = life.clone();
         let random = Box::new(move || source.random());
         Process {
@@ -95,7 +97,11 @@ impl Host {
             network: self.network.clone(),
             clock: TokioRuntime::new(),
             disk: volume.0.clone(),
-            files: Arc::new(DiskFiles { mount: volume.0.mount(), random, journal_blocks }),
+            files: Arc::new(DiskFiles {
+                mount: volume.0.mount().with_cache(cache_bytes),
+                random,
+                journal_blocks,
+            }),
             was_interrupted: Arc::default(),
         }
     }
@@ -169,12 +175,22 @@ impl Process {
         });
     }
 
+    /// Lets so many operations on its disk succeed, reads among them, and fails the next.
+    pub fn arm_io_error(&self, operations: usize) {
+        self.life.note(
+            "fault",
+            &format!("an I/O error will follow {operations} operations on its disk"),
+        );
+        self.disk.arm_io_error(operations);
+    }
+
     /// Cancels the armed fault. Returns whether it has happened.
     pub fn disarm(&self) -> bool {
         self.disk.remove_trap();
         self.disk.heal();
-        self.was_interrupted.swap(false, Ordering::Relaxed)
-            && (self.has_ended() || self.disk.take_met().failed_syncs > 0)
+        let has_met_trap = self.was_interrupted.swap(false, Ordering::Relaxed)
+            && (self.has_ended() || self.disk.take_met().failed_syncs > 0);
+        self.disk.disarm_io_error() || has_met_trap
     }
 
     /// Fills its disk, until the process ends or this is called with `false`.

@@ -100,6 +100,7 @@ pub(crate) fn registry() -> Registry {
         .with(cluster::votes::Votes::new)
         .with(cluster::availability::Availability::new)
         .with(cluster::availability::Service::new)
+        .with(cluster::latency::ResponseTime::new)
         .with(cluster::handover::Handover::new)
         .with(cluster::stability::Stability::new)
         .with(cluster::catch_up::CatchUp::new)

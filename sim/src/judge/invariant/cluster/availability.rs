@@ -6,12 +6,12 @@
 //! completes each request that it may serve, so a client that renews in time keeps its lease. Needs
 //! a fast network and no overload.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId, MemberInput, Output, Request, RequestError, Ticket};
+use lessor::{MemberId, RequestError};
 
-use super::is_fast_cluster;
+use super::{ExpiredLeases, is_fast_cluster};
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::model::text;
@@ -89,9 +89,7 @@ pub(crate) struct Service {
     /// Since when each member is in the healthy majority.
     quorum: BTreeMap<MemberId, Duration>,
     gap: Gap,
-    renews: BTreeMap<(MemberId, Ticket), LeaseId>,
-    /// The leases whose renew has waited for their revoke, which the rate limit can delay beyond any timeout.
-    expired: BTreeSet<LeaseId>,
+    expired: ExpiredLeases,
     /// A failed request, and when it failed. A member may notice a gap before the old primary does.
     suspect: Option<(Duration, Check)>,
 }
@@ -127,14 +125,9 @@ impl Checker for Service {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         let Some(member) = event.member else { return Check::skip() };
+        self.expired.handle_event(event);
         match &event.kind {
-            Kind::Input(MemberInput::Request { ticket, request: Request::Renew { id } }) => {
-                self.renews.insert((member, *ticket), *id);
-            }
-            Kind::Output(Output::Waits(ticket)) => {
-                self.expired.extend(self.renews.remove(&(member, *ticket)));
-            }
-            Kind::Answered { request: Request::Renew { id }, .. } if self.expired.contains(id) => {}
+            Kind::Answered { request, .. } if self.expired.may_delay(request) => {}
             Kind::Answered { request, sent, answer, by, .. } if self.is_owed(member, *sent) => {
                 let error = match answer {
                     Ok(_) | Err(RequestError::Refused(_)) => return Check::pass(),

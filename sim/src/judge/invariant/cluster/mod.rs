@@ -1,10 +1,12 @@
 //! Availability and resource use of the Raft host, checked while faults are active.
 
-use lessor::Proposal;
+use std::collections::{BTreeMap, BTreeSet};
+
+use lessor::{LeaseId, MemberId, MemberInput, Output, Proposal, Request, Ticket};
 use postcard::ser_flavors::Size;
 
-use crate::judge::Check;
 use crate::judge::bound::Bounds;
+use crate::judge::{Check, Event, Kind};
 use crate::scenario::Script;
 
 pub(super) mod administration;
@@ -13,6 +15,7 @@ pub(super) mod backup;
 pub(super) mod catch_up;
 pub(super) mod eviction;
 pub(super) mod handover;
+pub(super) mod latency;
 pub(super) mod membership;
 pub(super) mod redirect;
 pub(super) mod resources;
@@ -25,6 +28,31 @@ pub(super) mod votes;
 /// The maximum size of the entries or the snapshot chunk in one message.
 pub(crate) fn message_bytes(max_log_bytes: u64) -> u64 {
     (max_log_bytes / 128).clamp(16, 256 << 10)
+}
+
+/// The leases whose renew has waited for their revoke, which the rate limit can delay beyond any timeout.
+#[derive(Default)]
+struct ExpiredLeases {
+    renews: BTreeMap<(Option<MemberId>, Ticket), LeaseId>,
+    expired: BTreeSet<LeaseId>,
+}
+
+impl ExpiredLeases {
+    fn handle_event(&mut self, event: &Event<'_>) {
+        match event.kind {
+            Kind::Input(MemberInput::Request { ticket, request: Request::Renew { id } }) => {
+                self.renews.insert((event.member, *ticket), *id);
+            }
+            Kind::Output(Output::Waits(ticket)) => {
+                self.expired.extend(self.renews.remove(&(event.member, *ticket)));
+            }
+            _ => {}
+        }
+    }
+
+    fn may_delay(&self, request: &Request) -> bool {
+        matches!(request, Request::Renew { id } if self.expired.contains(id))
+    }
 }
 
 /// Fails for the first count that exceeds its limit.

@@ -117,6 +117,28 @@ fn canary_healthy_majority_fails_renew() {
 }
 
 #[test]
+fn canary_request_waits_for_a_timer() {
+    for (answered_at, is_settled, is_late) in [(7, true, false), (8, true, true), (8, false, false)]
+    {
+        let request = &renew(7);
+        let mut run = Run::new(super::latency::ResponseTime::new);
+        run.event(7, Kind::Sent { call: 1, request });
+        run.health(7, &Health { is_settled, ..healthy() });
+        let sent = Duration::from_secs(7);
+        let answer = &Err(RequestError::Refused(Error::LeaseNotFound));
+        let answered = Kind::Answered {
+            call: 1,
+            by: Asker::Expectation,
+            request,
+            sent,
+            elsewhere: false,
+            answer,
+        };
+        assert_eq!(run.event(answered_at, answered), is_late);
+    }
+}
+
+#[test]
 fn canary_stop_without_handover() {
     for member in [ONE, TWO] {
         let mut run = Run::new(handover::Handover::new);
