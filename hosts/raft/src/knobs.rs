@@ -47,3 +47,11 @@ lessor::define_knobs! {
     /// The size of those requests.
     CLIENT_BYTES = 4 << 20, least 1;
 }
+
+/// The limits beyond which a call is refused. Only a simulation whose clients expect that can lower them.
+pub mod refusing {
+    lessor::define_knobs! {
+        /// The watches of a remote client. Client and member must agree on it.
+        CLIENT_WATCHES = 4_096, least 1;
+    }
+}

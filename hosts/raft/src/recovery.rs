@@ -133,10 +133,7 @@ pub fn resume(path: impl AsRef<Path>) -> Result<bool, OpenError> {
 ///
 /// The store is missing, corrupt, or open elsewhere.
 pub fn compact(path: impl AsRef<Path>) -> Result<(), OpenError> {
-    let path = path.as_ref();
-    let database = open_existing(&SystemFiles, path)?.database();
-    let mut database = Arc::into_inner(database).expect("the backend is dropped");
-    database.compact().map(drop).map_err(failed(path))
+    Recovery::new(LogIndex(0)).compact(path.as_ref())
 }
 
 /// The operations of this module, on any file system.
@@ -225,6 +222,13 @@ impl Recovery {
         let journal = BesideStore::new(self.files.clone(), path, None);
         let log = SavedLog::read(&store.database(), &journal, applied).map_err(failed(path))?;
         Ok((applied, log))
+    }
+
+    /// See [`compact`].
+    pub fn compact(&self, path: &Path) -> Result<(), OpenError> {
+        let database = open_existing(&*self.files, path)?.database();
+        let mut database = Arc::into_inner(database).expect("the backend is dropped");
+        database.compact().map(drop).map_err(failed(path))
     }
 
     fn leave_as(

@@ -21,7 +21,6 @@ pub(super) const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// Leaves room for the lengths of the keys.
 pub(super) const MAX_CALL_BYTES: u32 = (1 << 20) + (32 << 10);
 pub(super) const MAX_WATCH_KEY_BYTES: usize = 4 << 10;
-pub(super) const MAX_WATCHES: usize = 4_096;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
@@ -243,7 +242,7 @@ impl Load {
                 self.requests < knobs::CLIENT_REQUESTS.get()
                     && self.bytes < knobs::CLIENT_BYTES.get()
             }
-            Cost::Watch => self.watches < MAX_WATCHES,
+            Cost::Watch => self.watches < knobs::refusing::CLIENT_WATCHES.get(),
         }
     }
 

@@ -13,8 +13,8 @@ use tracing::warn;
 
 use super::caller::Caller;
 use super::protocol::{
-    Call, Cost, EventRecord, KindRecord, Load, MAX_WATCH_KEY_BYTES, MAX_WATCHES, Reply,
-    ScopeRecord, View, classify_protocol_1,
+    Call, Cost, EventRecord, KindRecord, Load, MAX_WATCH_KEY_BYTES, Reply, ScopeRecord, View,
+    classify_protocol_1,
 };
 use super::resync::Resync;
 
@@ -219,8 +219,9 @@ impl Router {
                 format!("a watched key has over {MAX_WATCH_KEY_BYTES} bytes; watch a prefix of it");
             return Err(Rejection::new(RejectionKind::TooLarge, why));
         }
-        if self.watches == MAX_WATCHES {
-            let why = format!("a client has {MAX_WATCHES} watches; drop some, or watch a prefix");
+        let limit = crate::knobs::refusing::CLIENT_WATCHES.get();
+        if self.watches == limit {
+            let why = format!("a client has {limit} watches; drop some, or watch a prefix");
             return Err(Rejection::new(RejectionKind::Limit, why));
         }
         Ok(())

@@ -198,8 +198,8 @@ impl Cluster {
         let (at, saved) = match process.server().filter(|_| self.run.one_in(2)) {
             Some(_) if self.run.one_in(2) => {
                 let file = save_snapshot(machine).await.map_err(|status| status.message().into());
-                let write = |file| {
-                    lock(&machine.disk).put(BACKUP, Some(&file[..]));
+                let write = |file: Vec<u8>| {
+                    lock(&machine.disk).put(BACKUP, Some(&file));
                 };
                 (machine, file.map(write))
             }
@@ -273,12 +273,12 @@ impl Cluster {
         self.run_tool(machine, "resume", |recovery| recovery.resume(STORE.as_ref()).map(drop))
     }
 
-    fn run_tool(
+    pub(crate) fn run_tool<T>(
         &self,
         machine: &Arc<Machine>,
         name: &str,
-        tool: impl Fn(Recovery) -> Result<(), OpenError>,
-    ) -> Result<(), String> {
+        tool: impl Fn(Recovery) -> Result<T, OpenError>,
+    ) -> Result<T, String> {
         loop {
             machine.note(format_args!("runs lessor-raft {name}"));
             let process = machine.new_process();

@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::disasters::id_of;
+use super::remote::RemoteClient;
 use super::run::Run;
 
 /// These configure the whole run. Each comes with its chance in percent.
-const SETTINGS: [(&str, u32); 4] = [
+const SETTINGS: [(&str, u32); 5] = [
     ("three-members", 60),
     ("five-members", 17),
     ("slow-network", 67),
+    ("remote-client", 30),
     ("interrupted-commands", 90),
 ];
 
 /// Each of these may precede a disaster, with its chance in percent.
-const INCIDENTS: [(&str, u32); 12] = [
+const INCIDENTS: [(&str, u32); 14] = [
     ("address-passes-to-namesake", 10),
     ("drill", 10),
     ("one-member-recovered", 10),
@@ -29,6 +31,8 @@ const INCIDENTS: [(&str, u32); 12] = [
     ("member-renamed", 25),
     ("membership-mistake", 33),
     ("disk-fills", 10),
+    ("io-errors", 30),
+    ("offline-tools", 20),
 ];
 
 /// All members crash, and one of these follows.
@@ -81,6 +85,8 @@ async fn incident(cluster: &mut Cluster, name: &str) {
         "defragmentations-fail" => Box::pin(cluster.fail_defragmentations(machine)).await,
         "member-renamed" => Box::pin(cluster.rename_by_mistake(machine)).await,
         "disk-fills" => Box::pin(cluster.fill_disk(machine)).await,
+        "io-errors" => Box::pin(cluster.fail_operations(machine)).await,
+        "offline-tools" => Box::pin(cluster.run_offline_tools(machine)).await,
         "membership-mistake" => {
             Box::pin(cluster.make_mistake(machine, id)).await;
             Box::pin(cluster.defragment(machine)).await;
@@ -107,11 +113,19 @@ async fn incident(cluster: &mut Cluster, name: &str) {
 async fn disaster(cluster: &mut Cluster, name: &str) {
     let machine = &cluster.run.pick(&cluster.members);
     let roster = &cluster.roster().await;
+    let client = match cluster.run.setting("remote-client") {
+        Some(_) => Some(Box::pin(RemoteClient::connect(cluster)).await),
+        None => None,
+    };
     Box::pin(cluster.crash_all()).await;
     match name {
         "backup-during-restart" => Box::pin(cluster.back_up_during_restart(machine)).await,
         "damaged-restart" => Box::pin(cluster.restart_damaged(roster)).await,
         "force" => Box::pin(cluster.force(machine, roster)).await,
         _ => Box::pin(cluster.restore_any(machine, roster)).await,
+    }
+    if let Some(client) = client {
+        cluster.settle().await;
+        Box::pin(client.must_resume(&cluster.run)).await;
     }
 }

@@ -94,6 +94,10 @@ impl Machine {
     /// Draws a fault for one of the next steps of its process on the disk.
     pub(crate) fn arm(&self, steps: usize) {
         use Interruption::{FailedFsync, Kill, PowerCut};
+        if self.run.one_in(3) {
+            // Most operations are reads and writes, which are no steps.
+            return self.process().platform.arm_io_error(self.run.below(steps * 25));
+        }
         let fault = self.run.pick(&[Kill, PowerCut, FailedFsync]);
         self.process().platform.arm(self.run.below(steps), fault);
     }

@@ -18,13 +18,20 @@ mod episodes;
 mod etcdctl;
 mod grpc;
 mod machine;
+mod maintenance;
 mod operator;
+mod remote;
 mod run;
 
 #[test]
 fn recovery_rules() {
     // The server's other knobs make it shed load, which these clients do not expect.
-    let knobs = [lessor_etcd::knobs::ALL, &[SNAPSHOT_CHUNK_BYTES, LISTED_LEASES]].concat();
+    let knobs = [
+        lessor_etcd::knobs::ALL,
+        lessor_raft::knobs::refusing::ALL,
+        &[SNAPSHOT_CHUNK_BYTES, LISTED_LEASES],
+    ]
+    .concat();
     let mut simulation = Simulation::new(Verdict::default)
         .episodes(&knobs, episodes::plan)
         .log_filter("warn,lessor_raft::transport=off")
