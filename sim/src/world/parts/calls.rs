@@ -1,9 +1,9 @@
 //! Requests in flight.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{MemberId, Request};
+use lessor::{LeaseId, MemberId, Request};
 
 use super::agenda::Slot;
 use crate::judge::Asker;
@@ -11,6 +11,8 @@ use crate::judge::Asker;
 #[derive(Default)]
 pub(crate) struct Calls {
     in_flight: BTreeMap<u64, Call>,
+    /// The calls that an RPC is carrying, by its target and their lease.
+    in_transit: BTreeSet<(MemberId, Option<LeaseId>, u64)>,
     last_id: u64,
 }
 
@@ -103,6 +105,7 @@ impl Calls {
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Option<Call> {
+        self.end_transit(id);
         self.in_flight.remove(&id)
     }
 
@@ -119,19 +122,33 @@ impl Calls {
 
     /// The member forwards a call: by RPC to this leader, or else directly.
     pub(crate) fn forward(&mut self, id: u64, by_rpc_to: Option<MemberId>) {
-        if let Some(Call { route, .. }) = self.in_flight.get_mut(&id) {
-            (route.forwarded, route.in_transit) = (true, by_rpc_to.or(route.in_transit));
+        if by_rpc_to.is_some() {
+            self.end_transit(id);
+        }
+        let Some(Call { route, request, .. }) = self.in_flight.get_mut(&id) else { return };
+        route.forwarded = true;
+        if let Some(to) = by_rpc_to {
+            route.in_transit = Some(to);
+            self.in_transit.insert((to, request.lease(), id));
         }
     }
 
     /// A request arrives by RPC. Returns the ID of the oldest call that matches, or else a new one.
     pub(crate) fn receive_rpc(&mut self, member: MemberId, request: &Request) -> u64 {
-        let known = self.in_flight.iter_mut().find_map(|(id, call)| {
-            call.route
-                .in_transit
-                .take_if(|to| *to == member && call.request == *request)
-                .map(|_| *id)
-        });
-        known.unwrap_or_else(|| self.next_id())
+        let lease = request.lease();
+        let candidates = self.in_transit.range((member, lease, 0)..=(member, lease, u64::MAX));
+        let known =
+            candidates.map(|(.., id)| *id).find(|id| self.in_flight[id].request == *request);
+        let id = known.unwrap_or_else(|| self.next_id());
+        self.end_transit(id);
+        id
+    }
+
+    fn end_transit(&mut self, id: u64) {
+        if let Some(call) = self.in_flight.get_mut(&id)
+            && let Some(to) = call.route.in_transit.take()
+        {
+            self.in_transit.remove(&(to, call.request.lease(), id));
+        }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) struct KeepAlive {
     healed: Option<Duration>,
     revokes: Revokes,
     /// Renews in flight from other clients.
-    others: BTreeMap<(MemberId, LeaseId), u64>,
+    others: BTreeMap<(LeaseId, MemberId), u64>,
 }
 
 #[derive(Debug)]
@@ -75,11 +75,14 @@ impl Invariant for KeepAlive {
         match fact {
             Fact::Guard { lease, news } => return self.handle_guard(scene, *lease, *news, checks),
             Fact::Sent { call, request: Request::Renew { id } } => {
-                self.others.insert((scene.member, *id), *call);
+                self.others.insert((*id, scene.member), *call);
             }
-            Fact::Left { call, .. } => self.others.retain(|_, other| other != call),
+            Fact::Left { call, request: Request::Renew { id }, .. } => {
+                let of_lease = (*id, MemberId(0))..=(*id, MemberId(u64::MAX));
+                self.others.extract_if(of_lease, |_, other| other == call).for_each(drop);
+            }
             Fact::Came { ticket, request: Request::Renew { id } } => {
-                if self.others.remove(&(scene.member, *id)).is_some() {
+                if self.others.remove(&(*id, scene.member)).is_some() {
                     return Ok(());
                 }
                 if let Some(guard) = self.guards.get_mut(id)
