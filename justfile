@@ -59,60 +59,9 @@ mutants *ARGS:
 mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 
-# Rust's own llvm-cov is a component of rustup that may be missing; Debian's reads the same files.
-# measures a campaign's region coverage of lessor and lessor-raft (docs/TESTING.md)
-coverage seeds="600":
-    #!/usr/bin/env bash
-    set -euo pipefail
-    command -v llvm-cov-19 >/dev/null || {
-        echo "llvm-cov-19 is missing; run: apt-get install llvm-19" >&2
-        exit 1
-    }
-    directory=${CARGO_TARGET_DIR:-target}/coverage
-    program=$directory/release/lessor-sim
-    # Instrumented build scripts would leave their profiles in the tree.
-    LLVM_PROFILE_FILE=/dev/null cargo build --locked --release --package lessor-sim --target-dir "$directory" \
-        --config 'build.rustflags=["-C","instrument-coverage"]'
-    rm -f "$directory"/*.profraw
-    LLVM_PROFILE_FILE="$directory/%p.profraw" "$program" fuzz --seeds {{ seeds }}
-    llvm-profdata-19 merge -sparse "$directory"/*.profraw -o "$directory/all.profdata"
-    # Real I/O, TLS, formatting and the test kit are left out.
-    excluded='/testing/|/(compat|describe|display|entropy|error|files|metrics|open|parse_error|pem|pinned|platform|suspend|system|tls)\.rs$'
-    inputs=("$program" -instr-profile "$directory/all.profdata" --ignore-filename-regex "$excluded")
-    llvm-cov-19 show "${inputs[@]}" -format html -output-dir "$directory/html" lessor/src hosts/raft/src
-    for crate in lessor hosts/raft; do llvm-cov-19 report "${inputs[@]}" $crate/src; done
-    echo "line by line: $directory/html/index.html"
-
-# The test is instrumented too, since the crate's generic and async functions are compiled into it.
-# measures the simulation's region coverage of lessor-etcd, without generated code (docs/TESTING.md)
-coverage-etcd seeds="100":
-    #!/usr/bin/env bash
-    set -euo pipefail
-    command -v llvm-cov-19 >/dev/null || {
-        echo "llvm-cov-19 is missing; run: apt-get install llvm-19" >&2
-        exit 1
-    }
-    directory=$(realpath -m "${CARGO_TARGET_DIR:-target}/coverage-etcd")
-    export RUSTC_WORKSPACE_WRAPPER=$directory/instrument
-    mkdir -p "$directory"
-    cat >"$RUSTC_WORKSPACE_WRAPPER" <<'END'
-    #!/usr/bin/env bash
-    case " $* " in
-    *" --crate-name lessor_etcd "* | *" --crate-name simulation "*) exec "$@" -C instrument-coverage -C opt-level=0 ;;
-    *) exec "$@" ;;
-    esac
-    END
-    chmod +x "$RUSTC_WORKSPACE_WRAPPER"
-    simulation=(cargo test --locked --package lessor-etcd-sim --test simulation --target-dir "$directory")
-    program=$("${simulation[@]}" --no-run --message-format json-render-diagnostics |
-        sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
-    rm -f "$directory"/*.profraw
-    LLVM_PROFILE_FILE="$directory/%p.profraw" LESSOR_SIM_SEEDS={{ seeds }} "${simulation[@]}" server_properties
-    llvm-profdata-19 merge -sparse "$directory"/*.profraw -o "$directory/all.profdata"
-    inputs=("$program" -instr-profile "$directory/all.profdata" hosts/etcd/src)
-    llvm-cov-19 show "${inputs[@]}" -format html -output-dir "$directory/html"
-    llvm-cov-19 report "${inputs[@]}"
-    echo "line by line: $directory/html/index.html"
+# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/TESTING.md)
+coverage *ARGS:
+    python3 -B sim/coverage/rare_branches.py {{ ARGS }}
 
 # runs the fuzz targets for FUZZ_SECONDS each, 60 by default, on the nightly toolchain (docs/TESTING.md)
 fuzz-targets:
