@@ -165,10 +165,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: cargo sim bugs --gate --no-tests
-      - run: cargo sim bugs --gate --no-tests --folder scenarios/bugs/raft
-      # These banks have no baseline, so each bug need only be found.
-      - run: cargo sim bugs --all etcd/ recovery/ --hits 1 --no-tests
+      - run: cargo sim bugs --all --gate --no-tests
       - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd-sim --test simulation recovery_rules
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client
