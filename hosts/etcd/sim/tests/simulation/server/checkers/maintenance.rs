@@ -35,11 +35,22 @@ pub(crate) fn status(
     let describe = || format!("the status is {result:?}");
     let Ok(status) = result else { return Monitoring.require(false, describe) };
     let has = |error: Error| status.errors.contains(&error.to_string());
+    let used = |state: &KeySpace| state.live_bytes() + state.history_bytes();
+    let is_full = has(Error::NoSpace);
     let fits = |state: &KeySpace| {
-        status.db_size_in_use.cast_unsigned() == state.live_bytes() + state.history_bytes()
-            && may_be_full(model, call, state, has(Error::NoSpace))
+        status.db_size_in_use.cast_unsigned() == used(state)
+            && may_be_full(model, call, state, is_full)
     };
-    Quota.require(call.local_states(model).iter().any(fits), describe)?;
+    let states = call.local_states(model);
+    Quota.require(states.iter().any(fits), || {
+        format!(
+            "the status has {} bytes in use and {} alarm, but the model has one of {:?} bytes with a quota of {}",
+            status.db_size_in_use,
+            if is_full { "an" } else { "no" },
+            Vec::from_iter(states.iter().map(used)),
+            call.settings.quota,
+        )
+    })?;
     let is_right = status.version == VERSION
         && has(Error::NoLeader) == (status.leader == 0)
         && status.raft_applied_index <= status.raft_index
