@@ -1,33 +1,35 @@
 //! The messages of etcd's v3 protocol. etcd's API reference describes them.
+//!
+//! The generated code is committed, so that users need not build a protobuf compiler. A test keeps it current.
 #![allow(missing_docs, clippy::all, reason = "generated code")]
 
 /// The encoded `FileDescriptorSet` of all messages and services.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
 pub mod etcdserverpb {
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
+    include!("generated/etcdserverpb.rs");
 }
 
 pub mod health {
-    include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
+    include!("generated/grpc.health.v1.rs");
 }
 
 pub mod mvccpb {
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
+    include!("generated/mvccpb.rs");
 }
 
 pub mod v3electionpb {
-    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
+    include!("generated/v3electionpb.rs");
 }
 
 pub mod v3lockpb {
-    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
+    include!("generated/v3lockpb.rs");
 }
 
 /// The records of the log and the store. Public for the simulation's model only.
 #[doc(hidden)]
 pub mod store {
-    include!(concat!(env!("OUT_DIR"), "/store.rs"));
+    include!("generated/store.rs");
 }
 
 use self::etcdserverpb::request_op::Request;

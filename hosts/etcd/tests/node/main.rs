@@ -1,5 +1,6 @@
 //! A node on tokio.
 
+mod generated;
 mod leases;
 mod runtimes;
 mod spawnable;
