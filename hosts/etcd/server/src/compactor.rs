@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::flags::{CompactionMode, duration};
 use crate::knobs;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -18,22 +17,6 @@ pub(crate) struct Compactor {
     retention: Retention,
     /// The revision at each of the last ticks, oldest first.
     samples: VecDeque<i64>,
-}
-
-impl Retention {
-    /// `None` for 0.
-    pub(crate) fn parse(mode: CompactionMode, text: &str) -> Result<Option<Self>, String> {
-        let retention = match (mode, text.parse::<u32>()) {
-            (_, Ok(0)) => return Ok(None),
-            (CompactionMode::Periodic, Ok(hours)) => Ok(Self::Time(HOUR * hours)),
-            (CompactionMode::Periodic, Err(_)) => duration(text).map(Self::Time),
-            (CompactionMode::Revision, Ok(revisions)) => Ok(Self::Revisions(revisions.into())),
-            (CompactionMode::Revision, Err(_)) => Err("expected a number of revisions".to_owned()),
-        };
-        let retention =
-            retention.map_err(|why| format!("--auto-compaction-retention is {text:?}: {why}"))?;
-        Ok(Some(retention).filter(|it| *it != Self::Time(Duration::ZERO)))
-    }
 }
 
 impl Compactor {
@@ -68,14 +51,12 @@ mod tests {
 
     #[test]
     fn history_is_kept_for_its_retention() {
-        let targets = |mode, text| {
-            let mut compactor = Compactor::new(Retention::parse(mode, text).unwrap()?);
-            Some(Vec::from_iter((1..=22).filter_map(|tick| compactor.handle_tick(100 * tick))))
+        let targets = |retention| {
+            let mut compactor = Compactor::new(retention);
+            Vec::from_iter((1..=22).filter_map(|tick| compactor.handle_tick(100 * tick)))
         };
-        assert_eq!(targets(CompactionMode::Periodic, "2"), Some(vec![100, 200]));
-        assert_eq!(targets(CompactionMode::Periodic, "1h54m"), Some(vec![100, 200, 300]));
-        assert_eq!(targets(CompactionMode::Revision, "30").unwrap()[..2], [70, 170]);
-        assert_eq!(["0", "0s"].map(|text| targets(CompactionMode::Periodic, text)), [None, None]);
-        assert!(Retention::parse(CompactionMode::Revision, "5m").is_err());
+        assert_eq!(targets(Retention::Time(2 * HOUR)), [100, 200]);
+        assert_eq!(targets(Retention::Time(Duration::from_mins(114))), [100, 200, 300]);
+        assert_eq!(targets(Retention::Revisions(30))[..2], [70, 170]);
     }
 }

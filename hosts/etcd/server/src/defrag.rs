@@ -1,16 +1,12 @@
 //! Returns the store's free space to the file system. redb compacts only a file that nothing else has open, so the
 //! engine restarts. The node and its replica stay, and with them all streams and waiting calls.
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lessor_etcd::{Error, KeyStore, Replica, with_tables};
 use lessor_raft::Remedy;
 use lessor_raft::simulation::FileSystem;
-use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -26,13 +22,12 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// The inner result is for the client. After an outer error the member has no engine.
 pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure> {
-    let (config, engine) = (&service.config, service.engine());
-    // A simulated disk does not fill up.
-    let directory = service.process.is_real.then(|| config.directory().to_owned());
-    let reserved = match service
-        .blocking(move || directory.as_deref().map(reserve).transpose())
-        .await
-    {
+    let config = &service.config;
+    let engine = service.engine();
+    let machine = service.process.machine.clone();
+    let directory = config.directory().to_owned();
+    // Closing the store needs room, and a failed compaction must not take the room to open it again.
+    let reserved = match service.blocking(move || machine.reserve(&directory, HEADROOM_MIB)).await {
         Ok(reserved) => reserved,
         Err(error) => {
             return Ok(Err(format!(
@@ -71,16 +66,6 @@ pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure
         let _ = engine.node.sync().await;
     }
     Ok(compacted)
-}
-
-/// Checks that there is room to close the store, and holds the room to open it, which a failed compaction could take.
-fn reserve(directory: &Path) -> io::Result<File> {
-    let (mut file, mut block) = (tempfile::tempfile_in(directory)?, vec![0; 1 << 20]);
-    // Zeros take no room on a file system that compresses.
-    SystemRandom::new().fill(&mut block).map_err(|_| io::Error::other("no random numbers"))?;
-    (0..2 * HEADROOM_MIB).try_for_each(|_| file.write_all(&block))?;
-    file.set_len(HEADROOM_MIB << 20)?;
-    Ok(file)
 }
 
 /// Unlike [`lessor_raft::compact`], this keeps to the member's cache size.

@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
-use clap::Parser as _;
 use futures_util::stream::{BoxStream, select_all};
 use futures_util::{Stream, StreamExt as _};
 use lessor::MemberId;
@@ -11,18 +10,15 @@ use lessor::driver::Handle;
 use lessor_etcd::{Node, Replica, Settings};
 use lessor_raft::Group;
 use lessor_raft::machine::BackupSource;
-use lessor_raft::simulation::{self, Platform};
+use lessor_raft::simulation;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 
 use crate::config::Config;
 pub use crate::connection::{Handler, Interceptor};
 use crate::engine::Engine;
-use crate::flags::Args;
-use crate::recorder::Metrics;
-use crate::series::Statistics;
 use crate::service::{Process, Service};
-use crate::{connection, rpc, serving};
+use crate::{connection, serving};
 
 /// A running member whose store is a `KeyStore`.
 pub struct Member {
@@ -50,39 +46,20 @@ pub async fn serve(
     let _ = run(Options::for_member(member), connections, |_| {}, terminated).await;
 }
 
-/// Initialises what all servers of a process share. Otherwise the first of them does, and its run differs from the others.
-pub fn preload() {
-    rpc::json::load_schema();
-    drop(Metrics::new());
-}
-
 /// What [`run`] starts.
 pub struct Options {
-    config: Config,
+    pub(crate) config: Config,
+    pub(crate) process: Process,
     /// Without one, the server opens its data directory.
     pub member: Option<Member>,
-    /// Whether `/metrics` has the server's own metrics. Default false.
-    pub has_metrics: bool,
 }
 
 impl Options {
-    /// The program with these flags, on a simulated machine. The error is its last message.
-    pub fn from_flags(platform: Arc<dyn Platform>, flags: &str) -> Result<Self, String> {
-        let args =
-            Args::try_parse_from(["lessor-server"].into_iter().chain(flags.split_whitespace()));
-        let args = args.map_err(|error| error.to_string())?;
-        let mut config =
-            Config::new(args, platform, &mut Vec::new()).map_err(|failure| failure.message)?;
-        // Blocking reads need threads.
-        config.node.blocking_reads = 0;
-        Ok(Self { config, member: None, has_metrics: false })
-    }
-
     /// The default flags, without a port.
     #[must_use]
     pub fn for_member(member: Member) -> Self {
         let config = Config::embedded(member.id, member.client_url.clone());
-        Self { config, member: Some(member), has_metrics: false }
+        Self { config, process: Process::default(), member: Some(member) }
     }
 
     /// For values that no flag allows.
@@ -132,7 +109,7 @@ pub struct Started {
 /// besides its ports, each through its interceptor. `on_start` is called again after each defragmentation. The error is
 /// the program's last message.
 pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    Options { config, member, has_metrics }: Options,
+    Options { config, process, member }: Options,
     connections: impl Stream<Item = (S, Option<Interceptor>)>,
     mut on_start: impl FnMut(Started),
     terminated: impl Future<Output = ()>,
@@ -141,9 +118,6 @@ pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     let permits =
         Arc::new(Semaphore::new((config.max_connections as usize).min(Semaphore::MAX_PERMITS)));
     let engine = member.map(|it| Engine::new(it.handle, it.group, it.replica, &config));
-    let metrics = has_metrics.then(Metrics::new);
-    let statistics = Statistics::register(metrics.as_ref());
-    let process = Process { metrics, statistics, ..Process::default() };
     let on_engine = |service: &Arc<Service>| {
         let engine = service.engine();
         on_start(Started {

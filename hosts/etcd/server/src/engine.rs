@@ -87,6 +87,11 @@ impl Engine {
         Self { node, group, replica, closing: Semaphore::new(0).into(), handle, backups: None }
     }
 
+    /// False if another program has opened the member.
+    pub(crate) fn has_data_dir(&self) -> bool {
+        self.backups.is_some()
+    }
+
     /// Ends the streams, and returns when the waiters among them have left their queues.
     pub(crate) async fn drain(&self) {
         self.closing.close();

@@ -1,13 +1,17 @@
 //! The code of `lessor-server`, so that `lessor-etcd-sim` can run it too. It has no stable API.
+//!
+//! An application's simulation needs only the gRPC service. So `--cfg lessor_sim_no_cli` leaves out the module `program`,
+//! and with it the dependencies for flags, TLS, JSON and metrics. No other module may import it.
+#![cfg_attr(lessor_sim_no_cli, allow(dead_code, reason = "the program uses the rest"))]
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+#[cfg(not(lessor_sim_no_cli))]
 #[doc(hidden)]
 pub use self::program::main;
 
 mod admission;
 mod budget;
-mod certificate;
 mod class;
 mod compactor;
 mod config;
@@ -17,30 +21,23 @@ mod defrag;
 #[doc(hidden)]
 pub mod embedded;
 mod engine;
-mod flags;
 mod identity;
 #[doc(hidden)]
 pub mod knobs;
 mod lifecycle;
-mod listener;
-mod log_queue;
-mod logging;
+mod machine;
 mod monitor;
 mod native;
-mod peer_access;
+#[cfg(not(lessor_sim_no_cli))]
 mod program;
-mod prometheus;
-mod recorder;
 mod renew_deadlines;
 mod revision;
 mod rpc;
 mod series;
 mod service;
 mod serving;
-mod snapshot;
 mod status;
-mod tls;
-mod tls_reload;
+mod url;
 
 /// Why the server exits.
 struct Failure {

@@ -100,7 +100,7 @@ impl Running {
     pub(crate) async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
         let (service, directory) = (&self.service, &self.service.config.data_dir);
         let stopped = service.stop().await;
-        if service.engine().backups.is_none() {
+        if !service.engine().has_data_dir() {
             return stopped.map_err(Failure::from).and(ended);
         }
         let rejected = service.engine().rejected().await;

@@ -13,7 +13,6 @@ use crate::compactor::Compactor;
 use crate::config::{Config, PROBE_INTERVAL};
 use crate::data_dir::JOINING;
 use crate::engine::Engine;
-use crate::recorder::Metrics;
 use crate::service::Service;
 use crate::{Failure, identity};
 
@@ -31,7 +30,7 @@ pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failur
     tokio::select! {
         biased;
         ended = follow_status(service, engine) => ended,
-        failure = check_token(service, engine), if engine.backups.is_some() => Err(failure),
+        failure = check_token(service, engine), if engine.has_data_dir() => Err(failure),
         never = probe(service, engine) => match never {},
         never = compact(service, engine) => match never {},
     }
@@ -95,7 +94,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             // Clients that follow the list could not find a member that was never in it.
             health = service.health();
         }
-        if health.is_ok() && !service.was_healthy() && engine.backups.is_some() {
+        if health.is_ok() && !service.was_healthy() && engine.has_data_dir() {
             note_first_health(&service.config).await;
         }
         match health {
@@ -104,7 +103,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             Err(error) => warn!(%error, "this member cannot serve reads"),
         }
         service.set_health(health);
-        service.process.metrics.iter().for_each(Metrics::run_upkeep);
+        service.process.extensions.iter().for_each(|extensions| extensions.run_upkeep());
         sleep(if health.is_ok() { service.config.probe_interval } else { PROBE_INTERVAL }).await;
     }
 }
@@ -121,12 +120,7 @@ async fn note_first_health(config: &Config) {
 
 fn report_ready(service: &Service) {
     info!("ready to serve clients");
-    #[cfg(unix)]
-    if service.process.is_real
-        && let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready])
-    {
-        warn!(%error, "cannot notify systemd");
-    }
+    service.process.machine.notify_ready();
 }
 
 /// Every member keeps track, so that a new leader can go on.

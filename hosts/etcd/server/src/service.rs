@@ -1,19 +1,26 @@
 //! What all connections share.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use http::{Request, Response};
 use lessor_etcd::Error;
+use lessor_etcd::proto::etcdserverpb::SnapshotResponse;
 use lessor_raft::Status;
+use lessor_raft::machine::BackupSource;
 use tokio::sync::{Notify, RwLock, Semaphore, mpsc, oneshot};
+use tonic::body::Body;
 
 use crate::admission::Admission;
+use crate::budget::Budget;
 use crate::class::Class;
 use crate::config::Config;
 use crate::engine::Engine;
-use crate::log_queue::LogQueue;
-use crate::recorder::Metrics;
+use crate::machine::{Machine, SimulatedMachine};
 use crate::renew_deadlines::RenewDeadlines;
 use crate::series::Statistics;
 use crate::{knobs, lock};
@@ -30,15 +37,48 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const STREAM_CLOSE_GRACE: Duration = Duration::from_millis(50);
 
 /// What a service has besides its member. By default it uses no file and no socket.
-#[derive(Default)]
 pub(crate) struct Process {
-    pub(crate) metrics: Option<Metrics>,
+    pub(crate) machine: Arc<dyn Machine>,
+    pub(crate) extensions: Option<Box<dyn Extensions>>,
     pub(crate) statistics: Statistics,
-    pub(crate) logs: Vec<LogQueue>,
     pub(crate) defragmentations: Option<mpsc::UnboundedSender<Defragmented>>,
-    /// Whether it runs on a real machine, of which it may use more than its platform offers.
-    pub(crate) is_real: bool,
 }
+
+impl Default for Process {
+    fn default() -> Self {
+        Self {
+            machine: Arc::new(SimulatedMachine),
+            extensions: None,
+            statistics: Statistics::default(),
+            defragmentations: None,
+        }
+    }
+}
+
+/// The parts that only flags switch on. `program` implements them, since an application's simulation does without them
+/// and their dependencies.
+pub(crate) trait Extensions: Send + Sync {
+    fn serve_json(
+        &self,
+        service: Arc<Service>,
+        budget: Arc<Budget>,
+        request: Request<Body>,
+    ) -> BoxFuture<'_, Result<Response<Body>, tonic::Status>>;
+
+    fn render_metrics<'a>(&'a self, service: &'a Service) -> BoxFuture<'a, String>;
+
+    /// Frees the samples that no scrape has taken.
+    fn run_upkeep(&self);
+
+    /// Saves a backup. The responses have no header.
+    fn snapshot<'a>(
+        &'a self,
+        service: Arc<Service>,
+        backups: &'a BackupSource,
+    ) -> BoxFuture<'a, io::Result<SnapshotChunks>>;
+}
+
+pub(crate) type SnapshotChunks = BoxStream<'static, io::Result<SnapshotResponse>>;
 
 pub(crate) struct Service {
     pub(crate) config: Config,
@@ -164,10 +204,11 @@ impl Service {
 
     /// The size of the store's file.
     pub(crate) async fn file_bytes(&self) -> u64 {
-        if !self.process.is_real {
+        if !self.engine().has_data_dir() {
             return 0;
         }
+        let machine = self.process.machine.clone();
         let store = self.config.raft.path.clone();
-        self.blocking(move || store.metadata().map_or(0, |file| file.len())).await
+        self.blocking(move || machine.file_bytes(&store)).await
     }
 }

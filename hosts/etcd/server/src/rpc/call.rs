@@ -26,7 +26,7 @@ const BACKPRESSURE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An admitted call.
 #[derive(Clone)]
-pub(super) struct Call {
+pub(crate) struct Call {
     service: Arc<Service>,
     budget: Arc<Budget>,
     method: &'static Method,
@@ -37,7 +37,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn admit(
+    pub(crate) fn admit(
         service: Arc<Service>,
         budget: Arc<Budget>,
         method: &'static Method,
@@ -74,7 +74,7 @@ impl Call {
         ))
     }
 
-    pub(super) fn max_message_bytes(&self) -> usize {
+    pub(crate) fn max_message_bytes(&self) -> usize {
         match self.method.shape {
             Shape::Bidirectional => MAX_STREAMED_BYTES.get(),
             Shape::Unary | Shape::ServerStream => {
@@ -83,7 +83,7 @@ impl Call {
         }
     }
 
-    pub(super) async fn run(self, mut requests: Requests) -> Result<Responses, Status> {
+    pub(crate) async fn run(self, mut requests: Requests) -> Result<Responses, Status> {
         if self.is_compressed {
             let permit = self.permit.clone();
             requests =
@@ -120,6 +120,8 @@ impl Call {
         let mut responses = if matches!(method.class, Class::Waiting | Class::KeepAlive) {
             drop(gate);
             let needs_replica = method.class == Class::Waiting;
+            // As in etcd, a lock or a campaign keeps its place in the queue while there is no leader.
+            let requires_leader = requires_leader && method.shape != Shape::Unary;
             let unfit = async move {
                 status(context.service.unfit(&context.engine, requires_leader, needs_replica).await)
             };

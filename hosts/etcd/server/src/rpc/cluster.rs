@@ -14,8 +14,8 @@ use tonic::Status;
 use tracing::info;
 
 use super::handler::Context;
-use crate::flags::Url;
 use crate::status::status;
+use crate::url::Url;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// For asking whether a new member runs already.
@@ -28,7 +28,7 @@ impl Context {
         request: MemberListRequest,
     ) -> Result<MemberListResponse, Status> {
         let mut list = self.engine.node.member_list(request).await.map_err(status)?;
-        let scheme = if self.service.config.has_peer_tls() { "https" } else { "http" };
+        let scheme = if self.service.config.has_peer_tls { "https" } else { "http" };
         let member = |entry: RosterEntry| {
             let (id, is_learner) = (entry.member.0, !entry.votes);
             let known = list.members.iter().find(|member| member.id == id);
@@ -54,7 +54,7 @@ impl Context {
                 "lessor-server has no permanent learners; add it as a voter, which it becomes only when it has caught up",
             ));
         }
-        let has_tls = self.service.config.has_peer_tls();
+        let has_tls = self.service.config.has_peer_tls;
         let url = match &request.peer_ur_ls[..] {
             [url] => {
                 url.parse::<Url>().ok().filter(|url| url.is_tls == has_tls && !url.is_wildcard())
@@ -169,7 +169,7 @@ impl Context {
     pub(super) fn admin(&self, roster: &Roster, member: MemberId) -> Option<Admin> {
         let (config, raft) = (&self.service.config, &self.service.config.raft);
         // Behind NAT a member may not reach its own advertised address, but only that is in its certificate.
-        let own = raft.listen.as_ref().filter(|_| member == raft.member && !config.has_peer_tls());
+        let own = raft.listen.as_ref().filter(|_| member == raft.member && !config.has_peer_tls);
         let address = own.or(roster.get(member)?.address.as_ref()).or(raft.members.get(&member))?;
         Some(config.admin(member, address))
     }

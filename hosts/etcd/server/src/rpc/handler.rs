@@ -13,38 +13,38 @@ use crate::class::Class;
 use crate::engine::Engine;
 use crate::service::Service;
 
-pub(super) struct Method {
+pub(crate) struct Method {
     /// `/<package>.<service>/<method>`
-    pub(super) path: &'static str,
+    pub(crate) path: &'static str,
     /// Below `/v3/`.
-    pub(super) json_paths: &'static [&'static str],
-    pub(super) class: Class,
-    pub(super) shape: Shape,
-    pub(super) call: Handler,
+    pub(crate) json_paths: &'static [&'static str],
+    pub(crate) class: Class,
+    pub(crate) shape: Shape,
+    pub(crate) call: Handler,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     Unary,
     ServerStream,
     Bidirectional,
 }
 
-pub(super) type Handler = fn(Context, Requests) -> Running;
-pub(super) type Running = BoxFuture<'static, Result<Responses, Status>>;
-pub(super) type Requests = BoxStream<'static, Result<Bytes, Status>>;
-pub(super) type Responses = BoxStream<'static, Result<Vec<u8>, Status>>;
+pub(crate) type Handler = fn(Context, Requests) -> Running;
+pub(crate) type Running = BoxFuture<'static, Result<Responses, Status>>;
+pub(crate) type Requests = BoxStream<'static, Result<Bytes, Status>>;
+pub(crate) type Responses = BoxStream<'static, Result<Vec<u8>, Status>>;
 
 /// What a handler works with.
 #[derive(Clone)]
-pub(super) struct Context {
-    pub(super) service: Arc<Service>,
-    pub(super) engine: Arc<Engine>,
-    pub(super) budget: Arc<Budget>,
+pub(crate) struct Context {
+    pub(crate) service: Arc<Service>,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) budget: Arc<Budget>,
 }
 
 /// Ends the responses with an error, if that comes before their own end.
-pub(super) fn until(
+pub(crate) fn until(
     responses: Responses,
     failed: impl Future<Output = Status> + Send + 'static,
 ) -> Responses {

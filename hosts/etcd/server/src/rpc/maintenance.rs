@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::{Stream, stream};
+use futures_util::{Stream, TryStreamExt as _, stream};
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::alarm_request::AlarmAction;
 use lessor_etcd::proto::etcdserverpb::{
@@ -18,7 +18,6 @@ use tonic::Status;
 
 use super::handler::Context;
 use crate::service::ETCD_VERSION;
-use crate::snapshot::Snapshot;
 use crate::status::status;
 
 const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,16 +95,10 @@ impl Context {
         let backups = engine.backups.as_ref().filter(|_| roster.get(roster.member).is_some());
         let backups = backups
             .ok_or_else(|| Status::unavailable("this member has not joined its cluster yet"))?;
-        let snapshot = Snapshot::save(&self.service, backups).await.map_err(failed)?;
-        let (service, header) = (self.service.clone(), self.engine.node.header());
-        Ok(stream::try_unfold(Some(snapshot), move |snapshot| {
-            service.blocking(move || {
-                let Some(snapshot) = snapshot else { return Ok(None) };
-                let (blob, rest) = snapshot.read().map_err(failed)?;
-                let remaining_bytes = rest.as_ref().map_or(0, Snapshot::remaining_bytes);
-                Ok(Some((SnapshotResponse { header, remaining_bytes, blob }, rest)))
-            })
-        }))
+        let extensions = self.service.process.extensions.as_ref().expect("a flag has allowed this");
+        let chunks = extensions.snapshot(self.service.clone(), backups).await.map_err(failed)?;
+        let header = self.engine.node.header();
+        Ok(chunks.map_ok(move |chunk| SnapshotResponse { header, ..chunk }).map_err(failed))
     }
 
     pub(super) async fn auth_status(

@@ -93,7 +93,7 @@ macro_rules! server {
 }
 
 #[rustfmt::skip]
-pub(super) static METHODS: &[Method] = &[
+pub(crate) static METHODS: &[Method] = &[
     unary("/etcdserverpb.KV/Range", &["kv/range"], Request, read!(range)),
     unary("/etcdserverpb.KV/Put", &["kv/put"], Request, write!(put, |it: &PutRequest| it.prev_kv)),
     unary("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Release,

@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use lessor_etcd::Error;
 use serde_json::json;
 use tonic::Status;
 use tonic::body::Body;
 
+use self::plain::{failure, respond, response};
 use crate::budget::Budget;
-use crate::prometheus;
 use crate::service::{ETCD_VERSION, Service};
 
-mod call;
+pub(crate) mod call;
 mod cluster;
 mod grpc;
-mod handler;
-pub(crate) mod json;
+pub(crate) mod handler;
 mod maintenance;
-mod methods;
+pub(crate) mod methods;
+pub(crate) mod plain;
 mod statistics;
 
 pub(crate) async fn route(
@@ -31,37 +31,45 @@ pub(crate) async fn route(
     serves_rpcs: bool,
 ) -> Response<Body> {
     let content_type = request.headers().get(CONTENT_TYPE);
+    let extensions = service.process.extensions.as_ref();
     match request.uri().path() {
         "/version" => {
             let versions = json!({ "etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0", "lessor": env!("CARGO_PKG_VERSION") });
-            json::respond(StatusCode::OK, &versions)
+            respond(StatusCode::OK, &versions)
         }
         "/livez" => response(StatusCode::OK, "text/plain", Body::new(Full::<Bytes>::from("ok\n"))),
         "/health" | "/readyz" => {
             match health(&service, request.uri().query().unwrap_or_default()).await {
-                Ok(()) => json::respond(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
-                Err(error) => json::respond(
+                Ok(()) => respond(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
+                Err(error) => respond(
                     StatusCode::SERVICE_UNAVAILABLE,
                     &json!({ "health": "false", "reason": error.to_string() }),
                 ),
             }
         }
         "/metrics" => {
-            let body = Body::new(Full::<Bytes>::from(prometheus::render(&service).await));
+            let text = match extensions {
+                Some(extensions) => extensions.render_metrics(&service).await,
+                None => String::new(),
+            };
+            let body = Body::new(Full::<Bytes>::from(text));
             response(StatusCode::OK, "text/plain; version=0.0.4", body)
         }
         _ if !serves_rpcs => {
-            json::failure(&Status::not_found("this listener has /health, /metrics and /version"))
+            failure(&Status::not_found("this listener has /health, /metrics and /version"))
         }
         _ if content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) => {
             grpc::serve(service, budget, request).await.unwrap_or_else(Status::into_http)
         }
-        _ if !service.config.serves_json => {
-            json::failure(&Status::not_found("the JSON gateway is off; see --enable-grpc-gateway"))
-        }
-        _ => json::serve(service, budget, request)
-            .await
-            .unwrap_or_else(|status| json::failure(&status)),
+        _ => match extensions.filter(|_| service.config.serves_json) {
+            Some(extensions) => {
+                let served = extensions.serve_json(service.clone(), budget, request).await;
+                served.unwrap_or_else(|status| failure(&status))
+            }
+            None => {
+                failure(&Status::not_found("the JSON gateway is off; see --enable-grpc-gateway"))
+            }
+        },
     }
 }
 
@@ -75,11 +83,4 @@ async fn health(service: &Service, query: &str) -> Result<(), Error> {
         return Ok(());
     }
     service.engine().node.usage().await.map(drop)
-}
-
-fn response(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
 }

@@ -1,16 +1,15 @@
 //! The metrics of calls, under the names and labels that etcd's gRPC server has.
 #![expect(clippy::disallowed_methods, reason = "durations go only into metrics")]
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use metrics::{Counter, counter, gauge, histogram, with_local_recorder};
+use metrics::{Counter, Recorder, counter, gauge, histogram, with_local_recorder};
 use tonic::Code;
 
 use super::handler::{Method, Requests, Responses, Shape};
 use super::methods::METHODS;
-use crate::recorder::Metrics;
 use crate::series::{MethodSeries, Series, Statistics};
 
 const STARTED: &str = "grpc_server_started_total";
@@ -33,14 +32,13 @@ struct Proposal<'a>(&'a Statistics);
 
 impl Statistics {
     /// Queries for rates and differences need the series before the first call.
-    pub(crate) fn register(metrics: Option<&Metrics>) -> Self {
-        let Some(recorder) = metrics.map(Metrics::recorder) else { return Self::default() };
+    pub(crate) fn register(recorder: &Arc<dyn Recorder + Send + Sync>) -> Self {
         let of_method = |method| MethodSeries {
             started: counter!(STARTED, &labels(method)),
             succeeded: handled(method, Code::Ok),
             duration: OnceLock::new(),
         };
-        let series = with_local_recorder(&*recorder, || Series {
+        let series = with_local_recorder(&**recorder, || Series {
             recorder: recorder.clone(),
             methods: METHODS.iter().map(of_method).collect(),
             received: counter!(RECEIVED),

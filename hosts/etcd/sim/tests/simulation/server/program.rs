@@ -61,7 +61,9 @@ async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine
     };
     let (flags, text) = draw_flags(id, &machine.peers(), profile, &random);
     let mut server = Options::from_flags(Arc::new(machine.clone()), &text).unwrap();
-    server.has_metrics = profile.has_metrics;
+    if profile.has_metrics {
+        server.enable_metrics();
+    }
     draw_settings(server.settings(), profile, &random);
     let settings = server.settings().clone();
     let reader = Arc::new(Node::new(handle.clone(), replica.clone(), Settings::default()));

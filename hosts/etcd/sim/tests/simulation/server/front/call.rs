@@ -29,7 +29,7 @@ static SCHEMA: LazyLock<DescriptorPool> =
 /// Hash maps take their keys from the thread, so this must not happen in the first run alone.
 pub(crate) fn preload() {
     LazyLock::force(&SCHEMA);
-    lessor_server::embedded::preload();
+    lessor_server::embedded::Options::preload();
 }
 
 /// Its gRPC path, and those of the JSON gateway.

@@ -10,8 +10,8 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
 
-use crate::flags::{Args, TlsVersion};
 use crate::lock;
+use crate::program::flags::{Args, TlsVersion};
 
 pub(crate) struct ClientTls {
     /// Has the versions and cipher suites.

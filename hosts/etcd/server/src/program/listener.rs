@@ -13,11 +13,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use super::logging::Backoff;
+use super::tls::ClientTls;
 use crate::config::Config;
 use crate::connection::{self, Stream};
-use crate::logging::Backoff;
 use crate::service::Service;
-use crate::tls::ClientTls;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -38,7 +38,10 @@ struct Listener {
 }
 
 impl Listeners {
-    pub(crate) async fn bind(config: &Config) -> Result<Self, String> {
+    pub(crate) async fn bind(
+        config: &Config,
+        tls: Option<&Arc<ClientTls>>,
+    ) -> Result<Self, String> {
         let clients = Arc::new(Semaphore::new(connection_limit(config.max_connections)));
         let monitors = Arc::new(Semaphore::new(MAX_METRICS_CONNECTIONS));
         let mut listeners = Vec::new();
@@ -51,7 +54,7 @@ impl Listeners {
                     format!("cannot listen on {url}: {error}; choose another URL")
                 })?;
                 info!(%url, "listening for {}", if serves_rpcs { "clients" } else { "monitoring" });
-                let tls = config.tls.clone().filter(|_| url.is_tls);
+                let tls = tls.filter(|_| url.is_tls).cloned();
                 listeners.push(Listener {
                     socket,
                     tls,

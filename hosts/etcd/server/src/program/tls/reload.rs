@@ -4,24 +4,18 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use lessor::driver::{Runtime as _, TokioRuntime};
-use lessor_raft::Security;
 use tracing::{info, warn};
 
-use crate::config::Config;
+use super::Certificates;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls the files, since they are often replaced through symbolic links, which defeats notifications.
-pub(crate) async fn run(config: &Config) -> Infallible {
-    let tls_of = |security: &Security| {
-        if let Security::Tls(tls) = security { Some(tls.clone()) } else { None }
-    };
-    let (peers, native) =
-        (tls_of(&config.raft.security), config.native.as_ref().and_then(|it| tls_of(&it.security)));
+pub(in crate::program) async fn run(certificates: &Certificates) -> Infallible {
     let mut errors = [None, None, None];
-    while config.tls.is_some() || peers.is_some() {
+    while certificates.clients.is_some() || certificates.peers.is_some() {
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        let (clients, peers, native) = (config.tls.clone(), peers.clone(), native.clone());
+        let Certificates { clients, peers, native, .. } = certificates.clone();
         let reload = move || {
             [
                 clients.map(|it| it.reload()),
@@ -31,7 +25,7 @@ pub(crate) async fn run(config: &Config) -> Infallible {
         };
         let results = TokioRuntime::new().run_blocking(reload).await;
         if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
-            config.check_authorities();
+            certificates.check_authorities();
         }
         for ((result, logged), side) in
             results.into_iter().zip(&mut errors).zip(["clients", "peers", "lessor's own clients"])

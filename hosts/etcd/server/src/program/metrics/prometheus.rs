@@ -1,14 +1,12 @@
 //! `/metrics`. Where a metric means the same as one of etcd, it has that name too, for etcd's alerts and dashboards.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use lessor_etcd::{Node, Usage};
 use metrics::{counter, gauge, with_local_recorder};
 
+use super::recorder::{GRANTED, LEASES, Metrics};
 use crate::class::Class;
-use crate::log_queue::LogQueue;
-use crate::recorder::{GRANTED, LEASES};
 use crate::service::{ETCD_VERSION, Service};
 
 /// Ours, etcd's, and the label that etcd has for `peer`.
@@ -35,15 +33,14 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("lessor_server_used_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes", ""),
 ];
 
-pub(crate) async fn render(service: &Service) -> String {
-    let Some(metrics) = &service.process.metrics else { return String::new() };
+pub(crate) async fn render(service: &Service, metrics: &Metrics) -> String {
     let node = service.engine().node.clone();
     // A member whose disk hangs must still report the rest.
     let sizes = async { Some((node.usage().await.ok()?, service.file_bytes().await)) };
     let sizes = tokio::time::timeout(Duration::from_secs(1), sizes).await.ok().flatten();
     with_local_recorder(&*metrics.recorder(), || set_gauges(service, &node, sizes));
     let text = metrics.render();
-    [aliases(&text), service.process.is_real.then(process).unwrap_or_default(), text].concat()
+    [aliases(&text), service.process.machine.process_metrics(), text].concat()
 }
 
 fn set_gauges(service: &Service, node: &Node, sizes: Option<(Usage, u64)>) {
@@ -59,7 +56,7 @@ fn set_gauges(service: &Service, node: &Node, sizes: Option<(Usage, u64)>) {
         counter!(GRANTED).absolute(usage.granted);
     }
     counter!("lessor_server_dropped_log_lines_total")
-        .absolute(service.process.logs.iter().map(LogQueue::dropped).sum());
+        .absolute(service.process.machine.dropped_log_lines());
     gauge!("lessor_server_quota_bytes").set(service.config.node.quota as f64);
     gauge!("lessor_server_revision").set(node.header().unwrap_or_default().revision as f64);
     gauge!("lessor_server_healthy").set(u8::from(service.health().is_ok()));
@@ -86,24 +83,4 @@ fn aliases(text: &str) -> String {
         }
     }
     copies
-}
-
-/// Written here, because `metrics` has no counter of fractions.
-fn process() -> String {
-    let (process, mut text) = (metrics_process::collector::collect(), String::new());
-    let whole = |value: Option<u64>| value.map(|value| value as f64);
-    for (name, kind, value) in [
-        ("cpu_seconds_total", "counter", process.cpu_seconds_total),
-        ("open_fds", "gauge", whole(process.open_fds)),
-        ("max_fds", "gauge", whole(process.max_fds)),
-        ("resident_memory_bytes", "gauge", whole(process.resident_memory_bytes)),
-        ("virtual_memory_bytes", "gauge", whole(process.virtual_memory_bytes)),
-        ("start_time_seconds", "gauge", whole(process.start_time_seconds)),
-    ] {
-        if let Some(value) = value {
-            writeln!(text, "# TYPE process_{name} {kind}\nprocess_{name} {value}")
-                .expect("a string grows");
-        }
-    }
-    text
 }

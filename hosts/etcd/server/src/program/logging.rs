@@ -11,7 +11,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, fmt};
 
-use crate::log_queue::LogQueue;
+use super::log_queue::LogQueue;
 
 /// Returns the queue of each output. Drain them before the process exits.
 pub(crate) fn install(level: Level, outputs: &[String]) -> Result<Vec<LogQueue>, String> {

@@ -65,7 +65,7 @@ struct Ttls(Histogram);
 
 fn is_replaced(key: &Key, metadata: &Metadata<'_>) -> bool {
     [LEASES, GRANTED].contains(&key.name())
-        && metadata.target() != concat!(env!("CARGO_CRATE_NAME"), "::prometheus")
+        && metadata.target() != concat!(env!("CARGO_CRATE_NAME"), "::program::metrics::prometheus")
 }
 
 impl Recorder for WithoutHiddenLease {

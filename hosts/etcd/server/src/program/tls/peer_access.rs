@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use lessor_raft::Security;
 use lessor_raft::pem::PemFile;
+use lessor_raft::{Security, Tls};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tracing::warn;
 
-use crate::certificate::Certificate;
-use crate::flags::Args;
-use crate::tls::ClientTls;
+use super::certificate::Certificate;
+use super::clients::ClientTls;
+use crate::program::flags::Args;
 
 const FLAGS: &str = "--peer-cert-allowed-cn or --peer-cert-allowed-hostname";
 
@@ -64,9 +64,8 @@ fn check_hosts(certificate: &CertificateDer<'_>, allowed: &[ServerName<'_>]) -> 
 }
 
 /// Warns if a peer port without allowed names accepts the certificates of clients.
-pub(crate) fn check_authorities(peers: &Security, clients: &ClientTls) {
-    if let Security::Tls(peers) = peers
-        && let Some(clients) = clients.certificate_files()
+pub(crate) fn check_authorities(peers: &Tls, clients: &ClientTls) {
+    if let Some(clients) = clients.certificate_files()
         && is_trusted_by(&clients, &peers.certificate_files())
     {
         warn!(

@@ -6,9 +6,9 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 
-pub(crate) use self::args::{Args, ClusterState, CompactionMode, DEFAULT_MAX_STREAMS, TlsVersion};
+pub(crate) use self::args::{Args, ClusterState, CompactionMode, TlsVersion};
 use self::unused::Treatment;
-pub(crate) use self::values::{Url, duration};
+pub(crate) use self::values::duration;
 
 mod args;
 mod file;

@@ -9,9 +9,9 @@ use clap::{Arg, Parser, ValueEnum};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tracing::Level;
 
-use super::values::{Url, duration, host, level, member, number, quota};
-
-pub(crate) const DEFAULT_MAX_STREAMS: u32 = 16_384;
+use super::values::{duration, host, level, member, number, quota};
+use crate::config::DEFAULT_MAX_STREAMS;
+use crate::url::Url;
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.
 #[derive(Parser)]

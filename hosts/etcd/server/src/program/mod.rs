@@ -1,4 +1,4 @@
-//! The server on a real machine: its flags, files, ports and signals.
+//! The server as a program: its flags, certificates, ports, logs, metrics, JSON gateway and signals.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -6,13 +6,27 @@ use std::sync::Arc;
 use lessor_raft::machine::TokioPlatform;
 use tracing::{error, warn};
 
+use self::listener::Listeners;
+use self::log_queue::LogQueue;
+use self::metrics::Metrics;
+use self::real_machine::RealMachine;
+use self::tls::Certificates;
 use crate::config::Config;
-use crate::listener::Listeners;
-use crate::log_queue::LogQueue;
-use crate::recorder::Metrics;
-use crate::series::Statistics;
-use crate::service::{Process, Service};
-use crate::{Failure, flags, logging, serving, tls_reload};
+use crate::service::Service;
+use crate::{Failure, serving};
+
+mod config;
+mod extensions;
+mod flags;
+mod json;
+mod listener;
+mod log_queue;
+mod logging;
+mod metrics;
+mod real_machine;
+mod simulated;
+mod snapshot;
+mod tls;
 
 /// Runs the program.
 #[must_use]
@@ -22,9 +36,9 @@ pub fn main() -> ExitCode {
     let mut warnings = Vec::new();
     let configured = flags::parse(&mut warnings).map_err(Failure::flags).and_then(|args| {
         let logs = logging::install(args.log_level, &args.log_outputs).map_err(Failure::flags)?;
-        Ok((Config::new(args, platform, &mut warnings)?, logs))
+        Ok((config::configure(args, platform, &mut warnings)?, logs))
     });
-    let (config, logs) = match configured {
+    let ((config, certificates), logs) = match configured {
         Ok(configured) => configured,
         Err(Failure { code, message }) => {
             eprintln!("lessor-server: {message}");
@@ -32,8 +46,8 @@ pub fn main() -> ExitCode {
         }
     };
     warnings.iter().for_each(|warning| warn!("{warning}"));
-    config.check_authorities();
-    let outcome = runtime.block_on(run(config, logs.clone()));
+    certificates.check_authorities();
+    let outcome = runtime.block_on(run(config, &certificates, logs.clone()));
     // A commit may hang on the disk.
     runtime.shutdown_background();
     let code = outcome.map_or_else(
@@ -47,21 +61,24 @@ pub fn main() -> ExitCode {
     code
 }
 
-async fn run(config: Config, logs: Vec<LogQueue>) -> Result<(), Failure> {
+async fn run(
+    config: Config,
+    certificates: &Certificates,
+    logs: Vec<LogQueue>,
+) -> Result<(), Failure> {
     let terminated = termination().map_err(|error| format!("cannot handle signals: {error}"))?;
     let metrics = Some(Metrics::new().install()?);
-    let listeners = Listeners::bind(&config).await?;
+    let listeners = Listeners::bind(&config, certificates.clients.as_ref()).await?;
     config.data_dir.remove_unfinished_snapshots();
     let permits = listeners.client_permits();
     let accept = async |service: Arc<Service>| {
         tokio::select! {
             biased;
             never = listeners.serve(&service) => match never {},
-            never = tls_reload::run(&service.config) => match never {},
+            never = tls::reload::run(certificates) => match never {},
         }
     };
-    let statistics = Statistics::register(metrics.as_ref());
-    let process = Process { metrics, statistics, logs, is_real: true, ..Process::default() };
+    let process = extensions::process(Arc::new(RealMachine { logs }), metrics);
     serving::run(config, None, process, permits, accept, |_| {}, terminated).await
 }
 

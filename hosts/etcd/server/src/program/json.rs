@@ -13,20 +13,18 @@ use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
     SerializeOptions,
 };
-use serde_json::{Value, json};
+use serde_json::json;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 
-use super::call::Call;
-use super::handler::Method;
-use super::methods::METHODS;
-use super::response;
 use crate::budget::Budget;
 use crate::knobs::INLINE_JSON_BYTES;
+use crate::rpc::call::Call;
+use crate::rpc::handler::Method;
+use crate::rpc::methods::METHODS;
+use crate::rpc::plain::{JSON, describe, http_status, respond, response};
 use crate::service::Service;
 use crate::status::{too_large, unimplemented};
-
-const JSON: &str = "application/json";
 
 static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).expect("the build has checked it")
@@ -87,14 +85,6 @@ pub(super) async fn serve(
     Ok(response(StatusCode::OK, JSON, Body::new(StreamBody::new(frames))))
 }
 
-pub(super) fn respond(status: StatusCode, value: &Value) -> Response<Body> {
-    response(status, JSON, Body::new(Full::<Bytes>::from(value.to_string())))
-}
-
-pub(super) fn failure(status: &Status) -> Response<Body> {
-    respond(http_status(status.code()), &describe(status))
-}
-
 fn find(path: &str) -> Result<&'static Method, Status> {
     let Some(name) = ["/v3/", "/v3beta/"].iter().find_map(|prefix| path.strip_prefix(prefix))
     else {
@@ -112,31 +102,11 @@ fn descriptor(method: &Method) -> MethodDescriptor {
     service.methods().find(|method| method.name() == name).expect("the schema has every method")
 }
 
-/// Different versions of etcd put the text into different fields.
-fn describe(status: &Status) -> Value {
-    json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() })
-}
-
 fn stream_error(status: &Status) -> Bytes {
     let (code, http) = (status.code() as i32, http_status(status.code()).as_u16());
     let error =
         json!({ "code": code, "grpc_code": code, "http_code": http, "message": status.message() });
     format!("{}\n", json!({ "error": error })).into()
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "the server sends no other code")]
-fn http_status(code: Code) -> StatusCode {
-    match code {
-        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
-        Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::DeadlineExceeded | Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
-    }
 }
 
 async fn translate(
@@ -246,8 +216,8 @@ impl Splitter {
 
 #[cfg(test)]
 mod tests {
-    use super::super::handler::Shape;
     use super::*;
+    use crate::rpc::handler::Shape;
 
     #[test]
     fn the_table_and_the_schema_have_the_same_methods() {

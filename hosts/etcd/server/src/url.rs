@@ -1,13 +1,8 @@
-//! The values of flags, in the forms that Go accepts.
+//! The URL of a listener or a peer.
 
 use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs as _};
-use std::ops::RangeInclusive;
 use std::str::FromStr;
-use std::time::Duration;
-
-use tokio_rustls::rustls::pki_types::ServerName;
-use tracing::Level;
 
 /// `http://host:port` or `https://host:port`.
 #[derive(Clone, PartialEq)]
@@ -70,53 +65,5 @@ impl FromStr for Url {
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
-    }
-}
-
-pub(super) fn member(text: &str) -> Result<(String, Url), &'static str> {
-    let (name, url) = text.split_once('=').ok_or("expected NAME=URL")?;
-    Ok((name.trim().to_owned(), url.parse()?))
-}
-
-pub(super) fn host(text: &str) -> Result<ServerName<'static>, &'static str> {
-    let host = text.trim_matches(['[', ']']).to_owned();
-    host.try_into()
-        .map_err(|_| "expected a host name or an IP address, without a port or a wildcard")
-}
-
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(&text.replace('µ', "u"))
-        .map_err(|error| format!("{error}; expected a time such as 500ms, 1.5s or 1h30m"))
-}
-
-/// Decimal or with `0x`, and with any underscores.
-pub(super) fn number<T: TryFrom<u64>>(
-    range: RangeInclusive<u64>,
-) -> impl Fn(&str) -> Result<T, String> + Clone {
-    move |text| {
-        let text = text.replace('_', "");
-        let number =
-            text.strip_prefix("0x").map_or(text.parse(), |hex| u64::from_str_radix(hex, 16));
-        let number = number.ok().filter(|number| range.contains(number));
-        number.and_then(|number| number.try_into().ok()).ok_or_else(|| {
-            format!("expected a whole number from {} to {}", range.start(), range.end())
-        })
-    }
-}
-
-/// As in etcd, a negative one is no limit.
-pub(super) fn quota(text: &str) -> Result<u64, String> {
-    const UNLIMITED: u64 = 1 << 62;
-    if text.parse::<i64>().is_ok_and(i64::is_negative) {
-        Ok(UNLIMITED)
-    } else {
-        number(0..=u64::MAX)(text)
-    }
-}
-
-pub(super) fn level(text: &str) -> Result<Level, &'static str> {
-    match text {
-        "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
-        text => text.parse().map_err(|_| "expected debug, info, warn or error"),
     }
 }
