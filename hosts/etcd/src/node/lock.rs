@@ -39,18 +39,47 @@ impl Node {
         if lease == 0 {
             lease = self.grant(LeaseGrantRequest { ttl: self.limits().lock_ttl, id: 0 }).await?.id;
         }
-        let (queue, sign) = (Queue::new(name), if lease < 0 { "-" } else { "" });
+        let queue = Queue::new(name);
+        let sign = if lease < 0 { "-" } else { "" };
         let key = [&queue.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
+        if let Some(held) = self.find_held(&queue, &key, &value).await? {
+            return Ok(held);
+        }
         let put =
             PutRequest { key: key.clone(), value, lease, prev_kv: true, ..PutRequest::default() };
         // In a task, so that a key is cleaned up even if this call is cancelled while it is being written.
-        let ((sender, enqueued), enqueue) =
-            (oneshot::channel(), Waiter::new(self, &key).enqueue(queue.clone(), put));
+        let (sender, enqueued) = oneshot::channel();
+        let enqueue = Waiter::new(self, &key).enqueue(queue.clone(), put);
         self.0.executor.spawn(async move { drop(sender.send(enqueue.await)) });
         let mut waiter = enqueued.await.map_err(|_| Error::Stopped)??;
-        let confirmed_at = self.wait_for_turn(&queue, &waiter).await?;
+        let confirmed_at =
+            if waiter.leaves { self.wait_for_turn(&queue, &waiter).await? } else { waiter.written };
         waiter.leaves = false;
         Ok(Held { key, lease, created: waiter.created, confirmed_at })
+    }
+
+    /// Finds a key that was the first of its queue when it was last written. No cancelled call can delete such a key, so
+    /// a repeated call need not write it again.
+    async fn find_held(
+        &self,
+        queue: &Queue,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Held>, Error> {
+        self.sync().await?;
+        let own = Key::from(key);
+        let found = self.read(|view, _| Some((view.revision, view.get(&own)?.to_proto(&own))));
+        let Some((confirmed_at, kv)) = found.await?.filter(|(_, kv)| kv.value == value) else {
+            return Ok(None);
+        };
+        let copy = queue.clone();
+        let was_first = self.read_range(queue.range(), move |view| {
+            let then = View { revision: kv.mod_revision, ..view };
+            then.revision >= view.history.compacted()
+                && copy.before(then, kv.create_revision).is_none()
+        });
+        let held = Held { key: kv.key, lease: kv.lease, created: kv.create_revision, confirmed_at };
+        Ok(was_first.await?.then_some(held))
     }
 
     /// Whether a lock or campaign is waiting, or is still leaving its queue.
@@ -135,7 +164,8 @@ struct Waiter {
     key: Vec<u8>,
     created: i64,
     written: i64,
-    /// Whether to delete the key on drop. Not if an earlier call may hold the lock.
+    /// Whether to delete the key on drop. A key that was the first when it was written stays, since another call may
+    /// have returned it.
     leaves: bool,
 }
 
@@ -168,7 +198,7 @@ impl Waiter {
         self.written = response.header.unwrap_or_default().revision;
         self.created =
             put.prev_kv.as_ref().map_or(self.written, |previous| previous.create_revision);
-        self.leaves = put.prev_kv.is_none() || first.kvs[0].key != self.key;
+        self.leaves = first.kvs[0].key != self.key;
         Ok(self)
     }
 

@@ -44,7 +44,7 @@ pub(crate) fn acquire(
     let is_right = first.is_some_and(|kv| {
         let (name, rev) = (name.clone(), kv.create_revision);
         let leader = LeaderKey { name, key: kv.key.clone(), rev, lease: kv.lease };
-        acquired.revision > states[0].revision()
+        acquired.revision >= states[0].revision()
             && [&acquired.key, &key(&leader.name, kv.lease)] == [&kv.key; 2]
             && [0, kv.lease].contains(lease)
             && acquired.leader.as_ref().is_none_or(|it| *it == leader)
