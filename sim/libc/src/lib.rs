@@ -5,28 +5,37 @@
 //!
 //! | Function | Effect |
 //! |---|---|
-//! | `socket` | A TCP socket is one end of a Unix socket pair, so reads, writes and epoll need no override. Others fail. |
+//! | `socket` | A TCP socket is one end of a Unix socket pair, so epoll needs no override. Others fail. |
 //! | `connect`, `listen` | Queue a [`Call`], with the other end. |
-//! | `bind`, `accept4`, `getsockname`, `getpeername`, `getsockopt`, `setsockopt` | Use the simulated addresses and errors. |
+//! | `bind`, `accept4`, `getsockname`, `getpeername`, `getsockopt`, `setsockopt` | Use the simulated addresses, errors and [`Timeouts`]. |
+//! | `recv`, `readv`, `send`, `writev` | Return the error that has ended a connection. |
+//! | `poll` | Fails instead of waiting for a socket. |
 //! | `close`, `fcntl` | Count a socket's descriptors, and shut it down with the last. |
 //! | `getaddrinfo` | Knows only the simulated hosts. |
+//! | `uname`, `getpid` | Return the simulated host name and process ID. |
 //! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds; also between the turns of a [simulation](enter_simulation). |
 //! | `sigaction` | Installs nothing, and keeps the handler of SIGTERM for [`raise_sigterm`]. |
 //! | `pthread_create` | Fails unless the thread is [admitted](Process::admit_thread). |
 //! | `exit` | Reports the call, and fails the test program. |
 //!
+//! An allocator may call these functions, so outside a process none of them allocates.
+//!
 //! The kernel delivers to a socket pair within the `write`, and only one thread of a simulation runs at a time. So
-//! readiness is deterministic. All `unsafe` code of the workspace is in `overrides.rs` and `sys.rs`.
+//! readiness is deterministic. All `unsafe` code of the published crates is in `overrides.rs` and `sys.rs`.
 #![cfg(target_os = "linux")]
 
+mod descriptors;
+mod options;
 mod overrides;
 mod process;
 mod socket;
 mod sys;
 mod wire;
 
+pub use self::descriptors::{Reservation, is_out_of_descriptors, reserve_descriptors};
+pub use self::options::{KeepAlive, Timeouts};
 pub use self::overrides::raise_sigterm;
 pub use self::process::{Call, Entered, Process, Settings, enter_simulation};
 pub use self::socket::{Attempt, Backlog};
 pub use self::sys::fix_addresses;
-pub use self::wire::Wire;
+pub use self::wire::{Options, Wire};

@@ -78,17 +78,64 @@ overrides! {
     }
 
     fn getsockopt as real(fd: c_int, level: c_int, name: c_int, value: *mut c_void, length: *mut socklen_t) -> c_int {
-        match simulated(fd) {
-            Some((process, inode)) if (level, name) == (libc::SOL_SOCKET, libc::SO_ERROR) => {
-                write_value(process.take_error(inode), value.cast(), length)
-            }
-            Some(_) if level != libc::SOL_SOCKET => write_value::<c_int>(0, value.cast(), length),
-            _ => real(fd, level, name, value, length),
+        let Some((process, inode)) = simulated(fd) else { return real(fd, level, name, value, length) };
+        let is_error = (level, name) == (libc::SOL_SOCKET, libc::SO_ERROR);
+        match if is_error { process.take_error(fd) } else { process.option(inode, level, name) } {
+            None if level == libc::SOL_SOCKET => real(fd, level, name, value, length),
+            option => write_value(option.unwrap_or_default(), value.cast(), length),
         }
     }
 
     fn setsockopt as real(fd: c_int, level: c_int, name: c_int, value: *const c_void, length: socklen_t) -> c_int {
-        if simulated(fd).is_some() { 0 } else { real(fd, level, name, value, length) }
+        let Some((process, inode)) = simulated(fd) else { return real(fd, level, name, value, length) };
+        if value.is_null() || (length as usize) < size_of::<c_int>() {
+            return 0;
+        }
+        result(process.set_option(inode, level, name, value.cast::<c_int>().read_unaligned()).map(|()| 0))
+    }
+
+    fn recv as real(fd: c_int, buffer: *mut c_void, length: usize, flags: c_int) -> isize {
+        let count = real(fd, buffer, length, flags);
+        if length == 0 { count } else { after_read(fd, count) }
+    }
+
+    fn readv as real(fd: c_int, buffers: *const libc::iovec, length: c_int) -> isize {
+        after_read(fd, real(fd, buffers, length))
+    }
+
+    fn send as real(fd: c_int, buffer: *const c_void, length: usize, flags: c_int) -> isize {
+        after_write(fd, real(fd, buffer, length, flags))
+    }
+
+    fn writev as real(fd: c_int, buffers: *const libc::iovec, length: c_int) -> isize {
+        after_write(fd, real(fd, buffers, length))
+    }
+
+    // std's `connect_timeout` waits here.
+    fn poll as real(fds: *mut libc::pollfd, length: libc::nfds_t, timeout: c_int) -> c_int {
+        let has_socket = |process: &Arc<Process>| (0..length as usize).any(|at| process.find((*fds.add(at)).fd).is_some());
+        let Some(process) = Process::current().filter(|process| timeout != 0 && has_socket(process)) else {
+            return real(fds, length, timeout);
+        };
+        match real(fds, length, 0) {
+            0 => result(Err(process.refuse_to_block("wait for a socket"))),
+            ready => ready,
+        }
+    }
+
+    // madsim overrides `gethostname`, which returns the name of its node.
+    fn uname as real(names: *mut libc::utsname) -> c_int {
+        let result = real(names);
+        if let (0, Some(process)) = (result, Process::current()) {
+            let field = &mut (*names).nodename;
+            let name = process.settings.host_name.bytes().take(field.len() - 1).chain([0]);
+            field.iter_mut().zip(name).for_each(|(to, byte)| *to = byte as c_char);
+        }
+        result
+    }
+
+    fn getpid as real() -> libc::pid_t {
+        Process::current().and_then(|process| process.settings.process_id).unwrap_or_else(|| real())
     }
 
     fn close as real(fd: c_int) -> c_int {
@@ -195,6 +242,33 @@ fn next(cache: &AtomicPtr<c_void>, name: &str) -> *mut c_void {
 fn simulated(fd: c_int) -> Option<(Arc<Process>, u64)> {
     let process = Process::current()?;
     process.find(fd).map(|inode| (process, inode))
+}
+
+/// A Unix socket cannot fail as TCP does, so the end of its stream stands for the connection's error.
+fn after_read(fd: c_int, count: isize) -> isize {
+    match (count == 0 || count < 0 && errno() == libc::ECONNRESET).then(|| take_error(fd)).flatten()
+    {
+        None => count,
+        Some(0) => 0,
+        Some(error) => result(Err(error)) as isize,
+    }
+}
+
+fn after_write(fd: c_int, count: isize) -> isize {
+    let has_ended = count < 0 && [libc::EPIPE, libc::ECONNRESET].contains(&errno());
+    match has_ended.then(|| take_error(fd)).flatten() {
+        None => count,
+        Some(0) => result(Err(libc::EPIPE)) as isize,
+        Some(error) => result(Err(error)) as isize,
+    }
+}
+
+fn take_error(fd: c_int) -> Option<Errno> {
+    Process::current()?.take_error(fd)
+}
+
+fn errno() -> Errno {
+    std::io::Error::last_os_error().raw_os_error().unwrap_or_default()
 }
 
 fn result(result: Result<c_int, Errno>) -> c_int {

@@ -13,11 +13,17 @@ use crate::wire::Wires;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
+    /// The first use of `CURRENT` on a thread allocates, to register its destructor. This has none.
+    static HAS_ENTERED: Cell<bool> = const { Cell::new(false) };
     static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
 }
 
 /// What a process knows of its surroundings.
 pub struct Settings {
+    /// The name of its machine.
+    pub host_name: String,
+    /// Without one, it sees that of the test program.
+    pub process_id: Option<i32>,
     /// Its own address.
     pub address: Ipv4Addr,
     /// The hosts that it can look up, by their names in lower case.
@@ -32,12 +38,14 @@ pub struct Settings {
 pub enum Call {
     /// It connects to this address.
     Connect(SocketAddr, Attempt),
-    /// It listens on this port.
-    Listen(u16, Backlog),
+    /// It listens at this address.
+    Listen(SocketAddr, Backlog),
     /// It has installed a handler for SIGTERM.
     CatchSigterm,
     /// A call has failed, for this reason.
     Refused(String),
+    /// A call has failed only because the test program has too many open files.
+    OutOfDescriptors,
 }
 
 /// The state of one process that a kernel would keep.
@@ -56,15 +64,22 @@ impl Process {
     /// A process without sockets.
     #[must_use]
     pub fn new(settings: Settings) -> Arc<Self> {
-        let (sockets, calls, admits_thread) = Default::default();
         let wires = Arc::new(Wires::new(settings.waker.clone()));
-        Arc::new(Self { settings, sockets, wires, calls, admits_thread })
+        Arc::new(Self {
+            settings,
+            sockets: Mutex::default(),
+            wires,
+            calls: Mutex::default(),
+            admits_thread: AtomicBool::new(false),
+        })
     }
 
     /// Makes this thread's calls those of the process.
     #[must_use]
     pub fn enter(self: &Arc<Self>) -> Entered {
-        Entered(CURRENT.replace(Some(self.clone())), PhantomData)
+        let outer = CURRENT.replace(Some(self.clone()));
+        HAS_ENTERED.set(true);
+        Entered(outer, PhantomData)
     }
 
     /// Lets its next `pthread_create` succeed. The caller must keep that thread from running beside the simulation.
@@ -88,6 +103,7 @@ impl Process {
     }
 
     pub(crate) fn current() -> Option<Arc<Self>> {
+        HAS_ENTERED.get().then_some(())?;
         CURRENT.try_with(|current| current.try_borrow().ok()?.clone()).ok()?
     }
 

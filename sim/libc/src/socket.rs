@@ -7,9 +7,10 @@ use std::os::fd::{AsRawFd as _, IntoRawFd as _, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, Weak};
 
+use crate::options::TcpOptions;
 use crate::process::{Call, Process, lock};
 use crate::sys::{self, BUFFER_BYTES, Errno};
-use crate::wire::{Wire, Wires};
+use crate::wire::{Options, Status, Wire, Wires};
 
 const EPHEMERAL_PORTS: std::ops::Range<u16> = 49_152..u16::MAX;
 /// A Unix socket is not writable while a quarter of its buffer is in use. So these bytes make it look like one that waits
@@ -29,22 +30,26 @@ pub(crate) struct Sockets {
 struct Socket {
     local: SocketAddr,
     state: State,
+    status: Arc<Mutex<Status>>,
 }
 
 enum State {
     New(Wire),
     Listening(Arc<Queue>),
-    /// Or connecting. The error is that of a failed attempt.
-    Connected {
-        peer: SocketAddr,
-        error: Arc<Mutex<Errno>>,
-    },
+    /// Or connecting, to this peer.
+    Connected(SocketAddr),
 }
 
 struct Queue {
     /// Holds one byte for each connection, which makes the listener readable.
     signal: Wire,
-    connections: Mutex<VecDeque<(UnixStream, SocketAddr)>>,
+    connections: Mutex<VecDeque<Accepted>>,
+}
+
+struct Accepted {
+    near: UnixStream,
+    peer: SocketAddr,
+    status: Arc<Mutex<Status>>,
 }
 
 /// A connection that waits for its handshake.
@@ -52,7 +57,6 @@ pub struct Attempt {
     /// The port of the connecting socket.
     pub port: u16,
     wire: Wire,
-    error: Arc<Mutex<Errno>>,
 }
 
 /// The connections that a listener has not accepted yet.
@@ -68,10 +72,15 @@ impl Attempt {
         self.wire
     }
 
-    /// Fails it as refused, or else as unreachable.
+    /// Fails the handshake.
     pub fn fail(self, kind: ErrorKind) {
-        let is_refused = kind == ErrorKind::ConnectionRefused;
-        *lock(&self.error) = if is_refused { libc::ECONNREFUSED } else { libc::ENETUNREACH };
+        self.wire.fail(kind);
+    }
+
+    /// The options of its socket.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        self.wire.options()
     }
 }
 
@@ -90,7 +99,8 @@ impl Backlog {
     pub fn push(&self, peer: SocketAddr) -> io::Result<Wire> {
         let (wire, near) = self.1.open()?;
         (&self.0.signal.stream).write_all(&[0])?;
-        lock(&self.0.connections).push_back((near, peer));
+        lock(&wire.status).options = lock(&self.0.signal.status).options;
+        lock(&self.0.connections).push_back(Accepted { near, peer, status: wire.status.clone() });
         wire.wake_process();
         Ok(wire)
     }
@@ -121,13 +131,20 @@ impl Process {
     }
 
     pub(crate) fn socket(&self, is_nonblocking: bool) -> Result<RawFd, Errno> {
-        let (wire, near) = self.wires.open().map_err(errno)?;
+        let (wire, near) = self.wires.open().map_err(|error| {
+            if crate::is_out_of_descriptors(&error) {
+                self.push(Call::OutOfDescriptors);
+            }
+            errno(error)
+        })?;
         let local = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        self.add(near, is_nonblocking, Socket { local, state: State::New(wire) })
+        let status = wire.status.clone();
+        self.add(near, is_nonblocking, Socket { local, state: State::New(wire), status })
     }
 
     pub(crate) fn bind(&self, inode: u64, mut address: SocketAddr) -> Result<(), Errno> {
-        let (mut sockets, ip) = (lock(&self.sockets), address.ip());
+        let mut sockets = lock(&self.sockets);
+        let ip = address.ip();
         if !ip.is_unspecified() && !ip.is_loopback() && ip != self.settings.address {
             return Err(libc::EADDRNOTAVAIL);
         } else if sockets.is_listening(address.port()) {
@@ -142,10 +159,13 @@ impl Process {
     pub(crate) fn listen(&self, inode: u64) -> Result<(), Errno> {
         let sockets = &mut *lock(&self.sockets);
         let (local, signal) = Self::take_new(sockets, inode, libc::EINVAL)?;
+        let status = signal.status.clone();
         let queue = Arc::new(Queue { signal, connections: Mutex::default() });
         sockets.listeners.insert(local.port(), Arc::downgrade(&queue));
-        sockets.open.insert(inode, Socket { local, state: State::Listening(queue.clone()) });
-        self.push(Call::Listen(local.port(), Backlog(queue, self.wires.clone())));
+        sockets
+            .open
+            .insert(inode, Socket { local, state: State::Listening(queue.clone()), status });
+        self.push(Call::Listen(local, Backlog(queue, self.wires.clone())));
         Ok(())
     }
 
@@ -156,15 +176,15 @@ impl Process {
     ) -> Result<(RawFd, SocketAddr), Errno> {
         self.require_nonblocking(fd, "accept")?;
         let (port, next) = match lock(&self.sockets).open.get(&inode) {
-            Some(Socket { local, state: State::Listening(queue) }) => {
+            Some(Socket { local, state: State::Listening(queue), .. }) => {
                 (local.port(), lock(&queue.connections).pop_front())
             }
             _ => return Err(libc::EINVAL),
         };
-        let (near, peer) = next.ok_or(libc::EAGAIN)?;
+        let Accepted { near, peer, status } = next.ok_or(libc::EAGAIN)?;
         sys::discard_byte(fd);
-        let (local, error) = (self.local_address(peer, port), Arc::default());
-        let socket = Socket { local, state: State::Connected { peer, error } };
+        let local = self.local_address(peer, port);
+        let socket = Socket { local, state: State::Connected(peer), status };
         Ok((self.add(near, is_nonblocking, socket)?, peer))
     }
 
@@ -174,10 +194,11 @@ impl Process {
         let sockets = &mut *lock(&self.sockets);
         let (local, wire) = Self::take_new(sockets, inode, libc::EISCONN)?;
         sys::write(fd, &FILLER)?;
-        let (port, error) = (local.port(), Arc::<Mutex<Errno>>::default());
-        self.push(Call::Connect(peer, Attempt { port, wire, error: error.clone() }));
+        let port = local.port();
+        let status = wire.status.clone();
+        self.push(Call::Connect(peer, Attempt { port, wire }));
         let local = self.local_address(peer, port);
-        sockets.open.insert(inode, Socket { local, state: State::Connected { peer, error } });
+        sockets.open.insert(inode, Socket { local, state: State::Connected(peer), status });
         Ok(())
     }
 
@@ -196,10 +217,15 @@ impl Process {
             return false;
         }
         let socket = sockets.open.remove(&inode);
-        if let Some(Socket { state: State::Listening(queue), .. }) = &socket {
-            lock(&queue.connections)
-                .drain(..)
-                .for_each(|(near, _)| _ = near.shutdown(Shutdown::Both));
+        match &socket {
+            Some(Socket { state: State::Listening(queue), .. }) => {
+                for Accepted { near, status, .. } in lock(&queue.connections).drain(..) {
+                    lock(&status).is_aborted = true;
+                    let _ = near.shutdown(Shutdown::Both);
+                }
+            }
+            Some(Socket { status, .. }) => lock(status).is_aborted = sys::has_unread_bytes(fd),
+            None => {}
         }
         socket.is_some()
     }
@@ -207,19 +233,43 @@ impl Process {
     /// Its own, and that of its peer.
     pub(crate) fn addresses(&self, inode: u64) -> (Option<SocketAddr>, Option<SocketAddr>) {
         match lock(&self.sockets).open.get(&inode) {
-            Some(Socket { local, state: State::Connected { peer, .. } }) => {
+            Some(Socket { local, state: State::Connected(peer), .. }) => {
                 (Some(*local), Some(*peer))
             }
             socket => (socket.map(|it| it.local), None),
         }
     }
 
-    /// Zero if there is none.
-    pub(crate) fn take_error(&self, inode: u64) -> Errno {
-        match lock(&self.sockets).open.get(&inode).map(|it| &it.state) {
-            Some(State::Connected { error, .. }) => std::mem::take(&mut lock(error)),
-            _ => 0,
+    /// The error that has ended a connection, or else zero. `None` if the descriptor is none of its sockets.
+    pub(crate) fn take_error(&self, fd: RawFd) -> Option<Errno> {
+        // If it is locked, this module uses a descriptor of its own.
+        let sockets = self.sockets.try_lock().ok()?;
+        Some(std::mem::take(&mut lock(&sockets.open.get(&sys::inode(fd)?)?.status).error))
+    }
+
+    /// `None` for an option without effect.
+    pub(crate) fn option(&self, inode: u64, level: i32, name: i32) -> Option<i32> {
+        lock(&lock(&self.sockets).open.get(&inode)?.status).options.value_mut(level, name).copied()
+    }
+
+    pub(crate) fn set_option(
+        &self,
+        inode: u64,
+        level: i32,
+        name: i32,
+        value: i32,
+    ) -> Result<(), Errno> {
+        if !TcpOptions::is_valid(level, name, value) {
+            return Err(libc::EINVAL);
         }
+        let sockets = lock(&self.sockets);
+        let Status { options, watcher, .. } =
+            &mut *lock(&sockets.open.get(&inode).ok_or(libc::EBADF)?.status);
+        if let Some(option) = options.value_mut(level, name) {
+            *option = value;
+            watcher.iter().for_each(std::task::Waker::wake_by_ref);
+        }
+        Ok(())
     }
 
     fn add(&self, near: UnixStream, is_nonblocking: bool, socket: Socket) -> Result<RawFd, Errno> {
@@ -235,7 +285,7 @@ impl Process {
         error: Errno,
     ) -> Result<(SocketAddr, Wire), Errno> {
         match sockets.open.remove(&inode).ok_or(libc::EBADF)? {
-            Socket { mut local, state: State::New(wire) } => {
+            Socket { mut local, state: State::New(wire), .. } => {
                 if local.port() == 0 {
                     local.set_port(sockets.ephemeral_port());
                 }
@@ -255,12 +305,13 @@ impl Process {
 
     /// Nothing else runs while a process waits in a call.
     fn require_nonblocking(&self, fd: RawFd, what: &str) -> Result<(), Errno> {
-        if sys::is_nonblocking(fd) {
-            return Ok(());
-        }
+        if sys::is_nonblocking(fd) { Ok(()) } else { Err(self.refuse_to_block(what)) }
+    }
+
+    pub(crate) fn refuse_to_block(&self, what: &str) -> Errno {
         let why = "a blocking socket cannot be simulated; use `tokio::net` instead of `std::net`";
         self.push(Call::Refused(format!("cannot {what}: {why}")));
-        Err(libc::EOPNOTSUPP)
+        libc::EOPNOTSUPP
     }
 }
 

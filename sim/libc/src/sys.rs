@@ -40,6 +40,25 @@ pub fn fix_addresses(command: &mut Command) {
     }
 }
 
+/// Raises the soft limit of open files towards the hard one, if it is below `count`. Returns whether that is enough.
+pub(crate) fn allow_open_files(count: u64) -> bool {
+    let mut limit = libc::rlimit64 { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: both calls get a pointer to that structure.
+    unsafe {
+        if libc::getrlimit64(libc::RLIMIT_NOFILE, &raw mut limit) < 0 || limit.rlim_cur >= count {
+            return true;
+        }
+        limit.rlim_cur = limit.rlim_max.min(2 * count);
+        libc::setrlimit64(libc::RLIMIT_NOFILE, &raw const limit) == 0 && limit.rlim_cur >= count
+    }
+}
+
+pub(crate) fn has_unread_bytes(fd: RawFd) -> bool {
+    let mut count: c_int = 0;
+    // SAFETY: this request writes one integer.
+    unsafe { libc::ioctl(fd, libc::FIONREAD, &raw mut count) == 0 && count > 0 }
+}
+
 /// `None` unless it is a socket.
 pub(crate) fn inode(fd: RawFd) -> Option<u64> {
     let mut status = MaybeUninit::<libc::stat64>::uninit();

@@ -12,17 +12,52 @@ use std::task::{Context, Poll, Waker};
 use libc::{POLLIN, POLLOUT};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::options::{TcpOptions, Timeouts};
 use crate::process::lock;
-use crate::sys;
+use crate::sys::{self, Errno};
 
 /// Reads what a process has written to a socket, and writes what it will read. It needs no runtime.
 pub struct Wire {
     number: u64,
     pub(crate) stream: UnixStream,
+    pub(crate) status: Arc<Mutex<Status>>,
     wires: Arc<Wires>,
+    /// Whether the process has got the end of the stream.
+    is_shut_down: bool,
 }
 
-/// Those of one process.
+/// What both ends of a socket know.
+#[derive(Default)]
+pub(crate) struct Status {
+    /// What has ended the connection or the attempt, until the process has seen it.
+    pub(crate) error: Errno,
+    /// The process has closed the socket with unread bytes, which resets a connection.
+    pub(crate) is_aborted: bool,
+    pub(crate) options: TcpOptions,
+    /// Woken when the options change.
+    pub(crate) watcher: Option<Waker>,
+}
+
+/// The options of a [`Wire`]'s socket, which the process may change at any time.
+pub struct Options(Arc<Mutex<Status>>);
+
+impl Options {
+    /// `TCP_USER_TIMEOUT`, which also limits a handshake.
+    #[must_use]
+    pub fn user_timeout(&self) -> Option<std::time::Duration> {
+        lock(&self.0).options.timeouts().user
+    }
+
+    /// The present values. The task is woken when they change.
+    #[must_use]
+    pub fn timeouts(&self, cx: &Context<'_>) -> Timeouts {
+        let mut status = lock(&self.0);
+        status.watcher.get_or_insert_with(|| cx.waker().clone());
+        status.options.timeouts()
+    }
+}
+
+/// The wires of one process.
 pub(crate) struct Wires {
     process: Waker,
     state: Mutex<State>,
@@ -47,7 +82,16 @@ impl Wires {
         stream.set_nonblocking(true)?;
         let mut state = lock(&self.state);
         state.count += 1;
-        Ok((Wire { number: state.count, stream, wires: self.clone() }, near))
+        Ok((
+            Wire {
+                number: state.count,
+                stream,
+                status: Arc::default(),
+                wires: self.clone(),
+                is_shut_down: false,
+            },
+            near,
+        ))
     }
 
     pub(crate) fn wake_ready(&self) {
@@ -67,6 +111,30 @@ impl Wires {
 }
 
 impl Wire {
+    /// The options of its socket.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        Options(self.status.clone())
+    }
+
+    /// Whether the process has reset the connection.
+    #[must_use]
+    pub fn is_aborted(&self) -> bool {
+        lock(&self.status).is_aborted
+    }
+
+    /// Ends the connection. The process gets this error, unless the stream has ended before.
+    pub fn fail(self, kind: ErrorKind) {
+        if !self.is_shut_down {
+            lock(&self.status).error = match kind {
+                ErrorKind::ConnectionRefused => libc::ECONNREFUSED,
+                ErrorKind::NetworkUnreachable => libc::ENETUNREACH,
+                ErrorKind::TimedOut => libc::ETIMEDOUT,
+                _ => libc::ECONNRESET,
+            };
+        }
+    }
+
     pub(crate) fn wake_process(&self) {
         self.wires.process.wake_by_ref();
     }
@@ -100,8 +168,12 @@ impl AsyncRead for Wire {
         let result = match (&self.stream).read(buffer.initialize_unfilled()) {
             // Whether its tasks have been dropped yet makes no difference.
             Err(_) if self.has_ended() => Ok(0),
+            // The kernel's own reset waits for the copies of the descriptor that a new child process may hold.
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(0),
             result => result,
         };
+        let is_reset = matches!(result, Ok(0)) && self.is_aborted();
+        let result = if is_reset { Err(ErrorKind::ConnectionReset.into()) } else { result };
         self.complete(cx, POLLIN, result).map_ok(|count| buffer.advance(count))
     }
 }
@@ -122,7 +194,8 @@ impl AsyncWrite for Wire {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_shut_down = true;
         self.complete(cx, POLLOUT, self.stream.shutdown(Shutdown::Write))
     }
 }

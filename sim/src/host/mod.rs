@@ -188,6 +188,8 @@ impl Testbed {
         let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
         let (watched, knobs) = (pulse.clone(), scenario.deployment.knobs.clone());
         let watched_world = world.clone();
+        let clients = self.application.names().len();
+        let _descriptors = is_of_user.then(|| app::reserve_descriptors(clients, scenario.members));
         // Hash keys and RNGs are thread-local, so each replay needs a new thread.
         let thread = std::thread::spawn(move || {
             let _is_running = is_running;

@@ -3,14 +3,14 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
-use std::task::{Context, Poll, Wake};
+use std::task::{Context, Poll, Wake, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::time::WakerSlot;
 use super::{Shared, lock};
-use crate::world::{Endpoint, Pipe, Readable, Written};
+use crate::world::{Endpoint, Pipe, Readable, Route, Written};
 
 pub(super) struct Socket {
     shared: Shared,
@@ -19,6 +19,50 @@ pub(super) struct Socket {
     /// Held by an accepted connection, so that its listener can count those that are open.
     descriptor: Option<Arc<()>>,
     idle: Option<IdleTimeout>,
+    decoding: Option<Decoding>,
+}
+
+/// Sees the bytes at a client's end of a connection.
+pub trait Decoder: Send {
+    /// The client is about to send these.
+    fn handle_sent(&mut self, bytes: &[u8]);
+    /// These have reached the client's socket.
+    fn handle_received(&mut self, bytes: &[u8]);
+    /// Nothing more reaches the client. Only the first call counts.
+    fn handle_end(&mut self, end: ConnectionEnd);
+}
+
+/// How a client's connection has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionEnd {
+    /// The client has closed it.
+    Closed,
+    /// The other side has closed it.
+    ClosedByPeer,
+    /// It was reset.
+    Reset,
+    /// The client's kernel has given up on it.
+    TimedOut,
+}
+
+struct Decoding {
+    decoder: Box<dyn Decoder>,
+    /// How many bytes it has seen that the pipe has not taken yet. The writer offers them again.
+    ahead: usize,
+}
+
+/// The way from one end of a connection to the other.
+#[derive(Clone)]
+pub(super) struct Link {
+    shared: Shared,
+    outgoing: Arc<Mutex<Direction>>,
+}
+
+impl Link {
+    pub(super) fn route(&self) -> Route {
+        let outgoing = lock(&self.outgoing);
+        self.shared.world().route_of(&outgoing.pipe)
+    }
 }
 
 /// Fails a read once nothing has arrived for a while.
@@ -71,6 +115,7 @@ impl Socket {
             outgoing,
             descriptor: None,
             idle: None,
+            decoding: None,
         })
     }
 
@@ -83,6 +128,29 @@ impl Socket {
         self.idle =
             Some(IdleTimeout { limit, last_arrival: self.shared.now(), armed: Duration::ZERO });
         self
+    }
+
+    pub(super) fn with_decoder(mut self, decoder: Box<dyn Decoder>) -> Self {
+        self.decoding = Some(Decoding { decoder, ahead: 0 });
+        self
+    }
+
+    pub(super) fn link(&self) -> Link {
+        Link { shared: self.shared.clone(), outgoing: self.outgoing.clone() }
+    }
+
+    /// Ends the connection with an RST.
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    pub(super) fn abort(mut self, end: ConnectionEnd) {
+        self.report_end(end);
+        self.close();
+        lock(&self.outgoing).pipe.abort();
+    }
+
+    fn report_end(&mut self, end: ConnectionEnd) {
+        if let Some(mut decoding) = self.decoding.take() {
+            decoding.decoder.handle_end(end);
+        }
     }
 
     /// Its bytes are in no protocol that the simulator knows.
@@ -115,7 +183,7 @@ impl Socket {
     fn reset_if_rejected(&self, sent: &Pipe, back: &Mutex<Direction>) {
         if let Some(at) = sent.rejected_at() {
             let back = &mut *lock(back);
-            back.pipe.close(at);
+            back.pipe.reset(at);
             back.reader.wake_at(&self.shared, back.pipe.next_arrival());
         }
     }
@@ -147,13 +215,10 @@ impl IdleTimeout {
     }
 }
 
-impl AsyncRead for Socket {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let Self { shared, incoming, idle, .. } = self.get_mut();
+/// The pipes, without the decoder.
+impl Socket {
+    fn poll_pipe(&mut self, cx: &Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { shared, incoming, idle, .. } = self;
         let incoming = &mut *lock(incoming);
         match shared.world().read_stream(&mut incoming.pipe) {
             Readable::Bytes(bytes) => {
@@ -176,14 +241,8 @@ impl AsyncRead for Socket {
             Readable::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
         }
     }
-}
 
-impl AsyncWrite for Socket {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
+    fn write_pipe(&self, cx: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let outgoing = &mut *lock(&self.outgoing);
         match self.shared.update(|world| world.write_stream(&mut outgoing.pipe, bytes)) {
             Written::Bytes(count) => {
@@ -199,12 +258,53 @@ impl AsyncWrite for Socket {
             Written::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
         }
     }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let result = ready!(self.poll_pipe(cx, buffer));
+        match (&result, &buffer.filled()[before..]) {
+            (Err(_), _) => self.report_end(ConnectionEnd::Reset),
+            (Ok(()), []) => self.report_end(ConnectionEnd::ClosedByPeer),
+            (Ok(()), bytes) => {
+                self.decoding.iter_mut().for_each(|it| it.decoder.handle_received(bytes));
+            }
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        // A fault that waits for a request must take effect before that is sent.
+        if let Some(Decoding { decoder, ahead }) = &mut self.decoding
+            && *ahead < bytes.len()
+        {
+            decoder.handle_sent(&bytes[std::mem::replace(ahead, bytes.len())..]);
+        }
+        let result = ready!(self.write_pipe(cx, bytes));
+        match &result {
+            Ok(count) => self.decoding.iter_mut().for_each(|it| it.ahead -= count),
+            Err(_) => self.report_end(ConnectionEnd::Reset),
+        }
+        Poll::Ready(result)
+    }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.report_end(ConnectionEnd::Closed);
         self.close();
         Poll::Ready(Ok(()))
     }
@@ -212,6 +312,7 @@ impl AsyncWrite for Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
+        self.report_end(ConnectionEnd::Closed);
         self.close();
         let incoming = &mut *lock(&self.incoming);
         incoming.pipe.abandon();

@@ -47,9 +47,13 @@ pub(super) fn hosts(world: &World) -> BTreeMap<String, Ipv4Addr> {
 
 /// The machine that `from` reaches at this address, and its name.
 pub(super) fn find(world: &World, from: Endpoint, address: IpAddr) -> Option<(String, Endpoint)> {
-    let is_local = address.is_loopback() || address.is_unspecified();
-    let address = if is_local { of(from).into() } else { address };
+    let address = if is_local(address) { of(from).into() } else { address };
     machines(world).find(|(_, endpoint)| of(*endpoint) == address)
+}
+
+/// Whether a connection to this address stays on the loopback interface.
+pub(super) fn is_local(address: IpAddr) -> bool {
+    address.is_loopback() || address.is_unspecified()
 }
 
 fn machines(world: &World) -> impl Iterator<Item = (String, Endpoint)> {

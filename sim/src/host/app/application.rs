@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use lessor::MemberId;
 use lessor::backend::{Backend, RedbBackend};
@@ -13,6 +15,7 @@ use lessor::knobs::Knob;
 
 use super::client::{Client, ClientError};
 use super::logging::LogFilter;
+use super::monitor::Monitor;
 use super::net::ClientNetwork;
 use super::process::Process;
 use super::server::MachineProgram;
@@ -28,6 +31,7 @@ pub(crate) struct Application<S> {
     pub(crate) store: Option<Store<S>>,
     /// Wraps a member's store once more, and returns the server program that reads it.
     pub(crate) server: Option<Box<OpenServer<S>>>,
+    pub(crate) monitor: Option<fn() -> Arc<dyn Monitor>>,
     /// Those of the host that the simulation tests. Empty if it tests only its clients.
     pub(crate) knobs: Vec<Knob>,
     pub(crate) options: ProcessOptions,
@@ -43,6 +47,8 @@ pub(crate) struct ProcessOptions {
     /// Whether the run has the test program to itself.
     pub(crate) is_isolated: bool,
     pub(crate) allows_task_panics: bool,
+    /// Whether a panic in `main`, or an `exit`, only ends the process.
+    pub(crate) allows_crashes: bool,
     pub(crate) log_filter: LogFilter,
 }
 
@@ -70,6 +76,7 @@ impl<S: Debug + Send + 'static> Application<S> {
             is_exercised: Arc::default(),
             store: None,
             server: None,
+            monitor: None,
             knobs: Vec::new(),
             options: ProcessOptions::default(),
         }
@@ -124,7 +131,8 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
     fn new_run(self: Arc<Self>) -> Run {
         let (value, conditions) = ((self.new_state)(), self.conditions.clone());
         let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
-        let network = Arc::<ClientNetwork>::default();
+        let monitor = self.monitor.map(|new| new());
+        let network = Arc::new(ClientNetwork::new(monitor.clone()));
         let (at_end, at_open, application) = (state.clone(), state.clone(), self.clone());
         let (programs, has_servers) =
             (Arc::<Mutex<BTreeMap<_, _>>>::default(), self.server.is_some());
@@ -147,9 +155,31 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
             start: Arc::new(move |process, handle| {
                 let (name, main) = &self.clients[process.client];
                 let (state, network) = (state.clone(), network.clone());
-                main(Client { name: name.clone(), process, handle, state, network })
+                let may_crash = process.options.allows_crashes.then(|| state.clone());
+                let running = main(Client { name: name.clone(), process, handle, state, network });
+                match may_crash {
+                    Some(state) => Box::pin(catch_crash(running, state)),
+                    None => running,
+                }
             }),
-            finish: Box::new(move |shared| at_end.finish(shared)),
+            finish: Box::new(move |shared| {
+                // A client has the first half of the calm end to recover.
+                let faults_end = shared.world().faults_end();
+                let since = faults_end + shared.now().saturating_sub(faults_end) / 2;
+                let warnings = monitor.as_ref().map(|monitor| monitor.warnings(since));
+                shared.world().summarise_clients(warnings.unwrap_or_default());
+                at_end.finish(shared);
+            }),
         }
     }
+}
+
+/// Turns a panic into an error, unless it is the simulator's own or comes from the test's closures on the state.
+async fn catch_crash<S>(main: Running, state: Arc<RunState<S>>) -> Result<(), ClientError> {
+    AssertUnwindSafe(main).catch_unwind().await.unwrap_or_else(|payload| {
+        match crate::host::take_panic(|it| !it.is_of_testbed() && !state.value.is_poisoned()) {
+            Some(panic) => Err(panic.to_string().into()),
+            None => resume_unwind(payload),
+        }
+    })
 }

@@ -98,7 +98,7 @@ impl<S: Debug + Send + 'static> Client<S> {
     /// `NotFound` if there is no such client, `ConnectionRefused` if it does not listen, and `NetworkUnreachable` while
     /// either client is disconnected.
     pub async fn connect(&self, client: &str, port: u16) -> io::Result<DuplexStream> {
-        let socket = self.network.connect_to_client(&self.process, client, port, 0).await?;
+        let socket = self.network.connect_to_client(&self.process, client, port.into(), 0).await?;
         Ok(self.network.adapt(&self.process.shared, socket))
     }
 

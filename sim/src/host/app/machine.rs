@@ -205,14 +205,18 @@ impl Platform for Process {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
             let (host, port) = split(address)?;
-            Ok(Box::new(self.network.dial(&self.life, host, port, 0).await?) as Stream)
+            Ok(Box::new(self.network.dial(&self.life, host, port.into(), 0).await?) as Stream)
         })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let (backlog, mut accepted) = mpsc::unbounded_channel::<Stream>();
-            self.network.add_port(&self.life, split(address)?.1, Arc::new(backlog))?;
+            self.network.add_port(
+                &self.life,
+                (std::net::Ipv4Addr::UNSPECIFIED, split(address)?.1).into(),
+                Arc::new(backlog),
+            )?;
             Ok(stream::poll_fn(move |cx| accepted.poll_recv(cx)).map(Ok).boxed())
         })
     }

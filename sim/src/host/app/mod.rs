@@ -9,6 +9,7 @@ mod logging;
 pub mod machine;
 #[cfg(tokio_unstable)]
 mod member;
+mod monitor;
 mod net;
 mod process;
 mod recipes;
@@ -37,4 +38,7 @@ pub use self::state::RunStatus;
 pub(crate) use self::state::{Condition, When};
 pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;
-pub(super) use self::system::control_threads;
+pub(super) use self::system::{control_threads, reserve_descriptors};
+
+/// Begins the line with which a process of the test program reports the turn and the code of a client's `exit`.
+pub(crate) const EXIT_MARKER: &str = "lessor-sim: exit in turn ";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Wake};
@@ -16,6 +16,7 @@ use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
 use super::addresses;
+use super::monitor::{Connection, Monitor};
 use super::process::Process;
 use crate::host::socket::Socket;
 use crate::host::time::WakerSlot;
@@ -56,6 +57,7 @@ pub(super) struct ClientNetwork {
     ports: Mutex<BTreeMap<(usize, u16), Port>>,
     /// By member and port.
     servers: Mutex<BTreeMap<(MemberId, u16), MemberPort>>,
+    monitor: Mutex<Option<Arc<dyn Monitor>>>,
     /// Of both ends of each open connection.
     wakers: Mutex<Vec<Weak<WakerSlot>>>,
 }
@@ -94,7 +96,21 @@ impl Acceptor for mpsc::UnboundedSender<DuplexStream> {
 #[derive(Clone)]
 struct Port {
     owner: Process,
+    address: IpAddr,
     acceptor: Arc<dyn Acceptor>,
+}
+
+/// Where on a client's machine a connection goes.
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    pub(super) port: u16,
+    pub(super) is_loopback: bool,
+}
+
+impl From<u16> for Target {
+    fn from(port: u16) -> Self {
+        Self { port, is_loopback: false }
+    }
 }
 
 impl Port {
@@ -104,6 +120,14 @@ impl Port {
 }
 
 impl ClientNetwork {
+    pub(super) fn new(monitor: Option<Arc<dyn Monitor>>) -> Self {
+        Self { monitor: Mutex::new(monitor), ..Self::default() }
+    }
+
+    pub(super) fn monitor(&self) -> Option<Arc<dyn Monitor>> {
+        lock(&self.monitor).clone()
+    }
+
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -113,21 +137,26 @@ impl ClientNetwork {
 
     pub(super) fn listen(&self, owner: &Process, port: u16) -> io::Result<Listener> {
         let (backlog, accepted) = mpsc::unbounded_channel();
-        self.add_port(owner, port, Arc::new(backlog)).map(|()| Listener(accepted))
+        self.add_port(owner, (Ipv4Addr::UNSPECIFIED, port).into(), Arc::new(backlog))
+            .map(|()| Listener(accepted))
     }
 
     pub(super) fn add_port(
         &self,
         owner: &Process,
-        port: u16,
+        address: SocketAddr,
         acceptor: Arc<dyn Acceptor>,
     ) -> io::Result<()> {
+        let port = address.port();
         let mut ports = lock(&self.ports);
         if ports.get(&(owner.client, port)).is_some_and(Port::is_open) {
             let message = format!("this client already listens on port {port}; use another");
             return Err(io::Error::new(ErrorKind::AddrInUse, message));
         }
-        ports.insert((owner.client, port), Port { owner: owner.clone(), acceptor });
+        ports.insert(
+            (owner.client, port),
+            Port { owner: owner.clone(), address: address.ip(), acceptor },
+        );
         Ok(())
     }
 
@@ -135,13 +164,13 @@ impl ClientNetwork {
         &self,
         process: &Process,
         name: &str,
-        port: u16,
+        target: Target,
         from_port: u16,
     ) -> io::Result<Socket> {
-        let socket = self.dial(process, name, port, from_port).await;
+        let socket = self.dial(process, name, target, from_port).await;
         let outcome = socket
             .as_ref()
-            .map_or_else(ToString::to_string, |_| format!("connects to {name}:{port}"));
+            .map_or_else(ToString::to_string, |_| format!("connects to {name}:{}", target.port));
         process.note("call", &outcome);
         socket
     }
@@ -151,11 +180,12 @@ impl ClientNetwork {
         &self,
         process: &Process,
         name: &str,
-        port: u16,
+        target: Target,
         from_port: u16,
     ) -> io::Result<Socket> {
         let shared = &process.shared;
         let from = process.client;
+        let Target { port, is_loopback } = target;
         let error = |kind: ErrorKind, why: &str| {
             io::Error::new(kind, format!("cannot connect to {name}:{port}: {why}"))
         };
@@ -164,8 +194,14 @@ impl ClientNetwork {
         let reached = reach(process, Endpoint::Client(to)).await;
         reached.map_err(|kind| error(kind, "the network is down"))?;
         let open = lock(&self.ports).get(&(to, port)).filter(|it| it.is_open()).cloned();
-        let Port { owner, acceptor } =
+        let Port { owner, address, acceptor } =
             open.ok_or_else(|| error(ErrorKind::ConnectionRefused, "it does not listen"))?;
+        if !address.is_unspecified() && address.is_loopback() != is_loopback {
+            return Err(error(
+                ErrorKind::ConnectionRefused,
+                &format!("it listens only on {address}"),
+            ));
+        }
         let [near, far] = self.open(process, Endpoint::Client(to));
         acceptor.accept(
             self,
@@ -195,7 +231,9 @@ impl ClientNetwork {
         let (_, accept) = server.ok_or(ErrorKind::ConnectionRefused)?;
         let [near, far] = self.open(process, Endpoint::Member(member));
         accept(process, origin, far);
-        Ok(near)
+        let Some(monitor) = self.monitor() else { return Ok(near) };
+        let connection = Connection::new(process.clone(), member, near.link());
+        Ok(near.with_decoder(monitor.decoder(connection)))
     }
 
     /// Relays a socket for a task of tokio. That must not own one, because tokio drops its tasks in no fixed order.
@@ -221,6 +259,7 @@ impl ClientNetwork {
     pub(super) fn shut_down(&self) {
         lock(&self.ports).clear();
         lock(&self.servers).clear();
+        lock(&self.monitor).take();
         if let Some(node) = self.node.get() {
             Handle::current().kill(node.id());
         }

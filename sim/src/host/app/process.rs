@@ -33,6 +33,8 @@ impl std::ops::Deref for Process {
 pub(super) struct ProcessState {
     pub(super) shared: Shared,
     pub(super) client: usize,
+    /// How often the client has started, with this process.
+    pub(super) number: u64,
     pub(super) options: Arc<ProcessOptions>,
     /// Only a user's process has one.
     pub(super) sandbox: Option<Arc<Sandbox>>,
@@ -69,9 +71,11 @@ impl Process {
         sandbox: Option<Sandbox>,
         previous: Option<&Self>,
     ) -> Self {
+        let number = shared.world().clients[client].starts();
         let process = Self(Arc::new(ProcessState {
             shared,
             client,
+            number,
             options,
             sandbox: sandbox.map(Arc::new),
             reconnected: Notify::new(),
@@ -155,6 +159,11 @@ impl Process {
                     return Poll::Pending;
                 };
                 if pause.is_zero() {
+                    if self.options.allows_crashes
+                        && !self.shared.update(|world| world.client_takes_turn(self.client))
+                    {
+                        return Poll::Pending;
+                    }
                     stalled_until = None;
                     self.clock_reads.store(0, Ordering::Relaxed);
                     return logging::capture(self, || match &self.sandbox {

@@ -32,11 +32,13 @@ impl Sandbox {
     pub(super) fn new(shared: &Shared, client: usize, run: &Run) -> Self {
         let (seed, driver) = (shared.world().clients[client].draw(), Arc::<WakerSlot>::default());
         let clock = shared.world().clients[client].clock();
-        let system = System::new(shared, client, &driver, run.network.clone());
+        let system = System::new(shared, client, &driver, run);
         #[cfg(tokio_unstable)]
         let order = TaskOrder::of_seed(seed);
+        let name = shared.world().clients.name(client).to_owned();
         Self {
-            node: Handle::current().create_node().build(),
+            // madsim's `gethostname` returns the name.
+            node: Handle::current().create_node().name(name).build(),
             #[cfg(tokio_unstable)]
             tokio: EventLoop::new(
                 shared.clone(),

@@ -12,7 +12,7 @@ use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder};
 use lessor::driver::simulation::{Platform, Task};
 use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
-use lessor::{Instant, Item, LogIndex, MemberId, Request};
+use lessor::{Instant, MemberId, Request};
 use lessor_raft::Group;
 use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform as _, Stream};
 use madsim::runtime::NodeHandle;
@@ -21,6 +21,8 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::Client;
 use super::addresses::{SERVER_PORT, split};
+pub(crate) use super::monitor::DEVIATION;
+pub use super::monitor::{Caller, Connection, Monitor, Observation};
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::supervisor::Responders;
@@ -28,8 +30,10 @@ use crate::env::disk::FaultyDisk;
 use crate::host::platform::SimPlatform;
 use crate::host::seat::{Service, Services};
 use crate::host::socket::Socket;
+pub use crate::host::socket::{ConnectionEnd, Decoder};
 use crate::host::{Shared, SimRuntime, lock};
-use crate::scenario::client_fault::ClientWindow;
+pub use crate::scenario::behaviour::{Behaviour, Occurrence};
+pub use crate::world::Warning;
 use crate::world::World;
 
 /// One life of a member's server. It runs on a tokio runtime that pauses and ends with the member.
@@ -80,7 +84,30 @@ impl Machine {
     /// Whether the scenario has switched on this [behaviour](crate::Simulation::behaviours).
     #[must_use]
     pub fn imitates(&self, behaviour: &str) -> bool {
-        self.process.runtime.shared.world().clients.is_imitated(behaviour)
+        !self.imitation_left(behaviour).is_zero()
+    }
+
+    /// How much longer the scenario has this behaviour.
+    #[must_use]
+    pub fn imitation_left(&self, behaviour: &str) -> Duration {
+        self.process.runtime.shared.world().clients.imitation_left(self.elapsed(), behaviour)
+    }
+
+    /// The time since the start of the run.
+    #[must_use]
+    pub fn elapsed(&self) -> Duration {
+        self.process.runtime.shared.now()
+    }
+
+    /// That of its run, if the simulation [has one](crate::Simulation::monitor).
+    #[must_use]
+    pub fn monitor(&self) -> Option<Arc<dyn Monitor>> {
+        self.network.monitor()
+    }
+
+    /// Shows a write that the cluster has applied.
+    pub fn note_write(&self, text: String) {
+        self.process.runtime.shared.world().note_write_applied(text);
     }
 
     /// How much longer an operation on its disk hangs.
@@ -94,11 +121,11 @@ impl Machine {
         let (backlog, connections) = mpsc::unbounded_channel();
         let shared = self.process.runtime.shared.clone();
         let relays = self.network.clone();
-        let accept = move |process: &Process, origin, mut socket: Socket| {
+        let accept = move |process: &Process, _, mut socket: Socket| {
             if let Some(limit) = idle_timeout {
                 socket = socket.with_idle_timeout(limit);
             }
-            let caller = Caller { process: process.clone(), origin };
+            let caller = Caller(process.clone());
             drop(backlog.send((relays.adapt(&shared, socket), caller)));
         };
         self.network.serve(self.process.member, port, self.process.number, Arc::new(accept));
@@ -159,25 +186,6 @@ impl Debug for Machine {
 /// Stands in for the TCP keep-alive by which a server ends a half-open connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A step of a client that only its server's protocol can tell.
-pub enum Observation<'a> {
-    /// It sends a renew, by the RPC of this name.
-    Renew(&'a str),
-    /// It sends another request.
-    Request(&'a str),
-    /// A response of this RPC is in flight to it.
-    Response(&'a str),
-    /// It has got this lock or leadership, with this token.
-    Acquired(Item, LogIndex),
-    /// A line for its lane.
-    Call(&'a str),
-    /// Its server has imitated this behaviour of etcd. A failure lists these first.
-    Deviation(&'a str),
-}
-
-/// Begins the text of an [`Observation::Deviation`] in the trace.
-pub(crate) const DEVIATION: &str = "as in etcd, ";
-
 impl<S: Debug + Send + 'static> Client<S> {
     #[doc(hidden)]
     #[must_use]
@@ -227,40 +235,7 @@ impl<S: Debug + Send + 'static> Client<S> {
 
     #[doc(hidden)]
     pub fn observe(&self, observation: &Observation<'_>) {
-        Caller { process: self.process.clone(), origin: Origin::Seam }.observe(observation);
-    }
-}
-
-/// The client at the other end of a connection.
-#[derive(Clone)]
-pub struct Caller {
-    process: Process,
-    origin: Origin,
-}
-
-impl Caller {
-    /// Whether it reports its calls itself.
-    #[must_use]
-    pub fn is_observed(&self) -> bool {
-        self.origin == Origin::Seam
-    }
-
-    /// Reports one of its steps.
-    pub fn observe(&self, observation: &Observation<'_>) {
-        use ClientWindow::{Renew, Request, Response};
-        let client = self.process.client;
-        self.process.shared.update(|world| match observation {
-            // A process that is killed within a poll runs on until it yields, and its requests still arrive.
-            _ if !world.clients[client].is_up() || !self.process.is_alive() => {}
-            Observation::Renew(rpc) => world.client_reaches_in(client, Renew, Some(rpc)),
-            Observation::Request(rpc) => world.client_reaches_in(client, Request, Some(rpc)),
-            Observation::Response(rpc) => world.client_reaches_in(client, Response, Some(rpc)),
-            Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
-            Observation::Call(text) => world.client_note(client, "call", text),
-            Observation::Deviation(text) => {
-                world.client_note(client, "call", &format!("{DEVIATION}{text}"));
-            }
-        });
+        Caller(self.process.clone()).observe(observation);
     }
 }
 

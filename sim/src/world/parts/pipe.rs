@@ -45,8 +45,20 @@ pub(crate) struct Pipe {
     describer: Option<StreamDescriber>,
     /// When the end of the stream arrives.
     closes_at: Option<Duration>,
+    /// Whether the stream ends with an RST, rather than a FIN.
+    is_reset: bool,
     /// Whether the reader's machine answers bytes with an RST.
     is_abandoned: bool,
+}
+
+/// What a segment would meet on its way to the other end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Open,
+    /// Nothing responds.
+    Silent,
+    /// The other machine responds with an RST.
+    Rejected,
 }
 
 pub(crate) enum Written {
@@ -79,6 +91,7 @@ impl Pipe {
             has_handshake: false,
             describer: Some(StreamDescriber::new(is_from_dialer)),
             closes_at: None,
+            is_reset: false,
             is_abandoned: false,
         }
     }
@@ -122,6 +135,26 @@ impl Pipe {
 
     pub(crate) fn close(&mut self, at: Duration) {
         self.closes_at.get_or_insert(at);
+    }
+
+    /// An RST arrives at this time, unless the stream is closed already.
+    pub(crate) fn reset(&mut self, at: Duration) {
+        self.is_reset |= !self.is_closed();
+        self.close(at);
+    }
+
+    /// Turns the end of the stream into an RST.
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    pub(crate) fn abort(&mut self) {
+        self.is_reset = self.is_closed();
+    }
+
+    pub(crate) fn is_reset(&self) -> bool {
+        self.is_reset
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned
     }
 
     /// How many bytes the next write may have.

@@ -186,7 +186,9 @@ fn hyper_over_streams() {
             let body = "0123456789".repeat(30_000);
             loop {
                 let request = Request::post("http://server/").body(body.clone())?;
-                let echo = sender.send_request(request).await?.into_body().collect().await?;
+                let exchange =
+                    async { sender.send_request(request).await?.into_body().collect().await };
+                let echo = tokio::time::timeout(2 * SECOND, exchange).await??;
                 assert!(echo.to_bytes() == body);
                 client.state(|last| *last = client.elapsed());
                 sleep(2 * SECOND).await;

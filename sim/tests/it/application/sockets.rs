@@ -90,7 +90,7 @@ fn ports_follow_their_listener() {
         );
         let mut unaccepted = TcpStream::connect(address).await?;
         drop(copy);
-        assert_eq!(unaccepted.read(&mut [0]).await?, 0);
+        assert_eq!(unaccepted.read(&mut [0]).await.map_err(kind), Err(ErrorKind::ConnectionReset));
         let refused = TcpStream::connect(address).await.map_err(kind).unwrap_err();
         assert_eq!(refused, ErrorKind::ConnectionRefused);
         TcpListener::bind(address).await?;
@@ -136,6 +136,80 @@ fn real_machine_is_out_of_reach() {
     );
     // Outside a client, the same call is real.
     std::net::TcpStream::connect(address).unwrap();
+}
+
+/// The closure of a call stands for another machine, and runs outside the client.
+#[test]
+fn only_the_closure_of_a_call_reaches_the_real_machine() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let connect =
+        move |reached: &mut Vec<bool>| reached.push(std::net::TcpStream::connect(address).is_ok());
+    let simulation = Simulation::new(Vec::new).client("a", async move |client| {
+        client.state(connect);
+        client.call("connect", connect).await;
+        Ok(())
+    });
+    replay(simulation.finally("only the second", |reached| *reached == [false, true]), &[])
+        .unwrap();
+}
+
+#[test]
+fn call_to_another_client_needs_a_timeout() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |limit: Duration| {
+        let caller = async move |client: Client<Duration>| {
+            let mut stream = TcpStream::connect("server:80").await?;
+            loop {
+                stream.write_u8(1).await?;
+                timeout(limit, stream.read_u8()).await??;
+                client.state(|served| *served = client.elapsed());
+                sleep(SECOND).await;
+            }
+        };
+        Simulation::new(Duration::default)
+            .client("server", echo)
+            .client("a", caller)
+            .finally_with("is served", |served, run| *served > run.faults_end())
+            .members(1)
+            .duration(21 * SECOND)
+            .seeds(0..20)
+            .regressions(directory.path())
+            .try_run()
+    };
+    let text = run(Duration::MAX).unwrap_err().to_string();
+    assert!(text.contains("its connections go silent"), "{text}");
+    run(2 * SECOND).unwrap();
+}
+
+/// It runs itself in a process with few descriptors.
+#[test]
+fn many_seeds_share_few_descriptors() {
+    const NAME: &str = "application::sockets::many_seeds_share_few_descriptors";
+    if std::env::var_os("LESSOR_SIM_THREADS").is_none_or(|threads| threads != "64") {
+        let output = std::process::Command::new("sh")
+            .args(["-c", r#"ulimit -n 1024 && exec "$0" --exact "$1""#])
+            .args([std::env::current_exe().unwrap(), NAME.into()])
+            .env("LESSOR_SIM_THREADS", "64")
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        return assert!(text.contains(" 1 passed"), "{text}");
+    }
+    let main = async |_| {
+        let listener = TcpListener::bind("0.0.0.0:80").await?;
+        sleep(SECOND).await;
+        let mut streams = Vec::new();
+        for peer in ["a", "b", "c", "d", "e"] {
+            streams.push(TcpStream::connect((peer, 80)).await?);
+        }
+        loop {
+            streams.push(listener.accept().await?.0);
+        }
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = Simulation::new(|| ()).clients(["a", "b", "c", "d", "e"], main).members(1);
+    simulation.duration(30 * SECOND).seeds(0..128).regressions(directory.path()).run();
 }
 
 #[test]

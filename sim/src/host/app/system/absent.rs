@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::net::ClientNetwork;
+use super::application::Run;
 use super::process::Process;
 use crate::host::Shared;
 use crate::host::time::WakerSlot;
@@ -11,8 +11,12 @@ pub(super) struct System;
 
 pub(in crate::host) fn control_threads(_: &mut madsim::runtime::Runtime) {}
 
+pub(in crate::host) fn reserve_descriptors(_: usize, _: u8) -> impl Sized {
+    System
+}
+
 impl System {
-    pub(super) fn new(_: &Shared, _: usize, _: &Arc<WakerSlot>, _: Arc<ClientNetwork>) -> Self {
+    pub(super) fn new(_: &Shared, _: usize, _: &Arc<WakerSlot>, _: &Run) -> Self {
         Self
     }
 

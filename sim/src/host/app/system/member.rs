@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 
 use super::super::addresses;
 use super::kernel::Kernel;
-use super::tcp::relay;
+use super::relay::relay;
+use super::tcp::OUT_OF_DESCRIPTORS;
 use crate::host::socket::Socket;
 use crate::host::time::WakerSlot;
 use crate::host::{Shared, lock};
@@ -28,7 +29,7 @@ impl MemberSystem {
         member: MemberId,
         driver: &Arc<WakerSlot>,
     ) -> Self {
-        let kernel = Kernel::new(shared, Endpoint::Member(member), driver);
+        let kernel = Kernel::new(shared, Endpoint::Member(member), driver, None);
         Self { kernel, shared: shared.clone(), member }
     }
 
@@ -46,10 +47,11 @@ impl MemberSystem {
             Call::Connect(to, attempt) => {
                 madsim::task::spawn(connect(self.shared.clone(), self.member, to, attempt));
             }
-            Call::Listen(port, backlog) => self.listen(port, backlog),
+            Call::Listen(address, backlog) => self.listen(address, backlog),
             // The simulator stops a host through its seat.
             Call::CatchSigterm => {}
             Call::Refused(why) => panic!("member {}: {why}", self.member),
+            Call::OutOfDescriptors => panic!("member {} {OUT_OF_DESCRIPTORS}", self.member),
         });
     }
 
@@ -57,15 +59,17 @@ impl MemberSystem {
         self.kernel.end();
     }
 
-    fn listen(&self, port: u16, backlog: Backlog) {
+    fn listen(&self, own: SocketAddr, backlog: Backlog) {
+        let shared = self.shared.clone();
         let (sender, mut incoming) = mpsc::unbounded_channel::<Socket>();
-        lock(&self.shared.listeners).insert(address(self.member, port), (self.member, sender));
+        lock(&self.shared.listeners)
+            .insert(address(self.member, own.port()), (self.member, sender));
         madsim::task::spawn(async move {
             // An error closes the connection, and refuses later ones.
             while let Some(socket) = incoming.recv().await
                 && let Ok(wire) = backlog.push((addresses::of(socket.peer()), 0).into())
             {
-                madsim::task::spawn(relay(wire, socket));
+                madsim::task::spawn(relay(shared.clone(), wire, socket, |_| {}));
             }
         });
     }
@@ -73,7 +77,7 @@ impl MemberSystem {
 
 async fn connect(shared: Shared, from: MemberId, to: SocketAddr, attempt: Attempt) {
     match dial(&shared, from, to).await {
-        Ok(socket) => relay(attempt.succeed(), socket).await,
+        Ok(socket) => relay(shared, attempt.succeed(), socket, |_| {}).await,
         Err(error) => attempt.fail(error.kind()),
     }
 }

@@ -6,6 +6,7 @@ use lessor_sim_libc::Call;
 
 use self::kernel::Kernel;
 pub(super) use self::member::MemberSystem;
+use super::application::Run;
 use super::net::ClientNetwork;
 use super::process::Process;
 use crate::host::Shared;
@@ -15,7 +16,9 @@ use crate::world::{Endpoint, World};
 mod blocking;
 mod kernel;
 mod member;
+mod relay;
 mod tcp;
+mod timers;
 
 pub(super) struct System {
     kernel: Kernel,
@@ -28,14 +31,17 @@ pub(in crate::host) fn control_threads(runtime: &mut madsim::runtime::Runtime) {
     lessor_sim_libc::enter_simulation();
 }
 
+/// Waits until the test program has enough descriptors for a run, and keeps them until the result is dropped.
+pub(in crate::host) fn reserve_descriptors(clients: usize, members: u8) -> impl Sized {
+    // A runtime has up to six, and each socket two. A client may connect twice to each member, and to a few clients.
+    let sockets = 2 * (u64::from(members) + clients.min(4) as u64);
+    lessor_sim_libc::reserve_descriptors(clients as u64 * (6 + 2 * sockets))
+}
+
 impl System {
-    pub(super) fn new(
-        shared: &Shared,
-        client: usize,
-        driver: &Arc<WakerSlot>,
-        network: Arc<ClientNetwork>,
-    ) -> Self {
-        Self { kernel: Kernel::new(shared, Endpoint::Client(client), driver), network }
+    pub(super) fn new(shared: &Shared, client: usize, driver: &Arc<WakerSlot>, run: &Run) -> Self {
+        let kernel = Kernel::new(shared, Endpoint::Client(client), driver, Some(&run.options));
+        Self { kernel, network: run.network.clone() }
     }
 
     pub(super) fn configure(&self, runtime: &mut tokio::runtime::Builder) {
@@ -50,7 +56,7 @@ impl System {
     pub(super) fn finish_turn(&self, process: &Process) {
         self.kernel.finish_turn(|call| match call {
                 Call::Connect(to, attempt) => tcp::connect(&self.network, process, to, attempt),
-                Call::Listen(port, backlog) => tcp::listen(&self.network, process, port, backlog),
+                Call::Listen(address, backlog) => tcp::listen(&self.network, process, address, backlog),
                 Call::CatchSigterm if process.options.is_isolated => {
                     process.shared.update(World::catch_sigterm);
                 }
@@ -60,6 +66,7 @@ impl System {
                      `.process_per_seed()` to the simulation, or use `Client::stop_requested`",
                 ),
                 Call::Refused(why) => process.note("call", &why),
+                Call::OutOfDescriptors => process.shared.abort(process.client, tcp::OUT_OF_DESCRIPTORS),
         });
     }
 

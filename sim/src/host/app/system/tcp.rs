@@ -3,18 +3,24 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use lessor_sim_libc::{Attempt, Backlog, Wire};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use lessor_sim_libc::{Attempt, Backlog};
 
 use super::super::addresses;
-use super::super::net::{Acceptor, ClientNetwork, Origin};
+use super::super::net::{Acceptor, ClientNetwork, Origin, Target};
 use super::super::process::Process;
+use super::relay::relay;
 use crate::host::socket::Socket;
 use crate::world::Endpoint;
 
 /// A TLS handshake begins with these, and no protocol of a member does.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
+/// With the default of `tcp_syn_retries`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
+
+pub(super) const OUT_OF_DESCRIPTORS: &str = "cannot open a socket, because the test program has too many open files. Raise \
+`ulimit -n` or lower `LESSOR_SIM_THREADS`, unless the client leaks them";
 
 pub(super) fn connect(
     network: &Arc<ClientNetwork>,
@@ -22,20 +28,41 @@ pub(super) fn connect(
     to: SocketAddr,
     attempt: Attempt,
 ) {
-    let (own, process) = (network.clone(), process.clone());
+    let mut world = process.shared.world();
+    world.clients[process.client].connected_in = Some(process.number);
+    drop(world);
+    let own = network.clone();
+    let process = process.clone();
     network.spawn(async move {
-        match dial(&own, &process, to, attempt.port).await {
-            Ok((socket, Endpoint::Member(_))) => {
-                let _ = relay_to_member(&process, attempt.succeed(), socket).await;
+        let shared = process.shared.clone();
+        let limit = attempt.options().user_timeout().unwrap_or(CONNECT_TIMEOUT).min(CONNECT_TIMEOUT);
+        let dialled = tokio::select! {
+            biased;
+            dialled = dial(&own, &process, to, attempt.port) => dialled,
+            () = shared.time.sleep(limit) => Err(ErrorKind::TimedOut.into()),
+        };
+        match dialled {
+            Ok((socket, endpoint)) => {
+                let refuse_tls = |first: &[u8]| {
+                    if endpoint.member().is_some() && first.starts_with(&TLS_HANDSHAKE) {
+                        let what = "starts TLS with a member, which has no certificate. Turn TLS off in the test's settings";
+                        process.shared.abort(process.client, what);
+                    }
+                };
+                relay(shared, attempt.succeed(), socket, refuse_tls).await;
             }
-            Ok((socket, _)) => relay(attempt.succeed(), socket).await,
             Err(error) => attempt.fail(error.kind()),
         }
     });
 }
 
-pub(super) fn listen(network: &ClientNetwork, process: &Process, port: u16, backlog: Backlog) {
-    if let Err(error) = network.add_port(process, port, Arc::new(backlog)) {
+pub(super) fn listen(
+    network: &ClientNetwork,
+    process: &Process,
+    address: SocketAddr,
+    backlog: Backlog,
+) {
+    if let Err(error) = network.add_port(process, address, Arc::new(backlog)) {
         process.note("call", &error.to_string());
     }
 }
@@ -45,10 +72,14 @@ impl Acceptor for Backlog {
         self.is_open()
     }
 
-    fn accept(&self, network: &ClientNetwork, _: &Process, socket: Socket, peer: SocketAddr) {
-        // An error closes the connection.
-        if let Ok(wire) = self.push(peer) {
-            network.spawn(relay(wire, socket));
+    fn accept(&self, network: &ClientNetwork, owner: &Process, socket: Socket, peer: SocketAddr) {
+        match self.push(peer) {
+            Ok(wire) => drop(network.spawn(relay(owner.shared.clone(), wire, socket, |_| {}))),
+            Err(error) if lessor_sim_libc::is_out_of_descriptors(&error) => {
+                owner.shared.abort(owner.client, OUT_OF_DESCRIPTORS);
+            }
+            // The connection closes.
+            Err(_) => {}
         }
     }
 }
@@ -63,8 +94,9 @@ async fn dial(
         addresses::find(&process.shared.world(), Endpoint::Client(process.client), to.ip());
     let (kind, why) = match machine {
         Some((name, endpoint @ Endpoint::Client(_))) => {
+            let target = Target { port: to.port(), is_loopback: addresses::is_local(to.ip()) };
             return Ok((
-                network.connect_to_client(process, &name, to.port(), from_port).await?,
+                network.connect_to_client(process, &name, target, from_port).await?,
                 endpoint,
             ));
         }
@@ -85,30 +117,6 @@ async fn dial(
     };
     process.note("call", &format!("cannot connect to {to}: {why}; use `Client::member_addresses`"));
     // A loop that retries at once must let time pass.
-    process.shared.time.sleep(std::time::Duration::ZERO).await;
+    process.shared.time.sleep(Duration::ZERO).await;
     Err(kind.into())
-}
-
-async fn relay_to_member(process: &Process, mut wire: Wire, mut socket: Socket) -> io::Result<()> {
-    // In all protocols of a member the client sends first.
-    let mut first = Vec::with_capacity(4 << 10);
-    tokio::select! {
-        biased;
-        read = wire.read_buf(&mut first) => {
-            read?;
-            if first.starts_with(&TLS_HANDSHAKE) {
-                let what = "starts TLS with a member, which has no certificate. Turn TLS off in the test's settings";
-                process.shared.abort(process.client, what);
-            }
-            socket.write_all(&first).await?;
-        }
-        read = socket.read_u8() => wire.write_u8(read?).await?,
-    }
-    relay(wire, socket).await;
-    Ok(())
-}
-
-pub(super) async fn relay(mut wire: Wire, mut socket: Socket) {
-    // An error drops both, which tells their other ends.
-    let _ = tokio::io::copy_bidirectional(&mut wire, &mut socket).await;
 }

@@ -1,0 +1,93 @@
+//! The options of a socket that end a silent connection.
+
+use std::time::Duration;
+
+use libc::{
+    IPPROTO_TCP, SO_KEEPALIVE, SOL_SOCKET, TCP_KEEPCNT, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_NODELAY,
+    TCP_USER_TIMEOUT, c_int,
+};
+
+/// What a process has asked of a connection.
+#[derive(Clone, Copy, Default)]
+pub struct Timeouts {
+    /// Set with `SO_KEEPALIVE`.
+    pub keep_alive: Option<KeepAlive>,
+    /// `TCP_USER_TIMEOUT`: how long data may stay unacknowledged.
+    pub user: Option<Duration>,
+}
+
+/// The probes of an idle connection.
+#[derive(Clone, Copy)]
+pub struct KeepAlive {
+    /// Before the first probe.
+    pub idle: Duration,
+    /// Between two probes.
+    pub interval: Duration,
+    /// How many may go unanswered.
+    pub count: u32,
+}
+
+/// The values, in the units of `setsockopt`.
+#[derive(Clone, Copy)]
+pub(crate) struct TcpOptions {
+    /// It has no effect, since each write is a segment.
+    has_no_delay: c_int,
+    is_kept_alive: c_int,
+    idle_seconds: c_int,
+    interval_seconds: c_int,
+    count: c_int,
+    user_timeout_millis: c_int,
+}
+
+/// The defaults of Linux.
+impl Default for TcpOptions {
+    fn default() -> Self {
+        Self {
+            has_no_delay: 0,
+            is_kept_alive: 0,
+            idle_seconds: 7_200,
+            interval_seconds: 75,
+            count: 9,
+            user_timeout_millis: 0,
+        }
+    }
+}
+
+impl TcpOptions {
+    /// `None` for an option that is ignored.
+    pub(crate) fn value_mut(&mut self, level: c_int, name: c_int) -> Option<&mut c_int> {
+        Some(match (level, name) {
+            (SOL_SOCKET, SO_KEEPALIVE) => &mut self.is_kept_alive,
+            (IPPROTO_TCP, TCP_NODELAY) => &mut self.has_no_delay,
+            (IPPROTO_TCP, TCP_KEEPIDLE) => &mut self.idle_seconds,
+            (IPPROTO_TCP, TCP_KEEPINTVL) => &mut self.interval_seconds,
+            (IPPROTO_TCP, TCP_KEEPCNT) => &mut self.count,
+            (IPPROTO_TCP, TCP_USER_TIMEOUT) => &mut self.user_timeout_millis,
+            _ => return None,
+        })
+    }
+
+    /// Whether Linux accepts this value.
+    pub(crate) fn is_valid(level: c_int, name: c_int, value: c_int) -> bool {
+        match (level, name) {
+            (IPPROTO_TCP, TCP_KEEPIDLE | TCP_KEEPINTVL) => (1..=32_767).contains(&value),
+            (IPPROTO_TCP, TCP_KEEPCNT) => (1..=127).contains(&value),
+            (IPPROTO_TCP, TCP_USER_TIMEOUT) => value >= 0,
+            _ => true,
+        }
+    }
+
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        let seconds = |value: c_int| Duration::from_secs(value.unsigned_abs().into());
+        let keep_alive = KeepAlive {
+            idle: seconds(self.idle_seconds),
+            interval: seconds(self.interval_seconds),
+            count: self.count.unsigned_abs(),
+        };
+        let user = Duration::from_millis(self.user_timeout_millis.unsigned_abs().into());
+        Timeouts {
+            keep_alive: (self.is_kept_alive != 0).then_some(keep_alive),
+            user: (!user.is_zero()).then_some(user),
+        }
+    }
+}
