@@ -18,7 +18,7 @@ from mapping import Function, Location, Profile, functions
 CRATES = ("lessor/src/", "hosts/raft/src/", "hosts/etcd/src/", "hosts/etcd/server/src/")
 # Real I/O, flags, TLS, formatting and the test kit.
 EXCLUDED_FILES = re.compile(
-    r"/(testing|flags)/|server/src/(certificate|config|listener|log_queue|logging|main|peer_access|program|tls_reload)\.rs"
+    r"/(testing|flags|tls)/|server/src/(program/)?(config|log_queue|logging|main|real_machine|url)\.rs|program/mod\.rs"
     r"|/(compat|describe|display|entropy|files|listener|parse_error|pem|pinned|platform|suspend|system|tls)\.rs"
     r"|driver/open\.rs"
 )

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lessor::Request;
 
+pub(crate) use self::application::kinds::kind_of;
 pub(crate) use self::application::survey::Survey;
 pub(crate) use self::application::{Deployed, Plan};
 use self::draw::Draw;

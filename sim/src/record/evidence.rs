@@ -58,6 +58,7 @@ impl<'a> Subject<'a> {
         // The lines that precede a fault show what it interrupted.
         let (mut faults, mut disk_operation) = (0, None);
         let is_of_clients = self.member.is_none() && runs.iter().any(|it| it.line.kind == "client");
+        let has_writes = runs.iter().any(|it| it.line.kind == "write");
         let lines = runs.iter().map(|run| run.line).enumerate().rev();
         for (position, line) in lines.filter(|(_, line)| line.at <= self.at && !is_noise(line)) {
             let actor = line.words.split_once(": ").unwrap_or_default().0;
@@ -81,6 +82,9 @@ impl<'a> Subject<'a> {
                         && take(Topic::Disk { faults }, 6)
                 }
                 "disk" | "locks" => false,
+                "write" => take(Topic::Writes, 6) | (is_involved && take(Topic::InvolvedCalls, 16)),
+                // The lines of the kind `write` say what these do.
+                _ if is_of_clients && has_writes && line.words.contains("host command") => false,
                 "input" | "output" | "recv" if is_of_clients => false,
                 "client" if is_keep_alive(line) => may_matter && take(Topic::KeepAlives(actor), 1),
                 _ if is_keep_alive(line) => is_involved && take(Topic::KeepAlives(""), 6),
@@ -101,7 +105,23 @@ impl<'a> Subject<'a> {
             };
             shown.extend(is_shown.then_some(position));
         }
+        if is_of_clients {
+            shown.extend(self.after_faults(runs));
+        }
         shown
+    }
+
+    /// The first steps of clients after each of the last faults, which show what it did to them.
+    fn after_faults(&self, runs: &[Run<'_>]) -> Vec<usize> {
+        let lines =
+            || runs.iter().map(|run| run.line).enumerate().filter(|(_, it)| it.at <= self.at);
+        let faults = lines().filter(|(_, line)| line.kind == "fault").rev().take(8);
+        let effects = |(fault, _)| {
+            let is_step =
+                |line: &Line| ["client", "write"].contains(&line.kind) && !is_keep_alive(line);
+            lines().skip(fault).filter(move |(_, line)| is_step(line)).take(4).map(|(at, _)| at)
+        };
+        faults.flat_map(effects).collect()
     }
 }
 
@@ -117,6 +137,7 @@ enum Topic<'a> {
     Interrupted { faults: usize },
     InvolvedCalls,
     Compactions,
+    Writes,
     Expiries,
     Subject,
     Member,

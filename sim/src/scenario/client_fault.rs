@@ -2,6 +2,7 @@
 
 use lessor::{MemberId, Request};
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
 use super::Span;
 
@@ -32,8 +33,11 @@ impl ClientFault {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", prefix = "client-")]
 pub(crate) enum ClientAction {
     Pause,
     /// The process restarts when the fault ends.
@@ -50,7 +54,7 @@ pub(crate) enum ClientAction {
     Stop,
     /// Cuts it off from the members and the other clients, and breaks its watches and streams.
     Disconnect,
-    /// Its open connections to members carry nothing more, and neither end is told. New ones work.
+    /// Its open connections to other machines carry nothing more, and neither end is told. New ones work.
     HalfOpen,
     /// The servers refuse its grants, attaches and claims, as at a full quota.
     Quota,

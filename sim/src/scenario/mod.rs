@@ -10,6 +10,7 @@ use std::time::Duration;
 use lessor::{Error, Item, LeaseId, MemberId, RequestError, Response, Ttl};
 use serde::Deserialize;
 
+pub(crate) mod behaviour;
 mod capability;
 mod check;
 pub(crate) mod client_fault;

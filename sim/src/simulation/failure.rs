@@ -15,10 +15,11 @@ pub struct Failure {
     pub(super) invariant: Option<String>,
     pub(super) scenario: Option<PathBuf>,
     pub(super) timeline: Option<PathBuf>,
+    pub(super) others: Vec<Failure>,
 }
 
 impl Failure {
-    /// The name of the violated invariant or engine property.
+    /// The name of the violated invariant or engine property, or the kind of a denied warning.
     #[must_use]
     pub fn invariant(&self) -> Option<&str> {
         self.invariant.as_deref()
@@ -36,8 +37,29 @@ impl Failure {
         self.timeline.as_deref()
     }
 
+    /// The further failures that [`keep_going`](crate::Simulation::keep_going) has found. The text has them too.
+    #[must_use]
+    pub fn others(&self) -> &[Self] {
+        &self.others
+    }
+
+    pub(super) fn combine(mut all: Vec<Self>) -> Result<(), Self> {
+        if all.is_empty() {
+            return Ok(());
+        }
+        let mut first = all.remove(0);
+        for (number, other) in (2..).zip(&all) {
+            let _ = write!(
+                first.text,
+                "\n\n---- failure {number} of {} ----\n\n{other}",
+                all.len() + 1
+            );
+        }
+        Err(Self { others: all, ..first })
+    }
+
     pub(super) fn other(text: String) -> Self {
-        Self { text, invariant: None, scenario: None, timeline: None }
+        Self { text, invariant: None, scenario: None, timeline: None, others: Vec::new() }
     }
 
     pub(super) fn nondeterministic(first: &Outcome, second: &Outcome, is_isolated: bool) -> Self {

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "processes are started outside the replays")]
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs, io};
@@ -10,12 +11,15 @@ use std::{env, fs, io};
 use serde::{Deserialize, Serialize};
 
 use super::job::{Executor, Job, Outcome};
+use crate::host::app::EXIT_MARKER;
 use crate::scenario::Script;
 
 /// Names the directory with the child's request, into which it writes its response.
 const DIRECTORY: &str = "LESSOR_SIM_JOB";
 const REQUEST: &str = "request.json";
 const RESPONSE: &str = "response.json";
+/// Each costs a replay.
+const MAX_EXITS: usize = 2_000;
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -23,6 +27,15 @@ struct Request {
     name: String,
     scenario: String,
     job: Job,
+    /// The turns in which earlier children have called `exit`, with the code.
+    exits: BTreeMap<u64, i32>,
+}
+
+/// How a child has ended.
+enum Ended {
+    Done(Box<Outcome>),
+    /// With the turn and the code of an `exit` that the test allows, and why the run fails otherwise.
+    Aborted(Option<(u64, i32)>, String),
 }
 
 /// A simulation of a test.
@@ -48,7 +61,7 @@ impl Isolation {
             }
             let scenario =
                 Script::from_toml(&request.name, &request.scenario).map_err(io::Error::other)?;
-            let outcome = executor.run(&scenario, &request.job, None);
+            let outcome = executor.run(&scenario, &request.job, request.exits, None);
             fs::write(directory.join(RESPONSE), serde_json::to_vec(&outcome)?)?;
             std::process::exit(0)
         };
@@ -59,6 +72,8 @@ impl Isolation {
     }
 
     /// As [`Executor::run`]. `test` is the name under which libtest runs it.
+    ///
+    /// No thread returns from `exit`. So a run in which a client may call it is repeated, with a crash in place of that turn.
     pub(super) fn run(
         &self,
         test: Option<&str>,
@@ -67,23 +82,30 @@ impl Isolation {
     ) -> Result<Outcome, String> {
         let failed =
             |error| format!("cannot run seed {} in a process of its own: {error}", scenario.seed);
-        self.spawn(test, scenario, job).map_err(failed)?
-    }
-
-    fn spawn(
-        &self,
-        test: Option<&str>,
-        scenario: &Script,
-        job: &Job,
-    ) -> io::Result<Result<Outcome, String>> {
-        let (directory, position) = (tempfile::tempdir()?, self.position);
-        let request = Request {
-            position,
+        let mut request = Request {
+            position: self.position,
             name: scenario.name.clone(),
             scenario: scenario.to_toml(),
             job: job.clone(),
+            exits: BTreeMap::new(),
         };
-        fs::write(directory.path().join(REQUEST), serde_json::to_vec(&request)?)?;
+        while request.exits.len() < MAX_EXITS {
+            match Self::spawn(test, scenario.seed, &request).map_err(failed)? {
+                Ended::Done(outcome) => return Ok(*outcome),
+                Ended::Aborted(Some((turn, code)), _)
+                    if request.exits.insert(turn, code).is_none() => {}
+                Ended::Aborted(_, text) => return Err(text),
+            }
+        }
+        Err(format!(
+            "the clients of seed {} call `process::exit` {MAX_EXITS} times; they seem unable to start",
+            scenario.seed
+        ))
+    }
+
+    fn spawn(test: Option<&str>, seed: u64, request: &Request) -> io::Result<Ended> {
+        let directory = tempfile::tempdir()?;
+        fs::write(directory.path().join(REQUEST), serde_json::to_vec(request)?)?;
         let mut command = Command::new(env::current_exe()?);
         match test {
             Some(test) => command.args(["--exact", test, "--include-ignored", "--nocapture"]),
@@ -101,12 +123,20 @@ impl Isolation {
             } else {
                 ""
             };
-            let (seed, status) = (scenario.seed, output.status);
-            return Ok(Err(format!(
-                "the process of seed {seed} has ended early ({status}):\n{}{cause}",
+            let exit = errors.lines().rev().find_map(|line| {
+                let (turn, code) = line.strip_prefix(EXIT_MARKER)?.split_once(' ')?;
+                turn.parse().ok().zip(code.parse().ok())
+            });
+            let text = format!(
+                "the process of seed {seed} has ended early ({}):\n{}{cause}",
+                output.status,
                 errors.trim()
-            )));
+            );
+            return Ok(Ended::Aborted(exit, text));
         };
-        Ok(serde_json::from_slice(&response)?)
+        Ok(match serde_json::from_slice(&response)? {
+            Ok(outcome) => Ended::Done(outcome),
+            Err(text) => Ended::Aborted(None, text),
+        })
     }
 }

@@ -1,6 +1,6 @@
 //! One run of a scenario, as values that can cross a process boundary.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::record::picture::picture;
 use crate::record::report::{Report, Verdict};
 use crate::record::trace::shortened;
 use crate::scenario::Script;
-use crate::world::World;
+use crate::world::{Summary, World};
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Job {
@@ -58,10 +58,19 @@ pub(super) struct Outcome {
     pub(super) lines: Vec<(Duration, String, String)>,
     pub(super) focus: Focus,
     pub(super) checks: Checks,
+    pub(super) summary: Summary,
+    /// Whether a condition of the end has failed.
+    pub(super) is_stuck: bool,
     pub(super) survey: Option<Survey>,
     pub(super) explanation: Option<Explanation>,
     /// The values of [`Executor::flags`].
     pub(super) flags: Vec<bool>,
+}
+
+impl Outcome {
+    pub(super) fn has_failed(&self) -> bool {
+        !self.fingerprint.is_empty()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -80,14 +89,16 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    /// The error says why the run was aborted.
+    /// `exits` has the turns in which a client would call `exit`, with the code. The error says why the run was aborted.
     pub(super) fn run(
         &self,
         scenario: &Script,
         job: &Job,
+        exits: BTreeMap<u64, i32>,
         give_up: Option<Arc<AtomicBool>>,
     ) -> Result<Outcome, String> {
-        let (mut options, mut survey) = (Options { give_up, ..Options::default() }, None);
+        let mut options = Options { give_up, ..Options::default() };
+        let mut survey = None;
         let checks = match job.clone() {
             Job::Check { until, checks } => {
                 options.until = until;
@@ -110,6 +121,8 @@ impl Executor {
             world.trust_engine();
         }
         survey.iter().for_each(|survey| world.clients.set_survey(survey.clone()));
+        world.clients.set_exits(exits);
+        let summary = world.clients.summary();
         let report = self.testbed.try_run(world, scenario, &options)?;
         let Detail { all, leases, members } = Detail::of(&report, &[]);
         let lines = report.trace.lines().iter();
@@ -123,6 +136,9 @@ impl Executor {
             lines: lines.map(|it| (it.at, it.kind.to_owned(), shortened(&it.words, 400))).collect(),
             focus: Focus(all, leases, members),
             checks,
+            summary: summary.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            is_stuck: report.verdict() == Verdict::Liveness
+                && report.violations.iter().all(|it| it.id().starts_with('A')),
             survey: survey.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).clone()),
             explanation: report.events.as_deref().map(|events| explain(&report, events)),
             flags: self.flags.iter().map(|flag| flag.load(Ordering::Relaxed)).collect(),

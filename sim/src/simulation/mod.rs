@@ -16,7 +16,7 @@ use self::job::Executor;
 use self::runner::{Mode, Runner};
 use crate::generate::{Deployed, Plan};
 use crate::host::Testbed;
-use crate::host::app::server::{MachineProgram, Program};
+use crate::host::app::server::{Behaviour, MachineProgram, Monitor, Program};
 use crate::host::app::{
     AnyApplication, Application, Client, ClientError, Condition, LogFilter, RunStatus, Store, When,
 };
@@ -26,7 +26,11 @@ mod failure;
 mod invocation;
 mod isolation;
 mod job;
+mod liveness;
+mod reporting;
 mod runner;
+#[cfg(tokio_unstable)]
+mod self_test;
 
 /// Runs an application's clients against a cluster under faults, once per seed. docs/APPLICATIONS.md is the guide.
 ///
@@ -51,13 +55,18 @@ pub struct Simulation<S> {
     application: Application<S>,
     members: u8,
     config: Config,
-    duration: Duration,
+    duration: Option<Duration>,
     overtime: Duration,
     seeds: Range<u64>,
     threads: Option<u16>,
     regressions: Option<PathBuf>,
     is_on_raft: bool,
-    behaviours: &'static [&'static str],
+    behaviours: &'static [Behaviour],
+    /// The kinds of warnings that its monitor gives.
+    warnings: &'static [&'static str],
+    left_out: Vec<String>,
+    keeps_going: bool,
+    denies_warnings: bool,
     log_filter: Option<String>,
     mode: Mode,
 }
@@ -69,13 +78,17 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             application: Application::new(state),
             members: 3,
             config: Config::default(),
-            duration: Duration::from_secs(60),
+            duration: None,
             overtime: Duration::ZERO,
             seeds: 0..100,
             threads: None,
             regressions: None,
             is_on_raft: false,
             behaviours: &[],
+            warnings: &[],
+            left_out: Vec::new(),
+            keeps_going: false,
+            denies_warnings: false,
             log_filter: None,
             mode: Mode::Application,
         }
@@ -91,14 +104,14 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { config, ..self }
     }
 
-    /// The virtual time of each run, from 3 s to a day; by default 60 s. Faults end after two thirds of it, and each
-    /// lasts up to a third. So use at least six times your longest TTL.
+    /// The virtual time of each run, from 3 s to a day. Faults end after two thirds of it, and most last up to a third.
+    ///
+    /// The default is six times the longest TTL that the clients ask for, and at least 60 s. TTLs above 120 s do not count.
     pub fn duration(self, duration: Duration) -> Self {
-        Self { duration, ..self }
+        Self { duration: Some(duration), ..self }
     }
 
-    /// Lengthens the calm end of each run, for a test that ends its runs itself. Not a stable API.
-    #[doc(hidden)]
+    /// Lengthens the calm end of each run, for clients that recover slowly by design. The default is zero.
     pub fn overtime(self, overtime: Duration) -> Self {
         Self { overtime, ..self }
     }
@@ -139,6 +152,31 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// `main` still fails the test.
     pub fn allow_task_panics(mut self) -> Self {
         self.application.options.allows_task_panics = true;
+        self
+    }
+
+    /// Treats a panic in a client's `main` as a crash, after which it restarts. With
+    /// [`process_per_seed`](Self::process_per_seed) so is `process::exit`; each costs a replay of the seed up to there.
+    pub fn allow_crashes(mut self) -> Self {
+        self.application.options.allows_crashes = true;
+        self
+    }
+
+    /// Fails the test at a warning about a stuck client, and shrinks its seed. Only the simulations of `lessor-etcd-sim`
+    /// have such warnings.
+    pub fn deny_warnings(self) -> Self {
+        Self { denies_warnings: true, ..self }
+    }
+
+    /// Runs all seeds despite a failure, and reports the first seed that violates each invariant.
+    pub fn keep_going(self) -> Self {
+        Self { keeps_going: true, ..self }
+    }
+
+    /// Leaves out kinds of faults, behaviours of etcd, or warnings, such as `"client-half-open"`. A failure lists the kinds
+    /// of its faults. Saved failures that have one of them are skipped. An unknown name fails the test, with a list of all.
+    pub fn leave_out(mut self, kinds: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.left_out.extend(kinds.into_iter().map(Into::into));
         self
     }
 
@@ -194,8 +232,19 @@ impl<S: Debug + Send + 'static> Simulation<S> {
 
     /// Names what its servers can imitate of etcd. Seeds switch each on or not. Not a stable API.
     #[doc(hidden)]
-    pub fn behaviours(self, behaviours: &'static [&'static str]) -> Self {
+    pub fn behaviours(self, behaviours: &'static [Behaviour]) -> Self {
         Self { behaviours, ..self }
+    }
+
+    /// Gives each run a monitor, which has these kinds of warnings. Not a stable API.
+    #[doc(hidden)]
+    pub fn monitor(
+        mut self,
+        new: fn() -> Arc<dyn Monitor>,
+        warnings: &'static [&'static str],
+    ) -> Self {
+        self.application.monitor = Some(new);
+        Self { warnings, ..self }
     }
 
     /// Tests the members too: seeds lower these knobs and the built-in ones, keep short logs, and restart all members.
@@ -216,7 +265,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self {
             mode: Mode::Operator(plan),
             members: 1,
-            duration: Duration::from_secs(3_600),
+            duration: Some(Duration::from_secs(3_600)),
             ..self
         }
     }
@@ -351,19 +400,34 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         }
         let invocation =
             Invocation::read(self.seeds, self.threads, self.regressions).map_err(Failure::other)?;
+        #[cfg(tokio_unstable)]
+        self_test::check_tokio().map_err(Failure::other)?;
+        let deployed = Deployed {
+            empty,
+            clients: application.names(),
+            has_servers: application.options.has_servers,
+            is_on_raft: self.is_on_raft,
+            behaviours: self.behaviours,
+            left_out: self.left_out,
+        };
+        let kinds = [&deployed.kinds(), self.warnings].concat();
+        if let Some(unknown) = deployed.left_out.iter().find(|it| !kinds.contains(&it.as_str())) {
+            return Err(Failure::other(format!(
+                "`leave_out` does not know {unknown:?}; use one of {}",
+                kinds.join(", ")
+            )));
+        }
         Runner {
             executor,
             isolation: application.options.is_isolated.then_some(isolation),
             mode: self.mode,
             knobs: application.knobs.clone(),
-            deployed: Deployed {
-                empty,
-                clients: application.names(),
-                has_servers: application.options.has_servers,
-                is_on_raft: self.is_on_raft,
-                behaviours: self.behaviours,
-            },
+            deployed,
             overtime: self.overtime,
+            follows_ttls: self.duration.is_none(),
+            keeps_going: self.keeps_going,
+            denies_warnings: self.denies_warnings,
+            surveyed: None,
             invocation,
             is_exercised,
             situations,
@@ -385,7 +449,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     fn empty_scenario(&self) -> Result<Script, String> {
-        let Self { members, duration, .. } = self;
+        let members = &self.members;
+        let duration = self.duration.unwrap_or(Duration::from_secs(60));
         let clients = self.application.names();
         if !(1..=7).contains(members) {
             return Err(format!("a simulation has {members} members; use 1 to 7"));
@@ -395,6 +460,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         }
         if clients.is_empty() {
             return Err("the simulation has no client; add one with `client`".to_owned());
+        }
+        if self.overtime.as_secs() > 86_400 {
+            return Err(format!(
+                "a simulation has an overtime of {:?}; use up to a day",
+                self.overtime
+            ));
         }
         check_names("client", &clients)?;
         check_names(

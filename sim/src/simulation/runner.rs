@@ -1,23 +1,28 @@
-//! Replays saved failures, searches seeds, and shrinks and saves what fails.
+//! Replays saved failures, and searches seeds.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::failure::Failure;
 use super::invocation::Invocation;
 use super::isolation::Isolation;
-use super::job::{Checks, Executor, Explanation, Job, Outcome};
+use super::job::{Checks, Executor, Job, Outcome};
 use crate::campaign::pool;
-use crate::campaign::shrink::{Budget, shrink_script};
 use crate::generate::{Deployed, Plan, Survey};
-use crate::scenario::operation::Workload;
-use crate::scenario::{Instruction, Script};
-use crate::stopwatch;
+use crate::scenario::Script;
+use crate::world::Warning;
+
+pub(super) const CHECK: Job = Job::Check { until: None, checks: Checks::All };
+/// One in this many passing seeds runs twice.
+const VERIFIED: u64 = 16;
+/// A default duration is at least this many TTLs, so that a fault lasts up to two.
+const TTLS_PER_RUN: u32 = 6;
+/// A longer TTL does not lengthen the default duration.
+const LONGEST_FOLLOWED_TTL: Duration = Duration::from_secs(120);
 
 pub(super) struct Runner {
     pub(super) executor: Executor,
@@ -29,6 +34,12 @@ pub(super) struct Runner {
     pub(super) knobs: Vec<lessor::knobs::Knob>,
     /// Added to each duration once the faults are drawn.
     pub(super) overtime: Duration,
+    /// Whether the test has set no duration.
+    pub(super) follows_ttls: bool,
+    pub(super) keeps_going: bool,
+    pub(super) denies_warnings: bool,
+    /// The run that has found the windows.
+    pub(super) surveyed: Option<Outcome>,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
@@ -54,6 +65,10 @@ pub(super) struct Totals {
     client_errors: BTreeMap<String, u64>,
     /// The sum of the trace hashes.
     hash: u128,
+    /// By kind and seed. A longer run may still refute them.
+    pub(super) warnings: BTreeMap<String, BTreeMap<u64, Warning>>,
+    /// The clients whose own code has opened a connection.
+    pub(super) connected: BTreeSet<String>,
 }
 
 impl Totals {
@@ -63,59 +78,36 @@ impl Totals {
         {
             *self.client_errors.entry(error.to_owned()).or_default() += 1;
         }
+        for warning in &outcome.summary.warnings {
+            let seeds = self.warnings.entry(warning.kind.clone()).or_default();
+            seeds.entry(outcome.seed).or_insert_with(|| warning.clone());
+        }
+        self.connected.extend(outcome.summary.connected.iter().cloned());
         let hash = u128::from_str_radix(&outcome.hash, 16).expect("it is hexadecimal");
         self.hash = self.hash.wrapping_add(hash);
     }
 }
 
 impl Runner {
-    pub(super) fn run(&self) -> Result<(), Failure> {
-        for file in &self.invocation.files {
-            let scenario = self.load(file).map_err(Failure::other)?;
-            let outcome = self.check(&scenario, true)?;
-            if !outcome.fingerprint.is_empty() {
-                return Err(self.explain(&scenario, &outcome, Ok(file.clone()))?);
-            }
-            if let Some(warning) = outcome.idle_faults.warning(&scenario.story) {
-                // The test harness would hide what a macro prints in a test that passes.
-                let _ = writeln!(std::io::stderr(), "warning: {}: {warning}", file.display());
+    pub(super) fn run(mut self) -> Result<(), Failure> {
+        let mut failures = self.replay_files()?;
+        if failures.is_empty() || self.keeps_going {
+            self.survey()?;
+            for outcome in self.search()? {
+                if failures.iter().all(|(known, _)| *known != outcome.fingerprint) {
+                    println!("seed {}: {}", outcome.seed, outcome.finding);
+                    failures.push((outcome.fingerprint.clone(), self.report_seed(&outcome)?));
+                }
             }
         }
-        let survey = self.survey()?;
-        let scenario_of = |seed| self.scenario(seed, survey.as_ref());
-        if let Some(outcome) = self.search(&scenario_of)? {
-            println!("seed {}: {}", outcome.seed, outcome.finding);
-            let (scenario, is_minimal) = self.shrink(&scenario_of(outcome.seed), &outcome);
-            let Some(shrunk) = self.replay(&scenario, true)? else {
-                let again = self.execute(&scenario_of(outcome.seed), &CHECK, None)?;
-                return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
-            };
-            let name = format!("{}-{}.toml", scenario.name, &shrunk.hash[..6]);
-            let file = save(&self.invocation.regressions, &name, &scenario.to_toml());
-            let mut failure = self.explain(&scenario, &shrunk, file)?;
-            if !is_minimal {
-                failure.text += "\nnote:     shrinking ran out of time; some faults may not matter";
-            }
-            return Err(failure);
+        if failures.is_empty() || self.keeps_going {
+            let known = Vec::from_iter(failures.iter().map(|(kind, _)| kind.clone()));
+            failures.extend(self.report_warnings(&known)?);
         }
-        let is_vacuous =
-            self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed));
-        if is_vacuous && !self.invocation.seeds.is_empty() {
-            let first = scenario_of(self.invocation.seeds.start);
-            let events = self.explanation(&first, &self.execute(&first, &CHECK, None)?)?.evidence;
-            return Err(Failure::other(format!(
-                "no client ever reached `state` or `call`, so the invariants prove nothing. The first seed:\n\n{events}"
-            )));
-        }
+        Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
+        self.check_vacuity()?;
         let Invocation { files, seeds, .. } = &self.invocation;
-        let missed = self.situations.iter().find(|(_, it)| !it.load(Ordering::Relaxed));
-        if let Some((name, _)) = missed.filter(|_| !seeds.is_empty()) {
-            let text = format!(
-                "none of the seeds {seeds:?} reaches the situation {name:?}; check its condition, or run more seeds"
-            );
-            return Err(Failure { invariant: Some(name.clone()), ..Failure::other(text) });
-        }
-        let Totals { client_errors, hash } = &*self.totals.lock().expect("no holder panics");
+        let Totals { client_errors, hash, .. } = &*self.totals();
         println!("clean: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
         if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
             println!("most frequent client error ({count} times): {error}");
@@ -123,23 +115,109 @@ impl Runner {
         Ok(())
     }
 
-    /// Finds out which windows the application reaches. The verdict of that run does not count.
-    fn survey(&self) -> Result<Option<Survey>, Failure> {
-        if !matches!(self.mode, Mode::Application) || self.invocation.seeds.is_empty() {
-            return Ok(None);
-        }
-        let (survey, scenario) = self.deployed.survey();
-        let flags = &self.executor.flags;
-        let before = Vec::from_iter(flags.iter().map(|flag| flag.load(Ordering::Relaxed)));
-        let survey = self.execute(&scenario, &Job::Survey(survey), None)?.survey;
-        flags.iter().zip(before).for_each(|(flag, was)| flag.store(was, Ordering::Relaxed));
-        Ok(survey)
+    pub(super) fn totals(&self) -> MutexGuard<'_, Totals> {
+        self.totals.lock().expect("no holder panics")
     }
 
-    fn scenario(&self, seed: u64, survey: Option<&Survey>) -> Script {
+    /// Returns the failures, each with its fingerprint or its kind of warning.
+    fn replay_files(&self) -> Result<Vec<(String, Failure)>, Failure> {
+        let mut failures = Vec::new();
+        for file in &self.invocation.files {
+            let scenario = self.load(file).map_err(Failure::other)?;
+            if scenario.steps.iter().any(|step| self.deployed.leaves_out(step)) {
+                warn(&format!(
+                    "{}: skipped, since the test leaves out one of its faults",
+                    file.display()
+                ));
+                continue;
+            }
+            let outcome = self.check(&scenario, true)?;
+            failures.extend(self.report_file(&scenario, &outcome, file)?);
+            if !failures.is_empty() && !self.keeps_going {
+                break;
+            }
+        }
+        // Those of a file are reported, and have no seed.
+        self.totals().warnings.clear();
+        Ok(failures)
+    }
+
+    /// Fails a test that has passed without showing anything.
+    fn check_vacuity(&self) -> Result<(), Failure> {
+        let seeds = &self.invocation.seeds;
+        if seeds.is_empty() {
+            return Ok(());
+        }
+        let why = if self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed)) {
+            Some("no client ever reached `state` or `call`, so the invariants prove nothing")
+        } else if self.denies_warnings && self.windows().is_some_and(|it| !it.has_requests()) {
+            Some(
+                "no client ever sent a request to the members, so the lack of warnings proves nothing",
+            )
+        } else {
+            None
+        };
+        if let Some(why) = why {
+            let first = self.scenario(seeds.start);
+            let events = self.explanation(&first, &self.execute(&first, &CHECK, None)?)?.evidence;
+            return Err(Failure::other(format!("{why}. The first seed:\n\n{events}")));
+        }
+        if let Some((name, _)) = self.situations.iter().find(|(_, it)| !it.load(Ordering::Relaxed))
+        {
+            let text = format!(
+                "none of the seeds {seeds:?} reaches the situation {name:?}; check its condition, or run more seeds"
+            );
+            return Err(Failure { invariant: Some(name.clone()), ..Failure::other(text) });
+        }
+        Ok(())
+    }
+
+    /// Finds out which windows the application reaches, and how long its runs must be. The verdict does not count.
+    fn survey(&mut self) -> Result<(), Failure> {
+        if !matches!(self.mode, Mode::Application) || self.invocation.seeds.is_empty() {
+            return Ok(());
+        }
+        self.surveyed = Some(self.run_survey()?);
+        let ttls = Vec::from_iter(self.windows().into_iter().flat_map(Survey::ttls));
+        let longest = ttls.iter().copied().rfind(|ttl| *ttl <= LONGEST_FOLLOWED_TTL);
+        let needed = Duration::from_secs((longest.unwrap_or_default() * TTLS_PER_RUN).as_secs());
+        if self.follows_ttls && needed > self.deployed.empty.duration {
+            self.deployed.empty.duration = needed;
+            // A client in a static connects only in the first run.
+            let connected = self.surveyed.take().map(|first| first.summary.connected);
+            let mut again = self.run_survey()?;
+            again.summary.connected.extend(connected.into_iter().flatten());
+            self.surveyed = Some(again);
+        }
+        if let Some(shortest) = ttls.first().filter(|ttl| !self.deployed.outlasts(**ttl)) {
+            let seconds = shortest.saturating_mul(TTLS_PER_RUN).as_secs();
+            warn(&format!(
+                "no fault outlasts a TTL of {shortest:?}, so no lease expires. Use a shorter TTL in the test, or add \
+                 `.duration(Duration::from_secs({}))` to the simulation",
+                seconds.min(86_400)
+            ));
+        }
+        Ok(())
+    }
+
+    fn run_survey(&self) -> Result<Outcome, Failure> {
+        let (survey, scenario) = self.deployed.survey();
+        // It must not count as reaching a situation.
+        let flags = &self.executor.flags;
+        let before = Vec::from_iter(flags.iter().map(|flag| flag.load(Ordering::Relaxed)));
+        let result = self.execute(&scenario, &Job::Survey(survey), None);
+        flags.iter().zip(before).for_each(|(flag, was)| flag.store(was, Ordering::Relaxed));
+        result
+    }
+
+    fn windows(&self) -> Option<&Survey> {
+        self.surveyed.as_ref()?.survey.as_ref()
+    }
+
+    pub(super) fn scenario(&self, seed: u64) -> Script {
         let mut scenario = match self.mode {
             Mode::Application => {
-                self.deployed.targeted(seed, survey.expect("it precedes the seeds"))
+                self.deployed.targeted(seed, self.windows().expect("it precedes the seeds"))
             }
             Mode::Members => self.deployed.swarm(seed, &self.knobs),
             Mode::Operator(plan) => self.deployed.episodes(seed, &self.knobs, plan),
@@ -149,7 +227,7 @@ impl Runner {
     }
 
     fn load(&self, file: &Path) -> Result<Script, String> {
-        let scenario = Script::from_file(file).map_err(|error| error.to_string())?;
+        let mut scenario = Script::from_file(file).map_err(|error| error.to_string())?;
         self.executor
             .testbed
             .validate_script(&scenario)
@@ -163,62 +241,68 @@ impl Runner {
                 ));
             }
         }
+        if let (Some(ending), Mode::Application) = (&scenario.ending, self.mode) {
+            // The test may have got its overtime since the file was saved.
+            scenario.duration = scenario.duration.max(ending.at * 3 / 2 + self.overtime);
+        }
         Ok(scenario)
     }
 
-    /// The outcome of the lowest seed that fails.
-    fn search(
-        &self,
-        scenario_of: &(impl Fn(u64) -> Script + Sync),
-    ) -> Result<Option<Outcome>, Failure> {
+    /// The outcome of the lowest seed that fails. If the test keeps going, that of each kind of failure.
+    fn search(&self) -> Result<Vec<Outcome>, Failure> {
         let seeds = &self.invocation.seeds;
-        let (end, outcome) = (AtomicU64::new(seeds.end), Mutex::new(Ok(None)));
+        let end = AtomicU64::new(seeds.end);
+        let failed = Mutex::new(BTreeMap::new());
         pool::each(self.invocation.threads, |number| {
             let seed = seeds.start.saturating_add(number);
             if seed >= end.load(Ordering::Relaxed) {
                 return false;
             }
-            let result = self.replay(&scenario_of(seed), number % VERIFIED == 0);
-            let mut outcome = outcome.lock().expect("no holder panics");
-            if !matches!(result, Ok(None)) && seed < end.fetch_min(seed, Ordering::Relaxed) {
-                *outcome = result;
+            let result = self.check(&self.scenario(seed), number % VERIFIED == 0);
+            if !result.as_ref().is_ok_and(|outcome| !outcome.has_failed()) {
+                if result.is_err() || !self.keeps_going {
+                    end.fetch_min(seed, Ordering::Relaxed);
+                }
+                let result = result.map(|outcome| Outcome { lines: Vec::new(), ..outcome });
+                failed.lock().expect("no holder panics").insert(seed, result);
             }
             true
         });
-        outcome.into_inner().expect("no holder panics")
+        let failed = failed.into_inner().expect("no holder panics").into_values();
+        failed.take(if self.keeps_going { usize::MAX } else { 1 }).collect()
     }
 
-    /// The outcome, if the scenario fails.
-    fn replay(&self, scenario: &Script, verifies: bool) -> Result<Option<Outcome>, Failure> {
-        Ok(Some(self.check(scenario, verifies)?).filter(|outcome| !outcome.fingerprint.is_empty()))
-    }
-
-    /// A failure always runs again, to tell it from nondeterminism. In a test of an
-    /// application only that second run checks the engine.
-    fn check(&self, scenario: &Script, verifies: bool) -> Result<Outcome, Failure> {
+    /// A failure always runs again, to tell it from nondeterminism. In a test of an application only that second run
+    /// checks the engine.
+    pub(super) fn check(&self, scenario: &Script, verifies: bool) -> Result<Outcome, Failure> {
         let check = |checks| self.execute(scenario, &Job::Check { until: None, checks }, None);
         let first =
             if matches!(self.mode, Mode::Application) { Checks::Application } else { Checks::All };
-        let mut outcome = check(first)?;
-        self.totals.lock().expect("no holder panics").add(&outcome);
-        if verifies || !outcome.fingerprint.is_empty() {
-            let mut again = check(Checks::All)?;
-            if first != Checks::All && again.fingerprint != outcome.fingerprint {
-                // The engine has failed, unless the runs differ anyway.
-                let third = check(Checks::All)?;
-                if !third.fingerprint.is_empty() {
-                    outcome = std::mem::replace(&mut again, third);
-                }
-            }
-            if again.hash != outcome.hash {
-                return Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()));
-            }
+        let outcome = check(first)?;
+        self.totals().add(&outcome);
+        if !verifies && !outcome.has_failed() {
+            return Ok(outcome);
         }
-        Ok(outcome)
+        let full = check(Checks::All)?;
+        if full.hash == outcome.hash {
+            return Ok(outcome);
+        }
+        // The checks move the heap, whose addresses some hashes use. So only runs with the same checks must agree.
+        let is_of_engine = full.has_failed() && full.fingerprint != outcome.fingerprint;
+        let (outcome, again) = match first {
+            Checks::All => (outcome, full),
+            Checks::Application if is_of_engine => (full, check(Checks::All)?),
+            Checks::Application => (outcome, check(first)?),
+        };
+        if again.hash == outcome.hash {
+            Ok(outcome)
+        } else {
+            Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()))
+        }
     }
 
     /// Fails if the run is aborted.
-    fn execute(
+    pub(super) fn execute(
         &self,
         scenario: &Script,
         job: &Job,
@@ -226,7 +310,7 @@ impl Runner {
     ) -> Result<Outcome, Failure> {
         let outcome = match &self.isolation {
             Some(isolation) => isolation.run(self.invocation.test.as_deref(), scenario, job),
-            None => self.executor.run(scenario, job, give_up),
+            None => self.executor.run(scenario, job, BTreeMap::new(), give_up),
         };
         let outcome = outcome.map_err(|text| {
             Failure::other(format!(
@@ -239,90 +323,9 @@ impl Runner {
         }
         Ok(outcome)
     }
-
-    /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the calm end, without which a
-    /// `finally` condition would fail even after the fix. Also returns whether it finished in time.
-    fn shrink(&self, original: &Script, outcome: &Outcome) -> (Script, bool) {
-        let until = outcome.violated_at.map(|at| at + self.deployed.empty.duration / 6);
-        let job = Job::Check { until, checks: outcome.checks };
-        let fails = |candidate: &Script, cancelled: &Arc<AtomicBool>| {
-            let mut rest =
-                Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() };
-            rest.deployment.knobs.clone_from(&original.deployment.knobs);
-            rest == *original
-                && start(candidate) == start(original)
-                && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
-                && self.executor.testbed.validate_script(candidate).is_ok()
-                && (self.execute(candidate, &job, Some(cancelled.clone())))
-                    .is_ok_and(|it| it.fingerprint == outcome.fingerprint)
-                && !cancelled.load(Ordering::Relaxed)
-        };
-        let shrunk = stopwatch::within(self.invocation.shrink_time, |interrupted| {
-            let budget = Budget { time: Duration::MAX, jobs: self.invocation.threads, interrupted };
-            shrink_script(original, &budget, &fails, &|_| {})
-        });
-        let story = format!(
-            "Shrunk from seed {}. Commit this file: its test replays it first.",
-            outcome.seed
-        );
-        let mut saved = Script { story, ..Script::from(&shrunk.scenario) };
-        let job = Job::Check { until: None, checks: Checks::All };
-        if let Ok(again) = self.execute(&saved, &job, None) {
-            again.idle_faults.add_to(&mut saved.story);
-        }
-        (saved, shrunk.complete)
-    }
-
-    fn explanation(&self, scenario: &Script, outcome: &Outcome) -> Result<Explanation, Failure> {
-        let explained = self.execute(scenario, &Job::Explain(outcome.focus.clone()), None)?;
-        Ok(explained.explanation.expect("it was asked for"))
-    }
-
-    fn explain(
-        &self,
-        scenario: &Script,
-        outcome: &Outcome,
-        file: Result<PathBuf, String>,
-    ) -> Result<Failure, Failure> {
-        let Explanation { mut text, invariant, timeline, .. } =
-            self.explanation(scenario, outcome)?;
-        let timeline =
-            save(&self.invocation.timelines, &format!("{}.html", scenario.name), &timeline);
-        let show = |path: &Result<PathBuf, String>| {
-            path.as_ref().map_or_else(Clone::clone, |it| it.display().to_string())
-        };
-        let _ = write!(
-            text,
-            "\nfaults:   {}\nscenario: {}\ntimeline: {}\nreplay:   {}",
-            scenario.steps.len() - usize::from(start(scenario).is_some()),
-            show(&file),
-            show(&timeline),
-            match &file {
-                Ok(file) => self.invocation.replay_command(file),
-                Err(_) => format!("save this as that file:\n{}", scenario.to_toml()),
-            },
-        );
-        Ok(Failure { text, invariant, scenario: file.ok(), timeline: timeline.ok() })
-    }
 }
 
-/// The step that makes the clients wait for a leader. It is no fault, and without it a trace begins with their errors.
-fn start(scenario: &Script) -> Option<&Instruction> {
-    scenario
-        .steps
-        .iter()
-        .map(|step| &step.action)
-        .find(|action| action.workload() == Some(&Workload::AwaitLeader {}))
+/// The test harness would hide what a macro prints in a test that passes.
+pub(super) fn warn(text: &str) {
+    let _ = writeln!(std::io::stderr(), "warning: {text}");
 }
-
-fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
-    let path = directory.join(name);
-    let written = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, text));
-    written.map_err(|error| format!("cannot write {}: {error}", path.display())).map(|()| path)
-}
-
-const CHECK: Job = Job::Check { until: None, checks: Checks::All };
-/// One in this many passing seeds runs twice.
-const VERIFIED: u64 = 16;
-/// Faults that wait for a window depend little on the seed, so a candidate gets few others.
-const OTHER_SEEDS: u64 = 2;

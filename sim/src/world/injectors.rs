@@ -40,7 +40,7 @@ impl World {
         let started = match what.clone() {
             _ if !applies => Started::Done(false),
             Activity::Client(workload) => self.start_workload(member, workload),
-            Activity::Admin(procedure) => self.start_procedure(step, member, &procedure),
+            Activity::Admin(procedure) => self.start_procedure(step, member, span, &procedure),
             Activity::Fault(fault) => self.start_disruption(member, span, fault),
         };
         match started {
@@ -76,10 +76,19 @@ impl World {
         }
     }
 
-    fn start_procedure(&mut self, step: usize, member: MemberId, procedure: &Procedure) -> Started {
+    fn start_procedure(
+        &mut self,
+        step: usize,
+        member: MemberId,
+        span: Option<Span>,
+        procedure: &Procedure,
+    ) -> Started {
         match *procedure {
             Procedure::Compact {} => self.push_task(ClientTask::Compact),
-            Procedure::Imitate { ref behaviour } => self.clients.imitate(behaviour),
+            Procedure::Imitate { ref behaviour } => {
+                let until = span.map_or(Duration::MAX, |span| self.now().saturating_add(span.0));
+                self.clients.imitate(behaviour, until);
+            }
             // The client that plays the operator reads these from the scenario.
             Procedure::OperatorEpisode { .. } => return Started::Done(self.clients.are_of_user()),
             Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),

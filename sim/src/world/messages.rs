@@ -8,7 +8,7 @@ use lessor_raft::simulation::{Activity, describe_message};
 
 use super::parts::agenda::Due;
 use super::parts::pipe::Segment;
-use super::{Endpoint, HostAction, Pipe, Readable, World, Written};
+use super::{Endpoint, HostAction, Pipe, Readable, Route, World, Written};
 use crate::env::active_faults::Link;
 use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
@@ -174,7 +174,7 @@ impl World {
         {
             // In the middle of a frame.
             count = count.div_ceil(2);
-            pipe.close(self.now());
+            pipe.reset(self.now());
             // An idle connection breaks long after the fault.
             if let Some((from, to)) = pipe.peers() {
                 self.impair(Part::Link { from, to }, RETRANSMISSION_TIMEOUT);
@@ -244,6 +244,7 @@ impl World {
                 (Some(segment), None) => _ = pipe.receive(segment.bytes),
                 // The RST comes once the machine is back.
                 (None, None) if !self.has_power(from) => return retry,
+                (None, None) if pipe.is_reset() => return Readable::Reset,
                 (None, _) => return Readable::Closed,
             }
         }
@@ -271,6 +272,26 @@ impl World {
                 None => self.clients.latency(now, from, to),
             };
             pipe.close(now + latency);
+        }
+    }
+
+    pub(crate) fn route_of(&self, pipe: &Pipe) -> Route {
+        let (from, to) = pipe.ends();
+        let is_blocked = match pipe.peers() {
+            Some((from, to)) => {
+                self.link_latency(from, to).and(self.link_latency(to, from)).is_none()
+            }
+            None => {
+                self.clients.is_half_open(pipe)
+                    || !self.clients.held_for(self.now(), from, to).is_zero()
+            }
+        };
+        if is_blocked || !self.has_power(to) {
+            Route::Silent
+        } else if pipe.is_abandoned() {
+            Route::Rejected
+        } else {
+            Route::Open
         }
     }
 

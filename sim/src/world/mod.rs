@@ -52,10 +52,11 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::clients::CallFault;
+pub use self::clients::Warning;
+pub(crate) use self::clients::{CallFault, Summary};
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};
-pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Written};
+pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Route, Written};
 pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;

@@ -206,9 +206,10 @@ fn is_named(prefix: &str, bug: &Bug, name: &str) -> bool {
 const MUTANTS: &str = "target/sim/mutants";
 
 /// The files of flags, TLS and real I/O, which no simulation runs.
-const UNSIMULATED: [&str; 4] = [
+const UNSIMULATED: [&str; 5] = [
     "lessor/src/{entropy,backend/redb/system,driver/open,driver/pinned,driver/suspend}.rs",
     "hosts/raft/src/{remote/listener,storage/files,transport/pem,transport/platform,transport/port,transport/tls}.rs",
-    "hosts/etcd/server/src/{certificate,config,lifecycle,listener,log_queue,logging,main,peer_access,program,tls,tls_reload}.rs",
-    "hosts/etcd/server/src/flags/**",
+    "hosts/etcd/server/src/{config,lifecycle,machine,main,url}.rs",
+    "hosts/etcd/server/src/program/{config,listener,log_queue,logging,mod,real_machine}.rs",
+    "hosts/etcd/server/src/program/{flags,tls}/**",
 ];

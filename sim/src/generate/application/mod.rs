@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
+use self::kinds::kind_of;
 use self::servers::{add_behaviours, add_member_changes, add_server_faults};
 use self::survey::Survey;
 use self::targeted::{Targeted, member_faults};
@@ -11,11 +12,13 @@ use super::clients::{client_faults, client_step, correlated, longest_fault_ms, s
 use super::draw::Draw;
 use super::swarm::faults::Limits;
 use super::{add_stress, step};
+use crate::scenario::behaviour::Behaviour;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::deployment::Settings;
 use crate::scenario::operation::{Activity, Procedure, Workload};
 use crate::scenario::{Ending, MemberClock, PartName, Script, ScriptStep, Span};
 
+pub(super) mod kinds;
 mod rotation;
 mod servers;
 pub(super) mod survey;
@@ -30,7 +33,9 @@ pub(crate) struct Deployed {
     pub(crate) has_servers: bool,
     pub(crate) is_on_raft: bool,
     /// What the servers can imitate of etcd.
-    pub(crate) behaviours: &'static [&'static str],
+    pub(crate) behaviours: &'static [Behaviour],
+    /// The kinds of faults that the test does not want.
+    pub(crate) left_out: Vec<String>,
 }
 
 /// Draws the names of a seed's episodes, with a function that returns a number below its argument.
@@ -42,6 +47,7 @@ impl Deployed {
         let survey = Survey::new(self.limits().until);
         let mut steps = vec![await_leader()];
         steps.extend(survey.steps(&self.clients));
+        steps.retain(|step| !self.leaves_out(step));
         (survey, self.scenario(0, steps))
     }
 
@@ -56,8 +62,13 @@ impl Deployed {
         let mut scenario = self.scenario(seed, steps);
         // Elections take as long as in production, with a third of the heartbeats.
         scenario.deployment.election_ticks = 3;
-        add_behaviours(&mut scenario, self.behaviours);
+        add_behaviours(&mut scenario, self.behaviours, self.limits().until);
+        scenario.steps.retain(|step| !self.leaves_out(step));
         scenario
+    }
+
+    pub(crate) fn leaves_out(&self, step: &ScriptStep) -> bool {
+        kind_of(&step.action).is_some_and(|kind| self.left_out.iter().any(|it| it == kind))
     }
 
     /// A seed that tests the members. It may have any fault, and lowers these knobs.
@@ -105,6 +116,11 @@ impl Deployed {
         let all = lessor::knobs::ALL.iter().chain(lessor_raft::knobs::ALL).chain(knobs);
         scenario.deployment.knobs = lessor::knobs::draw(all, || draw.bits());
         scenario
+    }
+
+    /// Whether its runs have room for a fault that outlasts a lease.
+    pub(crate) fn outlasts(&self, ttl: Duration) -> bool {
+        targeted::can_outlast(self.limits().until, ttl)
     }
 
     fn limits(&self) -> Limits {

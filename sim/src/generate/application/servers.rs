@@ -9,6 +9,7 @@ use crate::generate::draw::Draw;
 use crate::generate::raft::rate;
 use crate::generate::step;
 use crate::generate::swarm::faults::Limits;
+use crate::scenario::behaviour::{Behaviour, Occurrence};
 use crate::scenario::client_fault::{ClientAction, ClientFault};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::{Fault, FaultKind, Instruction, Script, ScriptStep, Span};
@@ -79,14 +80,23 @@ pub(super) fn add_server_faults(
     }
 }
 
-/// Switches on most of these. Each is a step, so that shrinking keeps only those that matter.
-pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[&str]) {
+/// Each is a step, so that shrinking keeps only those that matter.
+pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[Behaviour], until: Duration) {
     let draw = &mut Draw::stream(scenario.seed, "application/behaviours");
-    let imitate = |name: &&str| {
-        let procedure = Procedure::Imitate { behaviour: (*name).to_owned() };
-        draw.chance(75).then(|| step(Duration::ZERO, Activity::Admin(procedure).once()))
+    let imitate = |Behaviour { name, occurrence }: &Behaviour| {
+        let activity = Activity::Admin(Procedure::Imitate { behaviour: (*name).to_owned() });
+        match occurrence {
+            Occurrence::Always => Some(step(Duration::ZERO, activity.once())),
+            Occurrence::Often => draw.chance(75).then(|| step(Duration::ZERO, activity.once())),
+            Occurrence::Transient => {
+                let at = draw.moment(until / 4);
+                let span = Some(Span(until - at));
+                draw.chance(50).then(|| step(at, activity.at(MemberId(1), span)))
+            }
+        }
     };
     scenario.steps.splice(..0, Vec::from_iter(behaviours.iter().filter_map(imitate)));
+    scenario.steps.sort_by_key(|step| step.at);
 }
 
 /// An fsync of the leader outlasts etcd's request timeout.

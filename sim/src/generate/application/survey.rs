@@ -16,6 +16,8 @@ pub(crate) struct Survey {
     /// In the order in which they were first reached.
     sites: Vec<Site>,
     handles_stop: bool,
+    /// Of the leases that clients have asked for.
+    ttls: BTreeSet<Duration>,
 }
 
 /// A window of one kind of call.
@@ -33,7 +35,12 @@ pub(super) struct Site {
 impl Survey {
     /// For runs whose faults end at this time.
     pub(crate) fn new(faults_end: Duration) -> Self {
-        Self { calm_until: faults_end / 2, sites: Vec::new(), handles_stop: false }
+        Self {
+            calm_until: faults_end / 2,
+            sites: Vec::new(),
+            handles_stop: false,
+            ttls: BTreeSet::new(),
+        }
     }
 
     /// The faults of its run.
@@ -75,6 +82,20 @@ impl Survey {
 
     pub(crate) fn record_stop_handler(&mut self) {
         self.handles_stop = true;
+    }
+
+    pub(crate) fn record_ttl(&mut self, ttl: Duration) {
+        self.ttls.insert(ttl);
+    }
+
+    /// In rising order.
+    pub(crate) fn ttls(&self) -> impl Iterator<Item = Duration> {
+        self.ttls.iter().copied()
+    }
+
+    /// Whether any client has sent a request to the members.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.reaches(ClientWindow::Request)
     }
 
     pub(super) fn sites(&self) -> &[Site] {

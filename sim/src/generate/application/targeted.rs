@@ -18,6 +18,9 @@ const PAIRS_PER_SEED: [u8; 4] = [2, 4, 1, 5];
 const EPISODES_PER_SEED: [u8; 3] = [1, 0, 2];
 const CLUSTER_FAULTS_PER_SEED: [u8; 5] = [1, 0, 3, 0, 2];
 
+/// The time in which a lease is revoked, once its TTL has passed.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
+
 /// The RPCs of etcd that stream the history.
 const WATCHES: [&str; 2] = ["Watch", "Observe"];
 
@@ -77,7 +80,7 @@ impl Targeted<'_> {
     fn actions(&self, site: &Site) -> Vec<ClientAction> {
         use ClientAction::{
             CutOff, Delay, Disconnect, FailCalls, HalfOpen, HangCalls, Kill, LoseResponses,
-            Overtake, Partition, Pause,
+            Overtake, Partition, Pause, Stop,
         };
         let mut actions = match site.window {
             ClientWindow::Acquire | ClientWindow::Check => vec![Pause, Kill, CutOff, Delay],
@@ -85,16 +88,16 @@ impl Targeted<'_> {
             ClientWindow::Renew | ClientWindow::Request => {
                 vec![Pause, Kill, CutOff, Delay, Disconnect]
             }
-            ClientWindow::Response => vec![Pause, Delay, Disconnect, HalfOpen],
-            ClientWindow::Await | ClientWindow::Clock => vec![Pause],
-            ClientWindow::TryCall => vec![FailCalls, LoseResponses, HangCalls],
+            ClientWindow::Response => vec![Pause, Kill, Delay, Disconnect, HalfOpen],
+            ClientWindow::Await | ClientWindow::Clock => vec![Pause, Kill],
+            ClientWindow::TryCall => vec![FailCalls, LoseResponses, HangCalls, Kill],
             ClientWindow::Write => vec![Kill],
-            ClientWindow::Send => vec![Pause, Kill, Delay, Disconnect, Partition],
+            ClientWindow::Send => vec![Pause, Kill, Delay, Disconnect, Partition, HalfOpen],
         };
         let acquires = self.survey.reaches(ClientWindow::Acquire);
-        actions.retain(|it| {
-            (*it != Overtake || acquires) && (*it != HalfOpen || self.has_connections)
-        });
+        let has_connections = self.has_connections || site.window == ClientWindow::Send;
+        actions.retain(|it| (*it != Overtake || acquires) && (*it != HalfOpen || has_connections));
+        actions.extend(self.survey.handles_stop().then_some(Stop));
         actions
     }
 
@@ -141,6 +144,9 @@ impl Targeted<'_> {
         }
         if self.survey.reaches(ClientWindow::TryCall) {
             all.push(Episode::Last(ClientAction::HangCalls));
+        }
+        if self.survey.reaches(ClientWindow::Send) {
+            all.push(Episode::Last(HalfOpen));
         }
         if !self.survey.callers(&WATCHES).is_empty() {
             all.extend([Disconnect, HalfOpen].map(Episode::BrokenWatch));
@@ -208,8 +214,14 @@ impl Targeted<'_> {
         self.draw.moment(self.limits.until * quarters / 4)
     }
 
-    /// The TTL is not known here, and most mistakes need a fault that outlasts it.
+    /// Most mistakes need a fault that outlasts a lease.
     fn span(&mut self) -> Span {
+        let ttls =
+            Vec::from_iter(self.survey.ttls().filter(|ttl| can_outlast(self.limits.until, *ttl)));
+        if !ttls.is_empty() && self.draw.chance(25) {
+            let ttl = self.draw.pick(&ttls);
+            return Span(ttl + EXPIRY_MARGIN + self.draw.moment(ttl / 2 + EXPIRY_MARGIN));
+        }
         let longest = longest_fault_ms(self.limits.until);
         let shortest = self.draw.pick(&[100, longest / 2, longest / 2]);
         Span(self.draw.span_ms(shortest, longest))
@@ -218,6 +230,11 @@ impl Targeted<'_> {
     fn push(&mut self, at: Duration, fault: &ClientFault) {
         self.steps.push(client_step(at, fault));
     }
+}
+
+/// Whether a fault that starts early can outlast a lease, and still end by `until`.
+pub(super) fn can_outlast(until: Duration, ttl: Duration) -> bool {
+    ttl.saturating_add(EXPIRY_MARGIN) <= until * 7 / 8
 }
 
 /// All are within what the engine tolerates: no lost disk, no restore, no clock step.

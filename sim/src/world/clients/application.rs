@@ -62,6 +62,14 @@ impl World {
         self.end_client(client, false, restarts.then_some(RESTART_DELAY));
     }
 
+    /// Counts a turn of a process. Returns false if it has ended instead, as it would call `exit` in this turn.
+    pub(crate) fn client_takes_turn(&mut self, client: usize) -> bool {
+        self.clients.turns += 1;
+        let Some(code) = self.clients.exits.get(&self.clients.turns) else { return true };
+        self.client_exits(client, Some(&format!("calls `process::exit({code})`")));
+        false
+    }
+
     /// Adds a line to the trace and to the client's lane.
     pub(crate) fn client_note(&mut self, client: usize, what: &'static str, text: &str) {
         self.note_until(client, what, text, None);

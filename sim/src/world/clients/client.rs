@@ -22,6 +22,8 @@ pub(crate) struct Client {
     process: Process,
     /// How often it has started.
     starts: u64,
+    /// The last start after which its own code has opened a connection.
+    pub(crate) connected_in: Option<u64>,
     storage: ClientStorage,
     /// The longest that a healthy link takes.
     pub(super) max_hop_ms: u32,
@@ -40,7 +42,7 @@ pub(super) struct Effects {
     cut_offs: Vec<(Option<MemberId>, Duration)>,
     /// Its older connections are broken.
     pub(super) disconnected_at: Duration,
-    /// Its older connections to members are half-open.
+    /// Its older connections to other machines are half-open.
     pub(super) silenced_at: Duration,
     disconnected_until: Duration,
     partitioned_until: Duration,
@@ -93,6 +95,7 @@ impl Client {
             redirected_by: None,
             process: Process::Down,
             starts: 0,
+            connected_in: None,
             storage: ClientStorage::default(),
             max_hop_ms: 5,
             wall_clock_skew: (skew_ms - i64::from(MAX_SKEW_MS)) * 1_000_000,

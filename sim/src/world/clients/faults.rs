@@ -33,7 +33,14 @@ impl World {
 
     /// A client sends a request of lessor's own protocol.
     pub(crate) fn client_requests(&mut self, client: usize, request: &Request) {
+        if let Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. } = request {
+            self.client_asks_for_lease(ttl.as_duration());
+        }
         self.client_reaches_in(client, ClientWindow::of(request), Some(name_of_request(request)));
+    }
+
+    pub(crate) fn client_asks_for_lease(&mut self, ttl: Duration) {
+        self.clients.survey(|survey| survey.record_ttl(ttl));
     }
 
     /// A client has a handler for a graceful stop.
@@ -139,7 +146,7 @@ fn describe(fault: &ClientFault, lasts: Duration) -> String {
         ClientAction::Stall => "one task stalled for",
         ClientAction::Stop => "asked to stop within",
         ClientAction::Disconnect => "disconnected for",
-        ClientAction::HalfOpen => return "its connections to the members go silent".to_owned(),
+        ClientAction::HalfOpen => return "its connections go silent".to_owned(),
         ClientAction::Partition => "partitioned from the other clients for",
         ClientAction::Quota => "over its quota for",
         ClientAction::FailCalls => "calls fail before they apply, for",

@@ -5,6 +5,7 @@ mod client;
 mod locks;
 mod recipes;
 mod storage;
+mod summary;
 
 // What the world does with it.
 mod application;
@@ -14,7 +15,7 @@ mod io;
 mod servers;
 mod status;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub(crate) use self::client::CallFault;
 use self::client::Client;
 use self::locks::Locks;
 pub(super) use self::recipes::Recipes;
+pub(crate) use self::summary::Summary;
+pub use self::summary::Warning;
 use crate::generate::Survey;
 use crate::generate::draw::Draw;
 use crate::model::text::name_of_request;
@@ -41,14 +44,20 @@ pub(crate) struct Clients {
     are_of_user: bool,
     /// Whether one has installed a handler for SIGTERM. All have the same, and so all get each signal.
     catch_sigterm: bool,
-    /// The behaviours of etcd that their servers have.
-    imitated: BTreeSet<String>,
+    /// The behaviours of etcd that their servers have, each until a time.
+    imitated: BTreeMap<String, Duration>,
     /// Empty until they are started.
     all: Vec<Client>,
     /// Faults that wait for their window.
     armed: Vec<ClientFault>,
     /// Set in the run that finds out which windows they reach.
     survey: Option<Arc<Mutex<Survey>>>,
+    /// Filled at the end of a run.
+    summary: Arc<Mutex<Summary>>,
+    /// How many turns their processes have had, if the test allows crashes.
+    turns: u64,
+    /// The turns in which an earlier replay has called `exit`, with the code.
+    exits: BTreeMap<u64, i32>,
     /// Whether their first start waits for a leader.
     await_leader: bool,
     pending: BTreeMap<u64, Pending>,
@@ -95,12 +104,25 @@ impl Clients {
         self.all.iter().filter(|client| client.is_up()).count()
     }
 
-    pub(crate) fn imitate(&mut self, behaviour: &str) {
-        self.imitated.insert(behaviour.to_owned());
+    pub(crate) fn summary(&self) -> Arc<Mutex<Summary>> {
+        self.summary.clone()
     }
 
-    pub(crate) fn is_imitated(&self, behaviour: &str) -> bool {
-        self.imitated.contains(behaviour)
+    pub(crate) fn set_exits(&mut self, exits: BTreeMap<u64, i32>) {
+        self.exits = exits;
+    }
+
+    pub(crate) fn turns(&self) -> u64 {
+        self.turns
+    }
+
+    pub(crate) fn imitate(&mut self, behaviour: &str, until: Duration) {
+        let end = self.imitated.entry(behaviour.to_owned()).or_default();
+        *end = until.max(*end);
+    }
+
+    pub(crate) fn imitation_left(&self, now: Duration, behaviour: &str) -> Duration {
+        self.imitated.get(behaviour).map_or(Duration::ZERO, |until| until.saturating_sub(now))
     }
 
     pub(crate) fn names(&self) -> &[String] {
@@ -204,7 +226,8 @@ impl Clients {
     }
 
     pub(crate) fn is_half_open(&self, pipe: &Pipe) -> bool {
-        !matches!(pipe.ends(), (Endpoint::Client(_), Endpoint::Client(_)))
+        let (from, to) = pipe.ends();
+        from != to
             && self.among(pipe.ends()).any(|client| client.faults.silenced_at > pipe.opened())
     }
 

@@ -1,10 +1,12 @@
 //! What invariants and failure reports show of an application's clients.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use lessor::{Item, LeaseId, LogIndex};
 
 use super::locks::Wait;
+use super::{Summary, Warning};
 use crate::judge::Finding;
 use crate::scenario::client_fault::ClientWindow;
 use crate::world::World;
@@ -59,6 +61,26 @@ impl World {
     /// The final state is part of the trace, so that it is compared between replays.
     pub(crate) fn application_ends(&mut self, state: String) {
         self.observers.recorder_mut().record(self.run.now(), None, "state", state);
+    }
+
+    pub(crate) fn summarise_clients(&mut self, warnings: Vec<Warning>) {
+        let mut summary = Summary { warnings, ..Summary::default() };
+        for (name, client) in self.clients.names.iter().zip(&self.clients.all) {
+            if client.connected_in.is_some() {
+                summary.connected.insert(name.clone());
+            }
+            if client.connected_in != Some(client.starts()) {
+                summary.unconnected.insert(name.clone());
+            }
+        }
+        *self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner) = summary;
+    }
+
+    /// Shows a change of the application's data, in the terms of its server.
+    pub(crate) fn note_write_applied(&mut self, text: String) {
+        if !self.has_ended() {
+            self.observers.recorder_mut().record(self.run.now(), None, "write", text);
+        }
     }
 
     /// Ends the run, and records who waits for which lock.

@@ -6,7 +6,7 @@ use lessor_sim::{Client, ClientError, Failure, Simulation};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use super::SECOND;
+use super::{SECOND, replay};
 
 fn run(
     configure: impl FnOnce(Simulation<u64>) -> Simulation<u64>,
@@ -77,6 +77,58 @@ fn exit_names_seed_and_client() {
     let text = run(Simulation::process_per_seed, main).unwrap_err().to_string();
     assert!(text.contains("seed 0: client \"a\" calls `process::exit(0)`"), "{text}");
     assert!(text.contains("a: last words") && text.contains("LESSOR_SIM_SEEDS=0..1"), "{text}");
+}
+
+/// It crashes a second after each of its first two starts.
+async fn crash_twice(client: Client<u64>, crash: fn()) -> Result<(), ClientError> {
+    let starts = client.state(|starts| {
+        *starts += 1;
+        *starts
+    });
+    sleep(SECOND).await;
+    if starts <= 2 {
+        crash();
+    }
+    std::future::pending().await
+}
+
+#[test]
+fn exit_can_be_a_crash() {
+    let restarts = |it: Simulation<u64>| {
+        it.process_per_seed().allow_crashes().finally("restarts", |starts| *starts == 3)
+    };
+    let simulation = Simulation::new(|| 0)
+        .client("a", async |client| crash_twice(client, || std::process::exit(1)).await);
+    replay(restarts(simulation), &[]).unwrap();
+}
+
+#[test]
+fn panic_can_be_a_crash() {
+    let simulation = || {
+        Simulation::new(|| 0)
+            .client("a", async |client| crash_twice(client, || panic!("lease lost")).await)
+    };
+    replay(simulation().allow_crashes().finally("restarts", |starts| *starts == 3), &[]).unwrap();
+    assert!(replay(simulation(), &[]).unwrap_err().to_string().contains("lease lost"));
+
+    let asserting = simulation().allow_crashes().invariant("asserts", |starts| {
+        assert_eq!(*starts, 1, "of the test");
+        true
+    });
+    assert!(replay(asserting, &[]).unwrap_err().to_string().contains("of the test"));
+}
+
+/// ahash seeds its hashes with an address on the heap.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "applications may use it")]
+fn addresses_and_process_id_are_deterministic() {
+    let main = async |client: Client<u64>| {
+        sleep(SECOND).await;
+        tracing::info!(id = std::process::id(), address = ?&raw const *Box::new([0_u8; 100]));
+        client.state(|_| ());
+        Ok(())
+    };
+    run(|it| it.process_per_seed().seeds(0..2), main).unwrap();
 }
 
 /// It waits instead of spinning, which the watchdog treats alike.

@@ -188,11 +188,11 @@ fn both_copies_in_memory() {
                 loop {
                     let exchange = async {
                         let mut backup = client.connect("backup", 1).await?;
-                        id = id.max(backup.read_u64().await?);
+                        id = id.max(timeout(2 * SECOND, backup.read_u64()).await??);
                         loop {
                             id += 1;
                             backup.write_u64(id).await?;
-                            backup.read_u8().await?;
+                            timeout(2 * SECOND, backup.read_u8()).await??;
                             client.state(|ids| ids.push(id));
                             sleep(SECOND / 2).await;
                         }
@@ -208,7 +208,7 @@ fn both_copies_in_memory() {
                 loop {
                     let mut allocator = listener.accept().await?;
                     let _ = allocator.write_u64(highest).await;
-                    while let Ok(id) = allocator.read_u64().await {
+                    while let Ok(Ok(id)) = timeout(2 * SECOND, allocator.read_u64()).await {
                         highest = id;
                         if !mistake {
                             storage.put("id", id.to_be_bytes());

@@ -18,6 +18,7 @@ mod mistakes;
 mod reported;
 mod reports;
 mod runtime;
+mod search;
 #[cfg(target_os = "linux")]
 mod sockets;
 

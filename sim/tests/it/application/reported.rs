@@ -138,7 +138,7 @@ fn retries_on_a_broken_stream() {
                 loop {
                     let (mut stream, client) = (listener.accept().await?, client.clone());
                     tokio::spawn(async move {
-                        while stream.read_u8().await.is_ok() {
+                        while stream.read_u8().await.is_ok() && stream.write_u8(0).await.is_ok() {
                             client.state(|last| *last = client.elapsed());
                         }
                     });
@@ -147,7 +147,10 @@ fn retries_on_a_broken_stream() {
             .client("service", async move |client| {
                 let mut stream = client.connect("registry", 1).await?;
                 loop {
-                    if stream.write_u8(0).await.is_err() && !mistake {
+                    let beat = async { stream.write_u8(0).await.and(stream.read_u8().await) };
+                    if !matches!(tokio::time::timeout(2 * SECOND, beat).await, Ok(Ok(_)))
+                        && !mistake
+                    {
                         stream = client.connect("registry", 1).await?;
                     }
                     sleep(SECOND).await;

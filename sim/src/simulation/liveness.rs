@@ -1,0 +1,158 @@
+//! Clients that are stuck at the end of a run. A longer run tells whether they stay so.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use super::failure::Failure;
+use super::job::{Checks, Job, Outcome};
+use super::runner::{Runner, warn};
+use crate::scenario::Script;
+use crate::world::Warning;
+
+const CHECK_CLIENTS: Job = Job::Check { until: None, checks: Checks::Application };
+/// A client that has not recovered after this much more time counts as stuck for ever. By default Linux gives a silent
+/// connection up after 11 minutes of keep-alive probes, or 15 of retransmissions.
+const LONGEST_RECOVERY: Duration = Duration::from_secs(1_200);
+/// Most slow clients recover within this, which is cheaper to try.
+const SHORT_RECOVERY: Duration = Duration::from_secs(60);
+const PRECISION: Duration = Duration::from_secs(5);
+/// For each kind of warning, so many seeds get a longer run.
+const CANDIDATES: usize = 20;
+
+impl Runner {
+    /// Prints the first lasting warning of each kind. If the test denies warnings, returns them as failures instead.
+    pub(super) fn report_warnings(
+        &self,
+        known: &[String],
+    ) -> Result<Vec<(String, Failure)>, Failure> {
+        let mut kinds = Vec::from_iter(std::mem::take(&mut self.totals().warnings));
+        kinds.retain(|(kind, _)| self.wants(kind) && !known.contains(kind));
+        kinds.sort_by_key(|(_, seeds)| seeds.keys().next().copied());
+        let mut failures = Vec::new();
+        for (kind, seeds) in kinds {
+            let Some((seed, warning)) = self.first_lasting(seeds.into_iter().take(CANDIDATES))?
+            else {
+                continue;
+            };
+            if !self.denies_warnings {
+                warn(&format!(
+                    "seed {seed}: {warning}\n  Add `.deny_warnings()` to the simulation to shrink and explain this, or \
+                     `.leave_out([{kind:?}])` to accept it.\n  replay: {}",
+                    self.invocation.seed_command(seed)
+                ));
+                continue;
+            }
+            println!("seed {seed}: {warning}");
+            failures.push((kind, self.report_warning(seed, &warning)?));
+            if !self.keeps_going {
+                break;
+            }
+        }
+        let connected = self.totals().connected.clone();
+        let surveyed = self.surveyed.iter().flat_map(|survey| &survey.summary.connected);
+        for client in surveyed.filter(|client| !connected.contains(*client)) {
+            let text = format!(
+                "client {client:?} has connected in the first run, and in no seed. {STATIC_CLIENT}"
+            );
+            if self.denies_warnings {
+                return Err(Failure::other(text));
+            }
+            warn(&text);
+        }
+        Ok(failures)
+    }
+
+    pub(super) fn wants(&self, kind: &str) -> bool {
+        !self.deployed.left_out.iter().any(|it| it == kind)
+    }
+
+    /// Whether the client stays stuck in that way, however long the run goes on.
+    pub(super) fn is_lasting(&self, scenario: &Script, warning: &Warning) -> Result<bool, Failure> {
+        let persists = |extra| Ok(find(&self.run_longer(scenario, extra)?, warning).is_some());
+        Ok(persists(SHORT_RECOVERY)? && persists(LONGEST_RECOVERY)?)
+    }
+
+    /// Lines on why a `finally` has failed.
+    pub(super) fn hints(&self, scenario: &Script, outcome: &Outcome) -> Result<String, Failure> {
+        let mut text = String::new();
+        for warning in &outcome.summary.warnings {
+            let _ = write!(text, "\nat end:   {warning}");
+        }
+        let runs = self.surveyed.iter().chain([outcome]);
+        let connected = BTreeSet::from_iter(runs.flat_map(|run| &run.summary.connected));
+        for client in outcome.summary.unconnected.iter().filter(|it| connected.contains(it)) {
+            let _ = write!(
+                text,
+                "\nhint:     client {client:?} has opened no connection since its last start. {STATIC_CLIENT}"
+            );
+        }
+        let _ = match self.time_to_recover(scenario)? {
+            None => write!(
+                text,
+                "\nlater:    it also fails if the run lasts {LONGEST_RECOVERY:?} longer"
+            ),
+            Some(extra) => write!(
+                text,
+                "\nlater:    it passes if the run lasts {extra:?} longer. If such a slow recovery is intended, add \
+                 `.overtime(Duration::from_secs({}))` to the simulation, or more",
+                (self.overtime + extra).as_secs()
+            ),
+        };
+        Ok(text)
+    }
+
+    fn first_lasting(
+        &self,
+        candidates: impl Iterator<Item = (u64, Warning)>,
+    ) -> Result<Option<(u64, Warning)>, Failure> {
+        for (seed, warning) in candidates {
+            if self.is_lasting(&self.scenario(seed), &warning)? {
+                return Ok(Some((seed, warning)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn report_warning(&self, seed: u64, warning: &Warning) -> Result<Failure, Failure> {
+        let original = self.scenario(seed);
+        let is_same = |outcome: &Outcome| !outcome.has_failed() && find(outcome, warning).is_some();
+        let (mut scenario, _) = self.shrink(&original, &CHECK_CLIENTS, &is_same);
+        if !self.is_lasting(&scenario, warning)? {
+            scenario = Script { story: scenario.story, ..original };
+        }
+        let outcome = self.check(&scenario, true)?;
+        let warning = find(&outcome, warning).unwrap_or(warning);
+        self.explain(&scenario, &outcome, self.save(&scenario, &outcome), Some(warning))
+    }
+
+    fn time_to_recover(&self, scenario: &Script) -> Result<Option<Duration>, Failure> {
+        let passes = |extra| Ok::<_, Failure>(!self.run_longer(scenario, extra)?.has_failed());
+        let mut failing = Duration::ZERO;
+        let mut passing = SHORT_RECOVERY;
+        if !passes(passing)? {
+            failing = std::mem::replace(&mut passing, LONGEST_RECOVERY);
+            if !passes(passing)? {
+                return Ok(None);
+            }
+        }
+        while passing - failing > PRECISION {
+            let middle = Duration::from_secs((failing + passing).as_secs() / 2);
+            *if passes(middle)? { &mut passing } else { &mut failing } = middle;
+        }
+        Ok(Some(passing))
+    }
+
+    fn run_longer(&self, scenario: &Script, extra: Duration) -> Result<Outcome, Failure> {
+        let longer = Script { duration: scenario.duration + extra, ..scenario.clone() };
+        self.execute(&longer, &CHECK_CLIENTS, None)
+    }
+}
+
+/// The warning of the same kind and client.
+fn find<'a>(outcome: &'a Outcome, like: &Warning) -> Option<&'a Warning> {
+    outcome.summary.warnings.iter().find(|it| it.kind == like.kind && it.client == like.client)
+}
+
+const STATIC_CLIENT: &str = "The likely cause is a connection in a static, such as a `OnceCell`, whose tasks have ended with an \
+earlier process. Create it in the client's `main` and pass it on, or reset the static there.";

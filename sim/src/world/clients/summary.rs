@@ -1,0 +1,32 @@
+//! What a run has found out about an application's clients, besides its verdict.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) warnings: Vec<Warning>,
+    /// The clients whose own code has opened a connection.
+    pub(crate) connected: BTreeSet<String>,
+    /// The clients that have opened none since their last start.
+    pub(crate) unconnected: BTreeSet<String>,
+}
+
+/// A running client is stuck at the end of a run, in a way that needs no invariant to tell.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Warning {
+    /// The name of the check.
+    pub kind: String,
+    /// The client's name.
+    pub client: String,
+    /// What the client does, as the rest of a sentence after its name.
+    pub text: String,
+}
+
+impl std::fmt::Display for Warning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { kind, client, text } = self;
+        write!(f, "client {client:?} {text} ({kind})")
+    }
+}
