@@ -1,11 +1,20 @@
-# Confirms on real etcd each behaviour that `lessor_etcd_sim::etcd_simulation` imitates.
+# Confirms on real etcd what `lessor_etcd_sim::etcd_simulation` imitates.
 # shellcheck shell=bash disable=SC2154
 
+# Runs the probes of the differential tests on etcd and on Linux, and compares them with their transcripts.
+step_probes() {
+    local test=(cargo test --locked --quiet --workspace --test simulation)
+    "${test[@]}" --no-run
+    start_cluster etcd 1 2 3
+    PROBE_ADDRESS=$(url 1 | cut -d / -f 3) PROBE_OTHERS="${pids[2]} ${pids[3]}" "${test[@]}" -- --ignored probes::
+}
+
+# These behaviours need faults or backlogs that the probe does not have.
 step_behaviours() {
     install_packages strace
     start_cluster etcd 1 2 3
     local behaviour
-    for behaviour in lock-errors lock-queues ping-policy watch-headers failover-reads stalled-leader; do
+    for behaviour in ping-policy watch-headers failover-reads stalled-leader; do
         "confirm_${behaviour//-/_}"
         echo "behaviours: etcd has $behaviour"
     done
@@ -14,35 +23,6 @@ step_behaviours() {
 # post MEMBER PATH JSON [CURL-OPTION…]
 post() {
     curl --silent --max-time 20 --data "$3" "${@:4}" "$(url "$1")/v3/$2"
-}
-
-# campaign LEASE [CURL-OPTION…], for the name `e`
-campaign() {
-    post 1 election/campaign "{\"name\":\"ZQ==\",\"lease\":$1}" "${@:2}"
-}
-
-# has_candidates COUNT
-has_candidates() {
-    [ "$(etcdctl --endpoints "$(url 1)" get --prefix --keys-only e/ | grep -c .)" = "$1" ]
-}
-
-confirm_lock_errors() {
-    expect '"code":2,.*lease not found' post 1 lock/lock '{"name":"bA==","lease":404}'
-}
-
-confirm_lock_queues() {
-    local lease
-    for lease in 1 2 3; do post 1 lease/grant "{\"TTL\":60,\"ID\":$lease}" >/dev/null; done
-    campaign 1 >/dev/null
-    background revoked campaign 2
-    await 10 'the second candidate' has_candidates 2
-    background repeated campaign 3
-    await 10 'the third candidate' has_candidates 3
-    campaign 3 --max-time 2 >/dev/null || true
-    await 10 'the cancelled call to delete the shared key' has_candidates 2
-    for lease in 2 1; do post 1 lease/revoke "{\"ID\":$lease}" >/dev/null; done
-    await 10 'the candidate without a lease to win' grep -q '"leader"' "$work/revoked.log"
-    await 10 'the candidate without a key to win' grep -q '"leader"' "$work/repeated.log"
 }
 
 # The preface, empty settings, and five pings without a stream.

@@ -16,16 +16,14 @@ use tonic::transport::channel::Change;
 use tower::{BoxError, Service, ServiceExt as _, service_fn};
 
 use crate::Client;
-use crate::rpc_log::{Observer, Side, observed};
 
 /// A channel for any tonic client. Like tonic's balanced one, it sends each call to a random member, also to one that
-/// is down, and reconnects at the next call. It writes the calls into the client's lane of the trace.
+/// is down, and reconnects at the next call.
 #[derive(Clone)]
 pub struct Channel {
     endpoints: Arc<Mutex<Endpoints>>,
     open: Arc<dyn Fn(&Endpoint) -> tonic::transport::Channel + Send + Sync>,
     random: Arc<dyn Fn() -> u64 + Send + Sync>,
-    observer: Observer,
 }
 
 struct Endpoints {
@@ -66,8 +64,8 @@ impl Channel {
         capacity: usize,
     ) -> (Self, Updater) {
         let (updater, changes) = mpsc::channel(capacity);
-        let (dialer, observer, executor) =
-            (client.clone(), client.clone(), client.handle().executor().clone());
+        let dialer = client.clone();
+        let executor = client.handle().executor().clone();
         let open = move |endpoint: &Endpoint| {
             let dialer = dialer.clone();
             endpoint.connect_with_connector_lazy(service_fn(move |uri| dial(dialer.clone(), uri)))
@@ -76,12 +74,11 @@ impl Channel {
             endpoints: Arc::new(Mutex::new(Endpoints { changes, current: Vec::new() })),
             open: Arc::new(open),
             random: Arc::new(move || executor.random()),
-            observer: Arc::new(move |observation| observer.observe(observation)),
         };
         (channel, updater)
     }
 
-    fn pick(&self) -> Option<(Uri, tonic::transport::Channel)> {
+    fn pick(&self) -> Option<tonic::transport::Channel> {
         let Endpoints { changes, current } = &mut *self.endpoints.lock().expect("no holder panics");
         while let Ok(change) = changes.try_recv() {
             let (Change::Insert(uri, _) | Change::Remove(uri)) = &change;
@@ -91,7 +88,7 @@ impl Channel {
             }
         }
         let position = (self.random)().checked_rem(current.len() as u64)?;
-        current.get(usize::try_from(position).ok()?).cloned()
+        current.get(usize::try_from(position).ok()?).map(|(_, channel)| channel.clone())
     }
 }
 
@@ -117,17 +114,9 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (picked, observer) = (self.pick(), self.observer.clone());
+        let picked = self.pick();
         Box::pin(async move {
-            let (uri, channel) = picked.ok_or("the channel has no endpoint; add one")?;
-            Ok(observed(
-                observer,
-                uri.host().unwrap_or_default(),
-                Side::Client,
-                request,
-                |request| channel.oneshot(request),
-            )
-            .await?)
+            Ok(picked.ok_or("the channel has no endpoint; add one")?.oneshot(request).await?)
         })
     }
 }

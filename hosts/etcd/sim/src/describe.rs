@@ -9,7 +9,8 @@ use lessor_etcd::proto::etcdserverpb::{
     PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
     WatchRequest, WatchResponse,
 };
-use lessor_etcd::proto::mvccpb::Event;
+use lessor_etcd::proto::mvccpb::event::EventType;
+use lessor_etcd::proto::mvccpb::{Event, KeyValue};
 use lessor_etcd::proto::v3electionpb::{
     CampaignResponse, LeaderRequest, LeaderResponse, ResignRequest,
 };
@@ -96,16 +97,21 @@ pub(crate) fn response(method: &str, message: &[u8]) -> (String, Option<i64>) {
     (text, token)
 }
 
-fn decode<T: Message + Default>(message: &[u8]) -> T {
+pub(crate) fn decode<T: Message + Default>(message: &[u8]) -> T {
     T::decode(message).unwrap_or_default()
 }
 
-fn key(key: &[u8]) -> String {
-    let shown = &key[..key.len().min(60)];
-    format!("{}{}", shown.escape_ascii(), if shown.len() < key.len() { "…" } else { "" })
+/// The middle of a long key is left out, since keys often differ only at their end.
+pub(crate) fn key(key: &[u8]) -> String {
+    const START: usize = 20;
+    const END: usize = 40;
+    if key.len() <= START + END {
+        return key.escape_ascii().to_string();
+    }
+    format!("{}…{}", key[..START].escape_ascii(), key[key.len() - END..].escape_ascii())
 }
 
-fn keys(start: &[u8], end: &[u8]) -> String {
+pub(crate) fn keys(start: &[u8], end: &[u8]) -> String {
     match (start.split_last(), end.split_last()) {
         (_, None) => key(start),
         (Some((last, rest)), Some((next, other)))
@@ -185,13 +191,23 @@ fn watch(request: &WatchRequest) -> String {
     format!("{} from {from}", keys(&create.key, &create.range_end))
 }
 
+/// The events of one revision.
+pub(crate) fn write(events: &[Event]) -> String {
+    let change = |event: &Event| {
+        let KeyValue { key: changed, lease, .. } = event.kv.clone().unwrap_or_default();
+        format!("{} {}{}", verb(event), key(&changed), with_lease(lease))
+    };
+    list(events.iter().map(change), "nothing")
+}
+
+fn verb(event: &Event) -> &'static str {
+    if event.r#type() == EventType::Put { "put" } else { "delete" }
+}
+
 fn watched(response: &WatchResponse, revision: &str) -> String {
     let event = |event: &Event| {
-        let (verb, changed) = (
-            if event.r#type == 0 { "put" } else { "delete" },
-            event.kv.clone().unwrap_or_default(),
-        );
-        format!("{verb} {} at {}", key(&changed.key), changed.mod_revision)
+        let changed = event.kv.clone().unwrap_or_default();
+        format!("{} {} at {}", verb(event), key(&changed.key), changed.mod_revision)
     };
     match response {
         WatchResponse { compact_revision: compacted @ 1.., .. } => {

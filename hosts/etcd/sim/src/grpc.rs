@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, Stream, TryFutureExt as _, stream};
 use http::{Request, Response};
 use lessor_server::embedded::Handler;
@@ -11,6 +12,9 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status, Streaming, client, server};
 use tonic_prost::ProstCodec;
 use tower::service_fn;
+
+/// The metadata by which a call requires a leader.
+pub(crate) const REQUIRES_LEADER: &str = "hasleader";
 
 pub(crate) trait Payload: Message + Default + 'static {}
 
@@ -54,7 +58,7 @@ impl Server {
         Self { handler, metadata }
     }
 
-    /// For clean-up, which neither needs a leader at once nor has the call's deadline.
+    /// For the later steps of a call, which do not require a leader.
     pub(crate) fn without_metadata(&self) -> Self {
         Self { handler: self.handler.clone(), metadata: MetadataMap::new() }
     }
@@ -82,3 +86,19 @@ impl Server {
         Ok(grpc.streaming(request, path, ProstCodec::default()).await?.into_inner())
     }
 }
+
+/// Removes the first message of a body, if it is complete. Also returns whether it is compressed.
+pub(crate) fn take_message(buffer: &mut BytesMut) -> Option<(bool, Bytes)> {
+    let &[flag, ref length @ ..] = buffer.first_chunk::<PREFIX_BYTES>()?;
+    let length = PREFIX_BYTES + u32::from_be_bytes(*length) as usize;
+    (length <= buffer.len())
+        .then(|| (flag != 0, buffer.split_to(length).freeze().slice(PREFIX_BYTES..)))
+}
+
+pub(crate) fn encode_message(message: &impl Message) -> Bytes {
+    let encoded = message.encode_to_vec();
+    let length = u32::try_from(encoded.len()).expect("the server limits it").to_be_bytes();
+    [&[0], &length[..], &encoded].concat().into()
+}
+
+const PREFIX_BYTES: usize = 5;

@@ -3,6 +3,16 @@
 //!
 //! Start a test with [`etcd_simulation`], and give the program the URLs of [`endpoints`]. On Linux its own
 //! `etcd_client::Client::connect` then reaches the simulated members. docs/ETCD-CLIENT.md is the guide.
+//!
+//! ```no_run
+//! # mod my_app { pub async fn run(_: Vec<String>) -> Result<(), lessor_sim::ClientError> { Ok(()) } }
+//! use lessor_etcd_sim::{endpoints, etcd_simulation};
+//!
+//! etcd_simulation(|| ())
+//!     .clients(["a", "b"], async |client| my_app::run(endpoints(&client)).await)
+//!     .deny_warnings()
+//!     .run();
+//! ```
 
 use std::fmt::Debug;
 
@@ -19,9 +29,10 @@ mod connect;
 #[doc(hidden)]
 pub mod describe;
 mod etcd;
+mod frame;
 mod grpc;
 mod member;
-mod rpc_log;
+mod monitor;
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
@@ -41,7 +52,9 @@ pub fn etcd_simulation<S: Debug + Send + 'static>(
 pub fn simulation<S: Debug + Send + 'static>(
     new_state: impl Fn() -> S + Send + Sync + 'static,
 ) -> Simulation<S> {
-    Simulation::new(new_state).servers_with_state(with_tables, |_, _, store| member::open(store))
+    Simulation::new(new_state)
+        .servers_with_state(with_tables, |_, _, store| member::open(store))
+        .monitor(monitor::EtcdMonitor::for_run, &monitor::WARNINGS)
 }
 
 /// The members' URLs, such as `http://member-1:2379`, for the program's settings. Only on Linux can its own sockets reach

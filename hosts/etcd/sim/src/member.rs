@@ -1,23 +1,22 @@
 //! The program of a simulated member.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use lessor::backend::Backend;
 use lessor_etcd::proto::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, CompactionRequest,
 };
 use lessor_etcd::{KeyStore, Node, Replica, Settings};
 use lessor_server::embedded::{self, Handler, Interceptor, Member, Options};
-use lessor_sim::server::{Caller, Machine, MachineProgram, ServerSeat};
+use lessor_sim::server::{Caller, Machine, MachineProgram, Observation, ServerSeat};
 use tonic::body::Body;
 
 use crate::etcd::{Connection, Etcd};
-use crate::rpc_log::{Side, observed};
-use crate::{channel, grpc};
+use crate::{channel, grpc, monitor};
 
 pub(crate) fn open(store: Box<dyn Backend>) -> (Box<dyn Backend>, MachineProgram) {
     let replica = Replica::new();
@@ -28,6 +27,7 @@ pub(crate) fn open(store: Box<dyn Backend>) -> (Box<dyn Backend>, MachineProgram
 async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
     let ServerSeat { member: id, handle, group, mut connections, stop, compact } = seat;
     let operator = Node::new(handle.clone(), replica.clone(), Settings::default());
+    tokio::spawn(monitor::follow_writes(machine.clone(), operator.clone()));
     let etcd = Etcd::start(machine, operator.clone(), group.clone());
     tokio::spawn(async move {
         loop {
@@ -39,27 +39,27 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
     });
     let connections = stream::poll_fn(|cx| connections.poll_recv(cx)).map(|(stream, caller)| {
         let (stream, connection) = etcd.accept(stream, caller.clone());
-        (stream, Some(interceptor(format!("member-{id}"), caller, connection)))
+        (stream, Some(interceptor(caller, connection)))
     });
     let member = Member { id, client_url: channel::url(id), handle, group, replica };
     // The simulator reports how the engine has ended.
     let _ = embedded::run(Options::for_member(member), connections, |_| {}, stop.notified()).await;
 }
 
-/// Reports the calls of a client that cannot do so itself.
-fn interceptor(member: String, caller: Caller, connection: Connection) -> Interceptor {
+/// Tells the simulator when a response is in flight, for the faults that wait for one.
+fn interceptor(caller: Caller, connection: Connection) -> Interceptor {
     Arc::new(move |request, handler| {
-        if caller.is_observed() {
-            return route(&connection, request, &handler);
-        }
-        let (member, caller, connection) = (member.clone(), caller.clone(), connection.clone());
-        Box::pin(async move {
-            let observer =
-                Arc::new(move |it: &lessor_sim::server::Observation<'_>| caller.observe(it));
-            let serve = |request| route(&connection, request, &handler).map(Ok::<_, Infallible>);
-            let Ok(response) = observed(observer, &member, Side::Server, request, serve).await;
-            response
-        })
+        let caller = caller.clone();
+        let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let observe = move |body: Body| {
+            Body::new(body.map_frame(move |frame| {
+                if frame.is_data() {
+                    caller.observe(&Observation::Response(&method));
+                }
+                frame
+            }))
+        };
+        route(&connection, request, &handler).map(|response| response.map(observe)).boxed()
     })
 }
 

@@ -1,9 +1,10 @@
 //! A leader whose disk hangs serves no renew, although the others elect a new one and expire leases.
 
+use std::future::ready;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{Request, Response};
 use lessor_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tonic::body::Body;
@@ -22,8 +23,17 @@ pub(super) async fn serve(
     request: Request<Body>,
 ) -> Response<Body> {
     let respond = |requests: Streaming<_>| {
-        let (connection, server) = (connection.clone(), server.clone());
-        async move { Ok(requests.and_then(move |it| renew(connection.clone(), server.clone(), it))) }
+        let connection = connection.clone();
+        let server = server.clone();
+        async move {
+            // Each renew is a call of its own. This idle stream fails when the client's would, as without a leader.
+            let idle = server
+                .stream("Lease/LeaseKeepAlive", stream::pending::<LeaseKeepAliveRequest>())
+                .await?;
+            let renews = requests.and_then(move |it| renew(connection.clone(), server.clone(), it));
+            let until_end = renews.map(Some).chain(stream::iter([None]));
+            Ok(stream::select(until_end, idle.map(Some)).scan((), |(), response| ready(response)))
+        }
     };
     serve_stream(request, respond).await
 }

@@ -5,32 +5,41 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Request, Response};
-use lessor_etcd::Node;
+use http::{HeaderMap, HeaderValue, Request, Response};
+use lessor_etcd::{Error, Node};
 use lessor_raft::Group;
 use lessor_server::embedded::Handler;
-use lessor_sim::server::{Caller, Machine, Observation};
+use lessor_sim::server::{Behaviour, Caller, Machine, Observation, Occurrence};
 use tokio::io::DuplexStream;
 use tokio::sync::Notify;
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 
-use crate::grpc::Server;
+use crate::grpc::{REQUIRES_LEADER, Server};
 
 mod keep_alive;
+mod leaderless;
 mod pings;
 mod queue;
 mod watch;
 
 const FAILOVER_READS: &str = "failover-reads";
+const LEADERLESS_TIMEOUTS: &str = "leaderless-timeouts";
 const LOCK_ERRORS: &str = "lock-errors";
 const LOCK_QUEUES: &str = "lock-queues";
 const PING_POLICY: &str = "ping-policy";
 const STALLED_LEADER: &str = "stalled-leader";
 const WATCH_HEADERS: &str = "watch-headers";
 
-pub(crate) const BEHAVIOURS: [&str; 6] =
-    [FAILOVER_READS, LOCK_ERRORS, LOCK_QUEUES, PING_POLICY, STALLED_LEADER, WATCH_HEADERS];
+pub(crate) const BEHAVIOURS: [Behaviour; 7] = [
+    Behaviour { name: FAILOVER_READS, occurrence: Occurrence::Often },
+    Behaviour { name: LEADERLESS_TIMEOUTS, occurrence: Occurrence::Always },
+    Behaviour { name: LOCK_ERRORS, occurrence: Occurrence::Always },
+    Behaviour { name: LOCK_QUEUES, occurrence: Occurrence::Always },
+    Behaviour { name: PING_POLICY, occurrence: Occurrence::Often },
+    Behaviour { name: STALLED_LEADER, occurrence: Occurrence::Often },
+    Behaviour { name: WATCH_HEADERS, occurrence: Occurrence::Transient },
+];
 
 /// One life of a member.
 pub(crate) struct Etcd {
@@ -49,8 +58,12 @@ pub(crate) struct Connection {
 
 impl Etcd {
     pub(crate) fn start(machine: Machine, node: Node, group: Group) -> Arc<Self> {
-        let (new_leader, believes_it_leads) = Default::default();
-        let etcd = Arc::new(Self { machine, node, new_leader, believes_it_leads });
+        let etcd = Arc::new(Self {
+            machine,
+            node,
+            new_leader: Notify::new(),
+            believes_it_leads: false.into(),
+        });
         tokio::spawn(etcd.clone().follow(group));
         etcd
     }
@@ -93,15 +106,37 @@ impl Connection {
         request: Request<Body>,
         handler: &Handler,
     ) -> BoxFuture<'static, Response<Body>> {
-        let (own, has) = (self.clone(), |behaviour| self.etcd.machine.imitates(behaviour));
-        let server = |request: &Request<Body>| Server::new(handler.clone(), request);
+        let has = |behaviour| self.etcd.machine.imitates(behaviour);
+        let requires_leader = request.headers().contains_key(REQUIRES_LEADER);
         let path = request.uri().path();
         let hides_code = has(LOCK_ERRORS)
             && (path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb."));
-        let response = match path {
+        let response = if has(LEADERLESS_TIMEOUTS) && !requires_leader {
+            let own = self.clone();
+            let handler = handler.clone();
+            leaderless::serve(self.clone(), request, move |request| own.serve(request, &handler))
+        } else {
+            self.serve(request, handler)
+        };
+        if !hides_code {
+            return response;
+        }
+        let own = self.clone();
+        response.map(move |response| own.hide_code(response, requires_leader)).boxed()
+    }
+
+    fn serve(
+        &self,
+        request: Request<Body>,
+        handler: &Handler,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let own = self.clone();
+        let has = |behaviour| self.etcd.machine.imitates(behaviour);
+        let server = |request: &Request<Body>| Server::new(handler.clone(), request);
+        match request.uri().path() {
             "/etcdserverpb.KV/Range" if has(FAILOVER_READS) => own.read(handler(request)).boxed(),
-            "/etcdserverpb.Watch/Watch" if has(WATCH_HEADERS) => {
-                watch::serve(own, server(&request), request).boxed()
+            "/etcdserverpb.Watch/Watch" => {
+                handler(request).map(|response| response.map(|body| watch::lag(own, body))).boxed()
             }
             "/etcdserverpb.Lease/LeaseKeepAlive" if has(STALLED_LEADER) => {
                 keep_alive::serve(own, server(&request), request).boxed()
@@ -113,12 +148,7 @@ impl Connection {
                 queue::campaign(own, server(&request), request).boxed()
             }
             _ => handler(request),
-        };
-        if !hides_code {
-            return response;
         }
-        let own = self.clone();
-        response.map(move |response| own.hide_code(response)).boxed()
     }
 
     fn note(&self, deviation: &str) {
@@ -136,14 +166,24 @@ impl Connection {
         }
     }
 
-    /// etcd's Lock and Election services are clients of its other services, and pass on only the text of an error.
-    fn hide_code(&self, mut response: Response<Body>) -> Response<Body> {
-        if let Some(code) =
-            response.headers_mut().get_mut(Status::GRPC_STATUS).filter(|code| *code != "0")
-        {
+    /// etcd's Lock and Election services are clients of its other services, and pass on only the text of an error. A call
+    /// that requires a leader is refused before it reaches them.
+    fn hide_code(&self, mut response: Response<Body>, requires_leader: bool) -> Response<Body> {
+        let keeps_code =
+            |status: Status| [Code::Ok, Code::DeadlineExceeded].contains(&status.code());
+        let is_kept = requires_leader && has_no_leader(response.headers())
+            || Status::from_header_map(response.headers()).is_none_or(keeps_code);
+        if !is_kept {
             self.note("an error of Lock or Election has the code `Unknown`");
-            *code = HeaderValue::from(tonic::Code::Unknown as i32);
+            response
+                .headers_mut()
+                .insert(Status::GRPC_STATUS, HeaderValue::from(Code::Unknown as i32));
         }
         response
     }
+}
+
+fn has_no_leader(headers: &HeaderMap) -> bool {
+    Status::from_header_map(headers)
+        .is_some_and(|status| status.message() == Error::NoLeader.to_string())
 }

@@ -4,26 +4,18 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
+use bytes::BytesMut;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::Instant;
 
 use super::Connection;
+use crate::frame::{ACK, DATA, END_STREAM, Frame, GOAWAY, HEADERS, PING, PREFACE, RST_STREAM};
 
 /// `--grpc-keepalive-min-time`
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_INTERVAL_WITHOUT_STREAM: Duration = Duration::from_secs(2 * 3_600);
 const MAX_STRIKES: u32 = 2;
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEADER_BYTES: usize = 9;
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const PING: u8 = 6;
-const GOAWAY: u8 = 7;
-/// It is ACK in a ping.
-const END_STREAM: u8 = 1;
 const ENHANCE_YOUR_CALM: u32 = 11;
 
 /// Returns the stream for the server.
@@ -45,12 +37,6 @@ enum Verdict {
     TooManyPings,
 }
 
-struct Frame {
-    kind: u8,
-    has_flag: bool,
-    stream: u32,
-}
-
 #[derive(Default)]
 struct Policy {
     streams: BTreeSet<u32>,
@@ -63,14 +49,14 @@ struct Policy {
 
 impl Policy {
     /// Returns whether the connection may go on.
-    fn handle_request(&mut self, now: Instant, Frame { kind, has_flag, stream }: &Frame) -> bool {
+    fn handle_request(&mut self, now: Instant, frame @ Frame { kind, stream, .. }: &Frame) -> bool {
         match *kind {
             HEADERS if *stream > self.last_stream => {
                 self.last_stream = *stream;
                 self.streams.insert(*stream);
             }
             RST_STREAM => _ = self.streams.remove(stream),
-            PING if !has_flag => {
+            PING if !frame.has(ACK) => {
                 let least = if self.streams.is_empty() {
                     MIN_INTERVAL_WITHOUT_STREAM
                 } else {
@@ -85,10 +71,10 @@ impl Policy {
         self.strikes <= MAX_STRIKES
     }
 
-    fn handle_response(&mut self, Frame { kind, has_flag, stream }: &Frame) {
+    fn handle_response(&mut self, frame @ Frame { kind, stream, .. }: &Frame) {
         let is_content = matches!(*kind, DATA | HEADERS);
         self.has_responded |= is_content;
-        if *kind == RST_STREAM || is_content && *has_flag {
+        if *kind == RST_STREAM || is_content && frame.has(END_STREAM) {
             self.streams.remove(stream);
         }
     }
@@ -113,20 +99,22 @@ async fn relay(client: DuplexStream, server: DuplexStream) -> io::Result<Verdict
     let requests = async {
         let mut bytes = BytesMut::new();
         while from_client.read_buf(&mut bytes).await? > 0 {
-            let (frames, mut whole) = take_frames(&mut bytes);
-            if !frames.iter().all(|frame| policy().handle_request(Instant::now(), frame)) {
-                return Ok(Verdict::TooManyPings);
+            while let Some(frame) = Frame::take(&mut bytes) {
+                if !policy().handle_request(Instant::now(), &frame) {
+                    return Ok(Verdict::TooManyPings);
+                }
+                to_server.write_all(&frame.bytes).await?;
             }
-            to_server.write_all_buf(&mut whole).await?;
         }
         io::Result::Ok(Verdict::Closed)
     };
     let responses = async {
         let mut bytes = BytesMut::new();
         while from_server.read_buf(&mut bytes).await? > 0 {
-            let (frames, mut whole) = take_frames(&mut bytes);
-            frames.iter().for_each(|frame| policy().handle_response(frame));
-            to_client.write_all_buf(&mut whole).await?;
+            while let Some(frame) = Frame::take(&mut bytes) {
+                policy().handle_response(&frame);
+                to_client.write_all(&frame.bytes).await?;
+            }
         }
         io::Result::Ok(Verdict::Closed)
     };
@@ -146,22 +134,4 @@ async fn relay(client: DuplexStream, server: DuplexStream) -> io::Result<Verdict
             .await?;
     }
     Ok(verdict)
-}
-
-/// Removes the complete frames, and returns their headers and their bytes.
-fn take_frames(bytes: &mut BytesMut) -> (Vec<Frame>, BytesMut) {
-    let (mut frames, mut rest) = (Vec::new(), &bytes[..]);
-    while let Some(&[a, b, c, kind, flags, ref stream @ ..]) = rest.first_chunk::<HEADER_BYTES>()
-        && let length = HEADER_BYTES + u32::from_be_bytes([0, a, b, c]) as usize
-        && length <= rest.len()
-    {
-        frames.push(Frame {
-            kind,
-            has_flag: flags & END_STREAM != 0,
-            stream: u32::from_be_bytes(*stream),
-        });
-        rest.advance(length);
-    }
-    let length = bytes.len() - rest.len();
-    (frames, bytes.split_to(length))
 }

@@ -13,5 +13,7 @@ mod example;
 mod library;
 mod mistakes;
 mod on_etcd;
+mod reports;
+mod warnings;
 
 pub use self::library::*;

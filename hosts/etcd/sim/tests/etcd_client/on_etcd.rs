@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, LockOptions, ResignOptions};
-use lessor_etcd_sim::{endpoints, etcd_simulation, simulation};
+use lessor_etcd_sim::{Simulation, endpoints, etcd_simulation, simulation};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -45,24 +45,35 @@ fn campaign_is_repeated_with_its_lease() {
     });
 }
 
+fn pinging_watcher(interval: Duration) -> Simulation<Duration> {
+    etcd_simulation(Duration::default)
+        .client("watcher", async move |client| {
+            client.state(|started| *started = client.elapsed());
+            let options = ConnectOptions::new().with_keep_alive(interval, SECOND);
+            let options = options.with_keep_alive_while_idle(false);
+            let mut etcd = Client::connect(endpoints(&client), Some(options)).await?;
+            let mut watch = etcd.watch("config", None).await?;
+            while watch.message().await?.is_some() {}
+            Err("the watch has ended".into())
+        })
+        .finally_with("the watch lasts", |started, run| *started < run.faults_end() + 12 * SECOND)
+}
+
 #[test]
 fn pings_are_too_frequent() {
     assert_found("as in etcd, pings more often", |mistake| {
-        etcd_simulation(Duration::default)
-            .client("watcher", async move |client| {
-                client.state(|started| *started = client.elapsed());
-                let interval = if mistake { SECOND } else { 6 * SECOND };
-                let options = ConnectOptions::new().with_keep_alive(interval, SECOND);
-                let options = options.with_keep_alive_while_idle(false);
-                let mut etcd = Client::connect(endpoints(&client), Some(options)).await?;
-                let mut watch = etcd.watch("config", None).await?;
-                while watch.message().await?.is_some() {}
-                Err("the watch has ended".into())
-            })
-            .finally_with("the watch lasts", |started, run| {
-                *started < run.faults_end() + 12 * SECOND
-            })
+        pinging_watcher(if mistake { SECOND } else { 6 * SECOND })
     });
+}
+
+/// etcd's TLS port has no such policy.
+#[test]
+fn ping_policy_can_be_left_out() {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation =
+        || pinging_watcher(SECOND).members(1).seeds(0..4).regressions(directory.path());
+    assert!(simulation().try_run().unwrap_err().to_string().contains("kinds:    ping-policy\n"));
+    simulation().leave_out(["ping-policy"]).run();
 }
 
 #[test]

@@ -84,6 +84,9 @@ fn failure_shows_rpcs_as_text() {
             let put = |lease| PutRequest { key: "a\n<b>".into(), lease, ..Default::default() };
             let _: PutResponse = call(&channel, "KV/Put", put(granted.id)).await?;
             call::<_, PutResponse>(&channel, "KV/Put", put(8)).await.unwrap_err();
+            let key = format!("{}17", "/a/long/prefix/".repeat(9)).into();
+            let _: RangeResponse =
+                call(&channel, "KV/Range", RangeRequest { key, ..Default::default() }).await?;
             client.state(|is_done| *is_done = true);
             Ok(())
         })
@@ -97,7 +100,9 @@ fn failure_shows_rpcs_as_text() {
     for line in [
         "LeaseGrant TTL 9 at member-1: lease 7, TTL 9",
         "Put a\\n<b> with lease 7 at member-1: revision 2",
-        "with lease 8 at member-1: NotFound: etcdserver: requested lease not found",
+        "etcd applies revision 2: put a\\n<b> with lease 7",
+        "Range /a/long/prefix//a/lo…/prefix//a/long/prefix//a/long/prefix/17 at member-1: no key",
+        "with lease 8 at member-1: fails with NotFound: etcdserver: requested lease not found",
     ] {
         assert!(text.contains(line), "{line}: {text}");
     }

@@ -1,0 +1,85 @@
+//! A call that has waited for a leader in vain. etcd says "no leader" only of leases, and to a call that requires one.
+
+use std::future::ready;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use lessor_etcd::Error;
+use lessor_etcd::proto::etcdserverpb::TxnRequest;
+use lessor_etcd::proto::etcdserverpb::request_op::Request::RequestRange;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::{Connection, has_no_leader};
+use crate::describe;
+use crate::grpc::take_message;
+
+type Responding = BoxFuture<'static, Response<Body>>;
+
+/// `serve` gives the server's own response.
+pub(super) fn serve(
+    connection: Connection,
+    request: Request<Body>,
+    serve: impl FnOnce(Request<Body>) -> Responding + Send + 'static,
+) -> Responding {
+    match request.uri().path().rsplit('/').next().unwrap_or_default() {
+        "Range" | "Leader" => translate(connection, serve(request), Access::Read),
+        "Put" | "DeleteRange" | "Compact" | "LeaseGrant" | "LeaseRevoke" | "Lock" | "Unlock"
+        | "Campaign" | "Proclaim" | "Resign" => {
+            translate(connection, serve(request), Access::Write)
+        }
+        "Txn" => inspect_txn(request)
+            .map_ok(|(request, access)| translate(connection, serve(request), access))
+            .unwrap_or_else(|status| ready(status.into_http()).boxed())
+            .flatten()
+            .boxed(),
+        "Observe" => serve(request)
+            .map(|response| response.map(|body| end_quietly(connection, body)))
+            .boxed(),
+        _ => serve(request),
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Access {
+    Read,
+    Write,
+}
+
+async fn inspect_txn(request: Request<Body>) -> Result<(Request<Body>, Access), Status> {
+    let (head, body) = request.into_parts();
+    let bytes = body.collect().await?.to_bytes();
+    let (_, message) = take_message(&mut bytes.clone().into()).unwrap_or_default();
+    let TxnRequest { success, failure, .. } = describe::decode(&message);
+    let only_reads =
+        success.iter().chain(&failure).all(|it| matches!(it.request, Some(RequestRange(_))));
+    Ok((
+        Request::from_parts(head, Body::new(Full::new(bytes))),
+        if only_reads { Access::Read } else { Access::Write },
+    ))
+}
+
+fn translate(connection: Connection, response: Responding, access: Access) -> Responding {
+    let translate = move |response: Response<Body>| match access {
+        _ if !has_no_leader(response.headers()) => response,
+        Access::Read => Status::unavailable(Error::Timeout.to_string()).into_http(),
+        Access::Write => {
+            connection.note("a write without a leader fails with `DeadlineExceeded`");
+            Status::deadline_exceeded("context deadline exceeded").into_http()
+        }
+    };
+    response.map(translate).boxed()
+}
+
+fn end_quietly(connection: Connection, responses: Body) -> Body {
+    Body::new(responses.map_frame(move |mut frame| {
+        if let Some(trailers) = frame.trailers_mut().filter(|it| has_no_leader(it)) {
+            connection.note("an Observe without a leader ends without an error");
+            trailers.clear();
+            Status::ok("").add_header(trailers).expect("it has no text");
+        }
+        frame
+    }))
+}

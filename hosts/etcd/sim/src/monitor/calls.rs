@@ -1,0 +1,140 @@
+//! The open calls of one connection. Each of their steps becomes a line in the client's lane.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lessor::LogIndex;
+use lessor_etcd::proto::etcdserverpb::LeaseGrantRequest;
+use lessor_sim::server::{Connection, ConnectionEnd, Observation};
+use tonic::{Code, Status};
+
+use super::process::ClientProcess;
+use super::{CallEnd, CallId, lock};
+use crate::describe::{self, Subject};
+
+pub(super) struct Calls {
+    connection: Connection,
+    process: Arc<Mutex<ClientProcess>>,
+    /// By stream.
+    open: BTreeMap<u32, Call>,
+}
+
+struct Call {
+    id: CallId,
+    method: String,
+    /// What its last request was about.
+    subject: Subject,
+}
+
+/// A message is `None` if it is compressed.
+impl Calls {
+    pub(super) fn new(connection: Connection, process: Arc<Mutex<ClientProcess>>) -> Self {
+        Self { connection, process, open: BTreeMap::new() }
+    }
+
+    pub(super) fn handle_start(&mut self, stream: u32, path: &str) {
+        let method = path.rsplit('/').next().unwrap_or_default().to_owned();
+        let id = lock(&self.process).handle_start(self.connection.clone(), &method);
+        self.open.insert(stream, Call { id, method, subject: Subject::default() });
+    }
+
+    pub(super) fn handle_request(&mut self, stream: u32, message: Option<&[u8]>) {
+        let Some(call) = self.open.get_mut(&stream) else { return };
+        let subject = describe::request(&call.method, message.unwrap_or_default());
+        // The requests to cancel a watch, or for its progress, have no subject.
+        if !subject.text.is_empty() {
+            call.subject = subject;
+        }
+        let call = &self.open[&stream];
+        let caller = &self.connection.caller;
+        lock(&self.process).handle_request(caller.elapsed(), call.id, message);
+        if call.subject.may_write {
+            self.note(call, "sent");
+        }
+        if call.method == "LeaseGrant" {
+            let LeaseGrantRequest { ttl, .. } = describe::decode(message.unwrap_or_default());
+            caller.observe(&Observation::Grant(Duration::from_secs(
+                ttl.try_into().unwrap_or_default(),
+            )));
+        }
+        caller.observe(&match call.method.as_str() {
+            method @ "LeaseKeepAlive" => Observation::Renew(method),
+            method => Observation::Request(method),
+        });
+    }
+
+    pub(super) fn handle_response(&mut self, stream: u32, message: Option<&[u8]>) {
+        let Some(call) = self.open.get(&stream) else { return };
+        let caller = &self.connection.caller;
+        lock(&self.process).handle_response(caller.elapsed(), call.id, message);
+        let Some(message) = message else { return self.note(call, "a compressed response") };
+        let (text, token) = describe::response(&call.method, message);
+        self.note(call, &text);
+        if let Some(token) = token {
+            caller.observe(&Observation::Acquired(
+                call.subject.name.clone().into(),
+                LogIndex(token.unsigned_abs()),
+            ));
+        }
+    }
+
+    pub(super) fn handle_status(&mut self, stream: u32, status: &Status) {
+        if status.code() == Code::Ok {
+            return self.end(stream, CallEnd::Finished, None);
+        }
+        let outcome = format!("fails with {:?}: {}", status.code(), status.message());
+        self.end(stream, CallEnd::Failed, Some(&outcome));
+    }
+
+    pub(super) fn handle_cancel(&mut self, stream: u32) {
+        let is_waiting =
+            self.open.get(&stream).is_some_and(|call| lock(&self.process).is_waiting(call.id));
+        self.end(stream, CallEnd::Cancelled, is_waiting.then_some("cancelled by the client"));
+    }
+
+    pub(super) fn handle_break(&mut self, stream: u32, cause: &str) {
+        self.end(stream, CallEnd::Failed, Some(&format!("breaks: {cause}")));
+    }
+
+    pub(super) fn handle_go_away(&self, reason: &str) {
+        if !reason.is_empty() {
+            let text = format!(
+                "its connection to member-{}: fails with GOAWAY {reason}",
+                self.connection.member
+            );
+            self.connection.caller.observe(&Observation::Call(&text));
+        }
+    }
+
+    pub(super) fn handle_end(&mut self, end: ConnectionEnd) {
+        let cause = match end {
+            ConnectionEnd::Closed if self.connection.is_open() => None,
+            ConnectionEnd::Closed => Some("the client closes the silent connection"),
+            ConnectionEnd::ClosedByPeer => Some("the member has closed the connection"),
+            ConnectionEnd::Reset => Some("connection reset"),
+            ConnectionEnd::TimedOut => Some("connection timed out"),
+        };
+        for stream in Vec::from_iter(self.open.keys().copied()) {
+            match cause {
+                Some(cause) => self.handle_break(stream, cause),
+                None => self.handle_cancel(stream),
+            }
+        }
+    }
+
+    fn end(&mut self, stream: u32, end: CallEnd, outcome: Option<&str>) {
+        let Some(call) = self.open.remove(&stream) else { return };
+        lock(&self.process).handle_end(call.id, end);
+        outcome.into_iter().for_each(|outcome| self.note(&call, outcome));
+    }
+
+    fn note(&self, Call { method, subject, .. }: &Call, outcome: &str) {
+        let space = if subject.text.is_empty() { "" } else { " " };
+        let text = format!(
+            "{method}{space}{} at member-{}: {outcome}",
+            subject.text, self.connection.member
+        );
+        self.connection.caller.observe(&Observation::Call(&text));
+    }
+}

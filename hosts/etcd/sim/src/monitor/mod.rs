@@ -1,0 +1,117 @@
+//! Follows a run from the clients' side. It shows their calls in the trace, and warns of those that are stuck at the end.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use lessor_etcd::Node;
+use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
+use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use lessor_sim::server::{Caller, Connection, Decoder, Machine, Monitor, Warning};
+
+use self::calls::Calls;
+use self::history::History;
+use self::http2::Http2Decoder;
+use self::process::ClientProcess;
+pub(crate) use self::process::WARNINGS;
+
+mod calls;
+mod history;
+mod http2;
+mod leases;
+mod process;
+mod watches;
+
+#[derive(Default)]
+pub(crate) struct EtcdMonitor {
+    history: Mutex<History>,
+    processes: Mutex<BTreeMap<(usize, u64), Followed>>,
+}
+
+struct Followed {
+    caller: Caller,
+    process: Arc<Mutex<ClientProcess>>,
+}
+
+/// Tells a call from the others of its process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CallId(u64);
+
+/// How a call has ended, for the client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallEnd {
+    /// The server has ended it without an error.
+    Finished,
+    /// The client has dropped it.
+    Cancelled,
+    Failed,
+}
+
+impl EtcdMonitor {
+    pub(crate) fn for_run() -> Arc<dyn Monitor> {
+        Arc::new(Self::default())
+    }
+}
+
+impl Monitor for EtcdMonitor {
+    fn decoder(self: Arc<Self>, connection: Connection) -> Box<dyn Decoder> {
+        let mut processes = lock(&self.processes);
+        processes.retain(|_, it| it.caller.is_alive());
+        let caller = connection.caller.clone();
+        let followed = processes
+            .entry(caller.id())
+            .or_insert_with(|| Followed { caller, process: Arc::default() });
+        Box::new(Http2Decoder::new(Calls::new(connection, followed.process.clone())))
+    }
+
+    fn warnings(&self, since: Duration) -> Vec<Warning> {
+        let history = lock(&self.history);
+        let mut warnings = Vec::new();
+        for Followed { caller, process } in
+            lock(&self.processes).values().filter(|it| it.caller.is_alive())
+        {
+            let warning = |(kind, text): (&str, _)| Warning {
+                kind: kind.to_owned(),
+                client: caller.name(),
+                text,
+            };
+            warnings.extend(lock(process).warnings(&history, since).map(warning));
+        }
+        warnings
+    }
+}
+
+/// Records the writes that a member applies. The first member to apply a revision shows it in the trace.
+pub(crate) async fn follow_writes(machine: Machine, node: Node) {
+    let Some(monitor) = machine.monitor() else { return };
+    let monitor = (monitor as Arc<dyn Any + Send + Sync>)
+        .downcast::<EtcdMonitor>()
+        .expect("`simulation` has set it");
+    let mut compacted = 0;
+    loop {
+        let start_revision = compacted.max(lock(&monitor.history).revision() + 1);
+        let all = WatchCreateRequest {
+            key: vec![0],
+            range_end: vec![0],
+            start_revision,
+            ..Default::default()
+        };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(all)) };
+        let mut responses = Box::pin(node.watch(stream::iter([request])));
+        while let Some(Ok(response)) = responses.next().await {
+            let lines = lock(&monitor.history).record(machine.elapsed(), &response.events);
+            lines.into_iter().for_each(|line| machine.note_write(line));
+            compacted = response.compact_revision;
+            if response.canceled {
+                break;
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder panics")
+}

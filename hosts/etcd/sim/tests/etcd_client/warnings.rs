@@ -1,0 +1,186 @@
+//! Warnings about stuck clients. Each program has a mistake or its fix, and no invariant.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use etcd_client::{ConnectOptions, GetOptions, PutOptions, WatchOptions};
+use lessor_etcd_sim::{Client, Simulation, endpoints, etcd_simulation};
+use lessor_sim::{ClientError, Failure};
+use tokio::time::{sleep, timeout};
+
+use crate::mistakes::{SECOND, etcd};
+
+const PAUSE: &str = "client = { client = 'a', action = 'pause', lasts = '9s' }";
+const DISCONNECT: &str = "client = { client = 'a', action = 'disconnect', lasts = '9s' }";
+const SILENCE: &str = "client = { client = 'a', action = 'half-open', lasts = '1s' }";
+
+/// Runs 30 s, with one fault at 5 s.
+pub(crate) fn replay<S: std::fmt::Debug + Send + 'static>(
+    simulation: Simulation<S>,
+    fault: &str,
+) -> Result<(), Failure> {
+    let directory = tempfile::tempdir().unwrap();
+    let scenario = format!(
+        "schema = 3\nmembers = 1\nduration = '30s'\nstore = 'application'\n[log]\nname = 'raft'\n\
+         [ending]\nat = '20s'\n[[step]]\nat = '0s'\nawait-leader = {{}}\n[[step]]\nat = '5s'\n{fault}\n"
+    );
+    std::fs::write(directory.path().join("fault.toml"), scenario).unwrap();
+    simulation.seeds(0..0).regressions(directory.path()).try_run()
+}
+
+#[track_caller]
+fn assert_warns(simulation: Simulation<()>, fault: &str, kind: &str, text: &str) {
+    let failure = replay(simulation.deny_warnings(), fault).unwrap_err();
+    assert!(failure.invariant() == Some(kind) && failure.to_string().contains(text), "{failure}");
+}
+
+#[track_caller]
+fn assert_quiet(simulation: Simulation<()>, fault: &str) {
+    replay(simulation.deny_warnings(), fault).unwrap();
+}
+
+/// What a service does when a renew returns the TTL 0.
+#[derive(Clone, Copy, PartialEq)]
+enum OnExpiry {
+    RenewAgain,
+    GiveUp,
+    Register(Duration),
+}
+
+fn service(on_expiry: OnExpiry, renews: u32) -> Simulation<()> {
+    etcd_simulation(|| ()).client("a", async move |client| {
+        let mut etcd = etcd(&client).await?;
+        loop {
+            let lease = timeout(2 * SECOND, etcd.lease_grant(5, None)).await??.id();
+            timeout(2 * SECOND, etcd.put("service", "", Some(PutOptions::new().with_lease(lease))))
+                .await??;
+            let mut has_expired = false;
+            for _ in 0..renews {
+                let renewed = timeout(SECOND, etcd.lease_keep_alive(lease)).await;
+                has_expired =
+                    matches!(renewed, Ok(Err(etcd_client::Error::LeaseKeepAliveError(_))));
+                if has_expired && on_expiry != OnExpiry::RenewAgain {
+                    break;
+                }
+                sleep(SECOND).await;
+            }
+            match on_expiry {
+                OnExpiry::Register(backoff) if has_expired => sleep(backoff).await,
+                OnExpiry::RenewAgain | OnExpiry::GiveUp | OnExpiry::Register(_) => {
+                    return std::future::pending().await;
+                }
+            }
+        }
+    })
+}
+
+#[test]
+fn dead_lease() {
+    assert_warns(
+        service(OnExpiry::RenewAgain, u32::MAX),
+        PAUSE,
+        "dead-lease",
+        "after a response with TTL 0",
+    );
+    assert_quiet(service(OnExpiry::Register(SECOND), u32::MAX), PAUSE);
+}
+
+#[test]
+fn lost_key() {
+    assert_warns(
+        service(OnExpiry::GiveUp, u32::MAX),
+        PAUSE,
+        "lost-key",
+        "has lost the key service",
+    );
+    // A slow recovery, and a lease that the program lets go.
+    assert_quiet(service(OnExpiry::Register(45 * SECOND), u32::MAX), PAUSE);
+    assert_quiet(service(OnExpiry::GiveUp, 2), PAUSE);
+}
+
+#[test]
+fn warning_fails_only_if_denied() {
+    replay(service(OnExpiry::GiveUp, u32::MAX), PAUSE).unwrap();
+    assert_quiet(service(OnExpiry::GiveUp, u32::MAX).leave_out(["lost-key"]), PAUSE);
+}
+
+#[test]
+fn seeds_find_and_shrink_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |on_expiry| {
+        service(on_expiry, u32::MAX).deny_warnings().members(1).regressions(directory.path())
+    };
+    let failure = run(OnExpiry::GiveUp).seeds(0..6).try_run().unwrap_err();
+    assert_eq!(failure.invariant(), Some("lost-key"), "{failure}");
+    assert!(
+        (1..=3).any(|count| failure.to_string().contains(&format!("faults:   {count}\n"))),
+        "{failure}"
+    );
+    run(OnExpiry::GiveUp).seeds(0..0).try_run().unwrap_err();
+    run(OnExpiry::Register(SECOND)).seeds(0..6).run();
+}
+
+fn watcher(options: ConnectOptions) -> Simulation<()> {
+    etcd_simulation(|| ()).client("a", async move |client| {
+        let mut etcd =
+            etcd_client::Client::connect(endpoints(&client), Some(options.clone())).await?;
+        let mut watch = etcd.watch("config", None).await?;
+        while watch.message().await?.is_some() {}
+        Err("the watch has ended".into())
+    })
+}
+
+#[test]
+fn dead_connection() {
+    let options = ConnectOptions::new;
+    assert_warns(
+        watcher(options()),
+        SILENCE,
+        "dead-connection",
+        "waits for `Watch config from now`",
+    );
+    assert_quiet(watcher(options().with_keep_alive(40 * SECOND, 20 * SECOND)), SILENCE);
+    assert_quiet(watcher(options().with_tcp_keepalive(10 * SECOND)), SILENCE);
+}
+
+/// After its watch breaks, it reads the range again or not. Either way the new watch starts now.
+fn mirror(reads_again: bool) -> Simulation<()> {
+    async fn follow(client: &Client<()>, reads_again: bool) -> Result<Infallible, ClientError> {
+        let mut etcd = etcd(client).await?;
+        loop {
+            if let Ok(mut watch) =
+                etcd.watch("jobs/", Some(WatchOptions::new().with_prefix())).await
+            {
+                if reads_again {
+                    etcd.get("jobs/", Some(GetOptions::new().with_prefix())).await?;
+                }
+                while let Ok(Some(_)) = watch.message().await {}
+            }
+            sleep(SECOND).await;
+        }
+    }
+    etcd_simulation(|| ())
+        .client("a", async move |client| match follow(&client, reads_again).await? {})
+        .client("writer", async |client| {
+            sleep(8 * SECOND).await;
+            etcd(&client).await?.put("jobs/1", "", None).await?;
+            Ok(())
+        })
+}
+
+#[test]
+fn missed_write() {
+    assert_warns(mirror(false), DISCONNECT, "missed-write", "the put of jobs/1 at revision 2");
+    assert_quiet(mirror(true), DISCONNECT);
+    assert_quiet(mirror(false), PAUSE);
+}
+
+#[test]
+fn idle_client_proves_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = etcd_simulation(|| ()).client("a", async |_| Err("no such setting".into()));
+    let simulation =
+        simulation.members(1).seeds(0..1).deny_warnings().regressions(directory.path());
+    let text = simulation.try_run().unwrap_err().to_string();
+    assert!(text.contains("proves nothing") && text.contains("no such setting"), "{text}");
+}
