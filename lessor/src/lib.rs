@@ -119,7 +119,7 @@ mod config;
 mod contract;
 #[cfg(feature = "tokio")]
 pub mod driver;
-#[cfg(feature = "redb")]
+#[cfg(any(feature = "redb", feature = "tokio"))]
 mod entropy;
 mod error;
 #[doc(hidden)]

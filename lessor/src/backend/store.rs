@@ -8,6 +8,9 @@ use crate::{Digest, LeaseId, LogIndex, Snapshot, StateAt, Transaction};
 /// Its calls may block, except [`defer`](Self::defer). The [driver](crate::driver) makes them through
 /// [`Runtime::run_blocking`](crate::driver::Runtime::run_blocking), one at a time.
 ///
+/// **Only one engine at a time may open a store.** Renews commit nothing, so two would not notice each other, and could
+/// each give out the same lock. [`BackendSuite`](crate::testing::BackendSuite) checks this and the other rules.
+///
 /// A store that keeps all transactions, and reads the state back from them:
 ///
 /// ```

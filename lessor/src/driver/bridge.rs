@@ -13,6 +13,9 @@ use crate::{Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Te
 /// It announces a leader once the first entry of its term is committed, so the library must append one when it is
 /// elected, as Raft does.
 ///
+/// **Stop the library when the channel of calls closes.** The engine has ended then. If its member went on leading, no
+/// other could become the primary.
+///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -23,7 +26,8 @@ use crate::{Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Te
 /// let (log, bridge, mut calls) = Bridge::open();
 /// // A library for a group of one.
 /// tokio::spawn(async move {
-///     let (term, mut index) = (Term(1), LogIndex(1));
+///     let term = Term(1);
+///     let mut index = LogIndex(1);
 ///     bridge.leads(term);
 ///     bridge.commit(Entry { index, term, proposal: None });
 ///     while let Some(call) = calls.recv().await {
@@ -34,9 +38,10 @@ use crate::{Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Te
 ///             bridge.confirm(confirmation, Some((term, index)));
 ///         }
 ///     }
+///     // The engine has ended. A real library is shut down here.
 /// });
-/// let (runtime, backend) = (TokioRuntime::new(), MemoryBackend::new());
-/// let (leases, driver) = Driver::open(&Config::default(), runtime, backend, log).await?;
+/// let backend = MemoryBackend::new();
+/// let (leases, driver) = Driver::open(&Config::default(), TokioRuntime::new(), backend, log).await?;
 /// tokio::spawn(driver.run());
 /// leases.promote().await?;
 /// let lease = leases.grant(None, Ttl::from_secs(10)).await?;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::{Driver, DriverError, Handle, LocalLog, Observer, Runtime, TokioRuntime};
+use crate::Config;
 use crate::backend::RedbBackend;
-use crate::{Config, entropy};
 
 /// Opens or creates the lease store at `path`, and runs a lease engine on it until it is
 /// [stopped](Handle::stop) or its last handle is dropped.
@@ -94,15 +94,3 @@ async fn run(
 
 /// The driver of a whole engine.
 type Whole = Driver<TokioRuntime, RedbBackend, LocalLog>;
-
-impl Config {
-    /// Generates a random [`hash_key`](Self::hash_key) and [`id_salt`](Self::id_salt) if they are not set, as [`open`]
-    /// does. For hosts that open a driver by themselves.
-    #[must_use]
-    pub fn with_drawn_keys(self) -> Self {
-        let draw_key = || u128::from(entropy::random()) << 64 | u128::from(entropy::random());
-        let hash_key = self.hash_key.unwrap_or_else(draw_key);
-        let id_salt = self.id_salt.unwrap_or_else(entropy::random);
-        self.with_hash_key(hash_key).with_id_salt(id_salt)
-    }
-}

@@ -2,12 +2,11 @@
 
 use std::fmt;
 
+use super::store_model::{Commands, Model};
 use crate::backend::{Backend, BackendError, Stored};
-use crate::types::digest::mix;
-use crate::{
-    Change, Checkpoint, Command, Config, Effect, HostCommand, Instant, Item, LeaseId, Lessor,
-    LogIndex, Snapshot, StateAt, Transaction, Ttl, Write,
-};
+use crate::{Change, HostCommand, LeaseId, LogIndex, Snapshot, Transaction};
+
+const STEPS: u32 = 280;
 
 /// A store has broken a rule of [`Backend`].
 #[derive(Debug, thiserror::Error)]
@@ -25,195 +24,269 @@ impl BackendViolation {
     }
 }
 
+/// How [`BackendSuite`] writes and reads the values that a host keeps with its leases.
+///
+/// A value must end when a `RangeDelete` has an item of the command that has put it last, and only then.
+pub trait HostValues<B> {
+    /// Your command that sets a key, whether it exists or not.
+    fn put(&self, key: &str, value: &str, lease: Option<LeaseId>) -> HostCommand;
+
+    /// Your reply to that command, if it has this index and replaces this value. It is empty if you send none.
+    fn reply(&self, index: LogIndex, replaced: Option<&str>) -> Vec<u8>;
+
+    /// Reads a key, as your application does.
+    ///
+    /// # Errors
+    ///
+    /// Those of the store, which fail the suite.
+    fn get(&self, store: &mut B, key: &str) -> Result<Option<String>, BackendError>;
+}
+
 /// Commits a random workload to a store, and checks it against the contract of [`Backend`].
 ///
-/// `open` opens the same store each time, which is empty at first. The suite drops one before it opens the next.
-/// `commands` are examples of your host commands, if you have any; the suite sets their leases. `seed` determines the
-/// workload. It cannot cut the power: the simulator checks that a commit is atomic and fsynced.
+/// It cannot cut the power, or start a second process. `docs/CONTRACTS.md` lists what is left to other tests.
 ///
 /// ```
 /// use lessor::backend::RedbBackend;
-/// use lessor::testing::backend_suite;
+/// use lessor::testing::BackendSuite;
 ///
 /// let directory = tempfile::tempdir()?;
-/// backend_suite(|| RedbBackend::open(directory.path().join("leases.redb")), &[], 1)?;
+/// BackendSuite::new(|| RedbBackend::open(directory.path().join("leases.redb"))).run(1)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[must_use = "call `run`"]
+pub struct BackendSuite<'a, B> {
+    open: Box<dyn FnMut() -> Result<B, BackendError> + 'a>,
+    values: Option<Box<dyn HostValues<B> + 'a>>,
+    examples: &'a [HostCommand],
+    checks_lock: bool,
+}
+
+impl<'a, B: Backend> BackendSuite<'a, B> {
+    /// `open` opens the same store each time, which is empty at first. The suite also calls it while the store is open,
+    /// and it must then fail without waiting for long.
+    pub fn new(open: impl FnMut() -> Result<B, BackendError> + 'a) -> Self {
+        Self { open: Box::new(open), values: None, examples: &[], checks_lock: true }
+    }
+
+    /// Also sends host commands, and checks the values, replies and snapshots that follow from them.
+    pub fn values(self, values: impl HostValues<B> + 'a) -> Self {
+        Self { values: Some(Box::new(values)), ..self }
+    }
+
+    /// `seed` determines the workload, which has some 300 commits and 60 restarts.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that is broken.
+    pub fn run(self, seed: u64) -> Result<(), BackendViolation> {
+        let Self { open, values, examples, checks_lock } = self;
+        let values = values.as_deref();
+        let put =
+            |key: &str, value: &str, lease| values.expect("it has values").put(key, value, lease);
+        let commands =
+            if values.is_some() { Commands::Puts(&put) } else { Commands::Examples(examples) };
+        Run { open, values, checks_lock, model: Model::new(commands, seed), salt: None }.all_steps()
+    }
+}
+
+impl<B> fmt::Debug for BackendSuite<'_, B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BackendSuite").finish_non_exhaustive()
+    }
+}
+
+/// A part of [`BackendSuite`]. **It does not check** that only one engine can open the store, nor what host commands and
+/// range deletes do to your own tables.
+///
+/// `open` opens the same store each time, which is empty at first. The suite drops one before it opens the next.
+/// `commands` are examples of your host commands, if you have any; the suite sets their leases. `seed` determines the
+/// workload.
 ///
 /// # Errors
 ///
 /// The first rule that is broken.
 pub fn backend_suite<B: Backend>(
-    mut open: impl FnMut() -> Result<B, BackendError>,
+    open: impl FnMut() -> Result<B, BackendError>,
     commands: &[HostCommand],
     seed: u64,
 ) -> Result<(), BackendViolation> {
-    let mut model = Model { lessor: Lessor::new(&Config::default()), applied: 0, seed, draws: 0 };
-    let mut store = succeeds("load", open())?;
-    let salt = model.check("load", store.load())?.id_salt;
-    let mut saved = None;
-    for step in 1..=STEPS {
-        let transaction = match saved.take_if(|_| step % 20 == 0) {
-            Some(state) => model.install(state),
-            None => model.transaction(commands),
-        };
-        commit(&mut store, &model, &transaction, step % 3 == 0)?;
-        if step % 20 == 10 {
-            let state = succeeds("snapshot", store.whole_state())?;
-            model.check_state(&state)?;
-            same("snapshot", "the host's state", &state.host, &host_state(&mut store)?)?;
-            saved = Some(state);
-        }
-        if step % 7 == 0 {
-            let host = host_state(&mut store)?;
-            if step % 3 == 0 {
-                succeeds("defer", store.flush())?;
-            }
-            drop(store);
-            store = succeeds("durable", open())?;
-            let rule = if step % 3 == 0 { "defer" } else { "durable" };
-            same("salt", "the salt", &model.check(rule, store.load())?.id_salt, &salt)?;
-            same(rule, "the host's state after a restart", &host_state(&mut store)?, &host)?;
-        }
-    }
-    // Last, because a caller must not commit again after an error.
-    let mut stale = model.clone().transaction(commands);
-    stale.after = LogIndex(stale.after.0 - 1);
-    if !matches!(store.commit(stale), Err(BackendError::OutOfOrder { .. })) {
-        let evidence =
-            "a transaction whose `after` is not the applied index must fail with `OutOfOrder`";
-        return Err(BackendViolation { rule: "out-of-order", evidence: evidence.to_owned() });
-    }
-    drop(store);
-    model.check("atomic", succeeds("atomic", open())?.load()).map(drop)
+    BackendSuite { examples: commands, checks_lock: false, ..BackendSuite::new(open) }.run(seed)
 }
 
-fn commit(
-    store: &mut impl Backend,
-    model: &Model,
-    transaction: &Transaction,
-    may_defer: bool,
-) -> Result<(), BackendViolation> {
-    let is_deferred = may_defer && store.defer(transaction);
-    if !is_deferred {
-        succeeds("apply", store.commit(transaction.clone()))?;
-    }
-    let is_command = |index| {
-        transaction.changes.iter().any(|it| matches!(it, Change::Host(at, _) if *at == index))
-    };
-    if let Some((index, _)) = store.take_replies().iter().find(|(index, _)| !is_command(*index)) {
-        let evidence =
-            format!("a reply has the index {index}, which is no host command of the last commit");
-        return Err(BackendViolation { rule: "replies", evidence });
-    }
-    let rule = match (is_deferred, transaction.reset) {
-        (true, _) => "defer",
-        (false, true) => "reset",
-        (false, false) => "apply",
-    };
-    model.check(rule, store.load())?;
-    if let Some(Change::HostState(installed)) = transaction.changes.last() {
-        same("reset", "the host's state", &host_state(store)?, installed)?;
-    }
-    Ok(())
+struct Run<'a, B> {
+    open: Box<dyn FnMut() -> Result<B, BackendError> + 'a>,
+    values: Option<&'a (dyn HostValues<B> + 'a)>,
+    checks_lock: bool,
+    model: Model<'a>,
+    salt: Option<u64>,
 }
 
-#[derive(Clone)]
-struct Model {
-    lessor: Lessor,
-    applied: u64,
-    seed: u64,
-    draws: u64,
-}
-
-impl Model {
-    /// Few leases and items, so that a transaction often changes one twice.
-    fn transaction(&mut self, examples: &[HostCommand]) -> Transaction {
-        let (after, mut changes) = (self.applied, Vec::new());
-        for _ in 0..=self.below(8) {
-            self.applied += 1;
-            let command = self.command(examples);
-            // A rejected command changes only the applied index.
-            let _ = self.lessor.apply(Instant::ZERO, command);
-            while let Some(effect) = self.lessor.poll_effect() {
-                changes.push(match effect {
-                    Effect::Write(write) => Change::Write(write),
-                    Effect::RangeDelete(delete) => Change::RangeDelete(delete),
-                    Effect::Host(command) => Change::Host(LogIndex(self.applied), command),
-                    Effect::Expired(_) | Effect::Checkpoint(_) | Effect::Renewed { .. } => continue,
-                });
+impl<B: Backend> Run<'_, B> {
+    fn all_steps(&mut self) -> Result<(), BackendViolation> {
+        let mut store = self.open("load")?;
+        let empty = (self.model.clone(), self.snapshot(&mut store)?);
+        let mut saved = empty.clone();
+        for step in 1..=STEPS {
+            let installed =
+                (step % 20 == 0).then_some(if step % 100 == 0 { &empty } else { &saved });
+            let transaction = match installed {
+                Some((earlier, host)) => self.model.install(earlier, host.clone()),
+                None => self.model.transaction(),
+            };
+            let rule = self.commit(&mut store, &transaction, step % 3 == 0)?;
+            if let Some((_, host)) = installed {
+                same_host_state("reset", "after a snapshot", &host_state(&mut store)?, host)?;
+            }
+            if step % 20 == 10 {
+                saved = (self.model.clone(), self.snapshot(&mut store)?);
+            }
+            if step % 7 == 0 {
+                store = self.restart(store, rule == "defer")?;
+            }
+            if step % 14 == 0 {
+                store = self.commit_out_of_order(store, step / 14)?;
             }
         }
-        self.finish(after, false, changes)
+        Ok(())
     }
 
-    fn command(&mut self, examples: &[HostCommand]) -> Command {
-        let id = LeaseId::new(LEASES[self.below(LEASES.len())]).expect("none is zero");
-        let items = Vec::from_iter((0..2).map(|_| Item::from(ITEMS[self.below(ITEMS.len())])));
-        let ttl = Ttl::from_secs(100 + self.below(100) as u64);
-        match self.below(if examples.is_empty() { 8 } else { 11 }) {
-            0 | 1 => Command::Grant { id, ttl },
-            2 => Command::Revoke { id },
-            3..6 => Command::Attach { id, items },
-            6 => Command::Detach { id, items },
-            7 => {
-                let remaining = Some(Ttl::from_secs(1 + self.below(50) as u64));
-                Command::Checkpoint { checkpoints: vec![Checkpoint { id, remaining }] }
-            }
-            _ => {
-                let example = examples[self.below(examples.len())].clone();
-                Command::Host(Box::new(HostCommand { lease: Some(id), ..example }))
-            }
+    /// `rule` is broken if the store does not have the model's state.
+    fn open(&mut self, rule: &'static str) -> Result<B, BackendViolation> {
+        let mut store = succeeds(rule, (self.open)())?;
+        let salt = self.check(rule, &mut store)?.id_salt;
+        same("salt", "the salt", &salt, self.salt.get_or_insert(salt))?;
+        // An engine that only renews never commits, so a lock from the first write on is too late.
+        if self.checks_lock && (self.open)().and_then(|mut second| second.load()).is_ok() {
+            return Err(violation(
+                "exclusive",
+                "it opens and loads while it is open already, so two engines could serve the same lease. Lock a file \
+                 for as long as the store is open",
+            ));
         }
+        Ok(store)
     }
 
-    /// Replaces the state, as a snapshot from a peer does.
-    fn install(&mut self, StateAt { snapshot, host, .. }: StateAt) -> Transaction {
-        let snapshot = sorted(snapshot);
-        self.lessor.recover(Instant::ZERO, &snapshot).expect("it has equalled the model");
-        let leases = snapshot.leases.into_iter().map(Write::PutLease);
-        let items = snapshot.items.into_iter().map(|(item, id)| Write::PutItem(item, id));
-        let host = (!host.is_empty()).then_some(Change::HostState(host));
-        let after = self.applied;
-        self.applied += 100;
-        self.finish(after, true, leases.chain(items).map(Change::Write).chain(host).collect())
+    fn restart(&mut self, mut store: B, has_deferred: bool) -> Result<B, BackendViolation> {
+        let rule = if has_deferred { "defer" } else { "durable" };
+        let host = host_state(&mut store)?;
+        if has_deferred {
+            succeeds(rule, store.flush())?;
+        }
+        drop(store);
+        let mut store = self.open(rule)?;
+        same_host_state(rule, "after a restart", &host_state(&mut store)?, &host)?;
+        Ok(store)
     }
 
-    fn finish(&self, after: u64, reset: bool, changes: Vec<Change>) -> Transaction {
-        let (after, applied) = (LogIndex(after), LogIndex(self.applied));
-        Transaction { after, applied, digest: self.lessor.digest(), reset, changes }
-    }
-
-    fn check(
+    /// Returns the rule that it has checked.
+    fn commit(
         &self,
-        rule: &'static str,
-        loaded: Result<Stored, BackendError>,
-    ) -> Result<Stored, BackendViolation> {
-        let stored = succeeds(rule, loaded)?;
-        self.check_snapshot(rule, stored.applied, &stored.snapshot)?;
-        same(rule, "the digest", &stored.digest, &self.lessor.digest())?;
+        store: &mut B,
+        transaction: &Transaction,
+        may_defer: bool,
+    ) -> Result<&'static str, BackendViolation> {
+        let is_deferred = may_defer && store.defer(transaction);
+        let rule = match (is_deferred, transaction.reset) {
+            (true, _) => "defer",
+            (false, true) => "reset",
+            (false, false) => "apply",
+        };
+        if !is_deferred {
+            succeeds(rule, store.commit(transaction.clone()))?;
+        }
+        let replies = store.take_replies();
+        self.check(rule, store)?;
+        self.check_replies(replies, transaction).map(|()| rule)
+    }
+
+    /// A caller must not commit again after an error, so this also restarts the store.
+    fn commit_out_of_order(&mut self, mut store: B, round: u32) -> Result<B, BackendViolation> {
+        let mut model = self.model.clone();
+        let mut wrong = if round % 4 < 2 {
+            model.transaction()
+        } else {
+            model.install(&self.model, Vec::new())
+        };
+        wrong.after =
+            LogIndex(if round.is_multiple_of(2) { wrong.after.0 - 1 } else { wrong.after.0 + 1 });
+        wrong.applied = wrong.applied.next();
+        let evidence = format!(
+            "a transaction after {} at the index {} must fail with `OutOfOrder`",
+            wrong.after, self.model.applied
+        );
+        if !matches!(store.commit(wrong), Err(BackendError::OutOfOrder { .. })) {
+            return Err(violation("out-of-order", &evidence));
+        }
+        drop(store);
+        self.open("atomic")
+    }
+
+    /// Returns the host's part.
+    fn snapshot(&self, store: &mut B) -> Result<Vec<u8>, BackendViolation> {
+        let state = succeeds("snapshot", store.whole_state())?;
+        self.check_leases("snapshot", state.applied, state.snapshot)?;
+        same_host_state("snapshot", "in `whole_state`", &state.host, &host_state(store)?)?;
+        if state.host.is_empty() && self.model.values.values().any(|value| value.text.is_some()) {
+            return Err(violation(
+                "snapshot",
+                "`host_state` is empty although the host has values; implement it",
+            ));
+        }
+        Ok(state.host)
+    }
+
+    fn check(&self, rule: &'static str, store: &mut B) -> Result<Stored, BackendViolation> {
+        let mut stored = succeeds(rule, store.load())?;
+        self.check_leases(rule, stored.applied, std::mem::take(&mut stored.snapshot))?;
+        same(rule, "the digest", &stored.digest, &self.model.lessor.digest())?;
+        for (values, (key, expected)) in self.values.into_iter().cycle().zip(&self.model.values) {
+            let found = succeeds(rule, values.get(store, key))?;
+            if found != expected.text {
+                let evidence = format!(
+                    "the value of {key:?} is {found:?}, and must be {:?}: {}",
+                    expected.text, expected.cause
+                );
+                return Err(violation(rule, &evidence));
+            }
+        }
         Ok(stored)
     }
 
-    fn check_state(&self, state: &StateAt) -> Result<(), BackendViolation> {
-        self.check_snapshot("snapshot", state.applied, &state.snapshot)
-    }
-
-    fn check_snapshot(
+    fn check_leases(
         &self,
         rule: &'static str,
         applied: LogIndex,
-        snapshot: &Snapshot,
+        found: Snapshot,
     ) -> Result<(), BackendViolation> {
-        let (found, expected) = (sorted(snapshot.clone()), sorted(self.lessor.snapshot()));
-        same(rule, "the applied index", &applied, &LogIndex(self.applied))?;
-        same(rule, "the list of leases", &found.leases, &expected.leases)?;
-        same(rule, "the list of items", &found.items, &expected.items)
+        let [found, expected] = [found, self.model.lessor.snapshot()].map(sorted);
+        same(rule, "the applied index", &applied, &self.model.applied)?;
+        same_rows(rule, "lease", &found.leases, &expected.leases)?;
+        same_rows(rule, "item", &found.items, &expected.items)
     }
 
-    fn below(&mut self, limit: usize) -> usize {
-        self.draws += 1;
-        usize::try_from(mix(self.seed, self.draws) % limit as u64).expect("it is below a length")
+    fn check_replies(
+        &self,
+        mut replies: Vec<(LogIndex, Vec<u8>)>,
+        transaction: &Transaction,
+    ) -> Result<(), BackendViolation> {
+        let is_command = |index| {
+            transaction.changes.iter().any(|it| matches!(it, Change::Host(at, _) if *at == index))
+        };
+        if let Some((index, _)) = replies.iter().find(|(index, _)| !is_command(*index)) {
+            let evidence = format!(
+                "a reply has the index {index}, which is no host command of the last commit"
+            );
+            return Err(violation("replies", &evidence));
+        }
+        let Some(values) = self.values else { return Ok(()) };
+        for (index, replaced) in &self.model.puts {
+            let found = replies.extract_if(.., |(of, _)| of == index).next().unwrap_or_default().1;
+            let [found, expected] =
+                [found, values.reply(*index, replaced.as_deref())].map(|it| text(&it));
+            same("replies", &format!("the reply to the command {index}"), &found, &expected)?;
+        }
+        Ok(())
     }
 }
 
@@ -227,8 +300,63 @@ fn host_state(store: &mut impl Backend) -> Result<Vec<u8>, BackendViolation> {
     succeeds("snapshot", store.host_state())
 }
 
+fn same_host_state(
+    rule: &'static str,
+    when: &str,
+    found: &[u8],
+    expected: &[u8],
+) -> Result<(), BackendViolation> {
+    let [one, other] = [found, expected].map(|bytes| {
+        let mut bytes = bytes.to_vec();
+        bytes.sort_unstable();
+        bytes
+    });
+    if found != expected && one == other {
+        let evidence = format!(
+            "`host_state` {when} has the same bytes in another order, as from a `HashMap`. Sort its rows, so that equal \
+             states can be compared"
+        );
+        return Err(violation("snapshot", &evidence));
+    }
+    same(rule, &format!("`host_state` {when}"), &text(found), &text(expected))
+}
+
+fn text(bytes: &[u8]) -> Text {
+    Text(bytes.to_vec())
+}
+
+/// Bytes that print as escaped text.
+#[derive(PartialEq)]
+struct Text(Vec<u8>);
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0.escape_ascii())
+    }
+}
+
+fn violation(rule: &'static str, evidence: &str) -> BackendViolation {
+    BackendViolation { rule, evidence: evidence.to_owned() }
+}
+
 fn succeeds<T>(rule: &'static str, result: Result<T, BackendError>) -> Result<T, BackendViolation> {
-    result.map_err(|error| BackendViolation { rule, evidence: format!("a call fails: {error}") })
+    result.map_err(|error| violation(rule, &format!("a call fails: {error}")))
+}
+
+/// Names only the first row that differs.
+fn same_rows<T: PartialEq + fmt::Debug>(
+    rule: &'static str,
+    noun: &str,
+    found: &[T],
+    expected: &[T],
+) -> Result<(), BackendViolation> {
+    let position = found.iter().zip(expected).take_while(|(one, other)| one == other).count();
+    same(
+        rule,
+        &format!("in sorted order, {noun} {}", position + 1),
+        &found.get(position),
+        &expected.get(position),
+    )
 }
 
 fn same<T: PartialEq + fmt::Debug>(
@@ -240,13 +368,5 @@ fn same<T: PartialEq + fmt::Debug>(
     if found == expected {
         return Ok(());
     }
-    Err(BackendViolation {
-        rule,
-        evidence: format!("{what} is {found:?}, and must be {expected:?}"),
-    })
+    Err(violation(rule, &format!("{what} is {found:?}, and must be {expected:?}")))
 }
-
-const STEPS: u32 = 100;
-const LEASES: [i64; 4] = [1, 2, -1, i64::MAX];
-/// Keys are bytes: not text, and not free of prefixes.
-const ITEMS: [&[u8]; 6] = [b"a", b"A", b"a\0", b"a/b", b"\xff\xfe", b"'%"];

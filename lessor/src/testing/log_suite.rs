@@ -143,7 +143,9 @@ struct Run<'a, R, L> {
     logs: BTreeMap<MemberId, L>,
     /// What each log was told is durable.
     stored: BTreeMap<MemberId, LogIndex>,
-    /// The host's part of each snapshot.
+    /// What each engine's store holds. As in the driver, it lags behind the entries that the log has delivered.
+    deferred: BTreeMap<MemberId, LogIndex>,
+    /// Begins the host's part of each snapshot.
     host_state: Vec<u8>,
     /// The latest ReadIndex request that has succeeded.
     confirmed: Option<Confirmation>,
@@ -151,13 +153,24 @@ struct Run<'a, R, L> {
 
 impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
     fn new(runtime: &'a R, pace: Duration, seed: u64, host_state: Vec<u8>) -> Self {
-        let (checker, logs, stored) = Default::default();
-        Self { runtime, pace, seed, count: 0, checker, logs, stored, host_state, confirmed: None }
+        Self {
+            runtime,
+            pace,
+            seed,
+            count: 0,
+            checker: LogChecker::default(),
+            logs: BTreeMap::new(),
+            stored: BTreeMap::new(),
+            deferred: BTreeMap::new(),
+            host_state,
+            confirmed: None,
+        }
     }
 
     fn start(&mut self, member: MemberId, mut log: L, at: LogIndex) -> Result<(), LogViolation> {
         self.checker.start(member, at);
         self.stored.insert(member, at);
+        self.deferred.insert(member, at);
         log.start(at).map_err(|error| LogViolation::Ended { member, error })?;
         self.logs.insert(member, log);
         Ok(())
@@ -276,11 +289,26 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
     fn store(&mut self, member: MemberId) {
         let applied = self.checker.applied(member);
         self.stored.insert(member, applied);
+        self.deferred.insert(member, applied);
         self.log(member).applied(applied);
     }
 
-    /// Checks the events of all logs for `span`.
+    /// Checks the events of all logs for `span`. Some stores then take the entries that came before it.
     async fn watch(&mut self, span: Duration) -> Result<(), LogViolation> {
+        let delivered = self.members().into_iter().map(|it| (it, self.checker.applied(it)));
+        let delivered = Vec::from_iter(delivered);
+        self.check_events(span).await?;
+        for (member, index) in delivered {
+            // A log may wait for this before it takes a snapshot.
+            if index > self.deferred[&member] && self.below(2) == 0 {
+                self.deferred.insert(member, index);
+                self.log(member).deferred(index);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_events(&mut self, span: Duration) -> Result<(), LogViolation> {
         let runtime = self.runtime;
         let mut over = pin!(runtime.sleep_until(runtime.now().saturating_add(span)));
         loop {
@@ -307,26 +335,32 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
     fn handle_event(&mut self, member: MemberId, event: &LogEvent) -> Result<(), LogViolation> {
         self.checker.handle_event(member, event)?;
         match event {
-            LogEvent::Installed(state) if !state.host.starts_with(&self.host_state) => {
+            LogEvent::Installed(state)
+                if !state.host.starts_with(&self.host_state_at(state.applied)) =>
+            {
                 return Err(LogViolation::OtherSnapshot { member, applied: state.applied });
             }
             // A log may wait for this before it acknowledges a snapshot.
             LogEvent::Installed(_) => self.store(member),
             LogEvent::StateWanted => {
-                let (applied, host) = (self.checker.applied(member), self.host_state.clone());
+                let applied = self.deferred[&member];
+                let host = self.host_state_at(applied);
                 self.log(member).state(StateAt { applied, host, ..StateAt::default() });
             }
             LogEvent::Confirmed { confirmation, committed } => {
                 self.confirmed = self.confirmed.max(committed.and(Some(*confirmation)));
             }
-            // A log may wait for this before it takes a snapshot.
-            LogEvent::Committed(_) => {
-                let applied = self.checker.applied(member);
-                self.log(member).deferred(applied);
-            }
-            LogEvent::Role(_) => {}
+            LogEvent::Committed(_) | LogEvent::Role(_) => {}
         }
         Ok(())
+    }
+
+    /// It names its index, which shows a snapshot that was labelled with another.
+    fn host_state_at(&self, applied: LogIndex) -> Vec<u8> {
+        if self.host_state.is_empty() {
+            return Vec::new();
+        }
+        [&self.host_state[..], &applied.0.to_be_bytes()].concat()
     }
 
     /// The leader of the latest term.

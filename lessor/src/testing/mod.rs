@@ -12,9 +12,11 @@ mod backend_suite;
 pub(crate) mod log;
 #[cfg(feature = "tokio")]
 mod log_suite;
+#[cfg(any(feature = "redb", feature = "tokio"))]
+mod store_model;
 
 #[cfg(any(feature = "redb", feature = "tokio"))]
-pub use self::backend_suite::{BackendViolation, backend_suite};
+pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues, backend_suite};
 #[cfg(feature = "tokio")]
 pub use self::log::{LogChecker, LogViolation};
 #[cfg(feature = "tokio")]

@@ -23,6 +23,7 @@ enum Bug {
     IgnoresResign,
     ElectsOnce,
     DropsHostState,
+    LabelsSnapshotWithLastIndex,
     DropsProposals,
 }
 
@@ -200,6 +201,8 @@ impl Log for SharedLog {
         let mut group = self.group.lock();
         if group.has(Bug::DropsHostState) {
             state.host.clear();
+        } else if group.has(Bug::LabelsSnapshotWithLastIndex) {
+            state.applied = LogIndex(group.members[&self.member].delivered as u64);
         }
         let (applied, isolated) = (state.applied.0.try_into().unwrap(), group.isolated);
         for (member, seat) in &mut group.members {
@@ -246,6 +249,7 @@ async fn canary_each_rule_of_a_log() {
         (Bug::IgnoresResign, "resign"),
         (Bug::ElectsOnce, "election"),
         (Bug::DropsHostState, "snapshot"),
+        (Bug::LabelsSnapshotWithLastIndex, "snapshot"),
         (Bug::DropsProposals, "progress"),
     ] {
         for seed in 0..3 {

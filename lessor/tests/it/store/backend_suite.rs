@@ -1,32 +1,46 @@
-//! `backend_suite` passes correct stores, and names the rule that each broken one violates.
+//! The store's suite passes correct stores, and names the rule that each broken one violates.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
-use lessor::testing::backend_suite;
-use lessor::{Change, HostCommand, LogIndex, StateAt, Transaction};
+use lessor::testing::{BackendSuite, BackendViolation, HostValues, backend_suite};
+use lessor::{
+    Change, HostCommand, Item, LeaseId, LeaseRecord, LogIndex, StateAt, Transaction, Ttl, Write,
+};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Bug {
     StartsWithIndex,
+    OpensTwice,
+    LocksAtFirstCommit,
     ReordersChanges,
     KeepsDeletedItems,
+    KeepsSeconds,
+    Keeps32Bits,
+    KeepsCheckpoints,
+    KeepsValuesOfEndedLeases,
+    DeletesValuesByPrefix,
+    DetachDeletesValue,
     IgnoresReset,
     KeepsHostState,
     BuffersCommits,
     NeverFlushes,
     AcceptsAnyOrder,
+    AcceptsGaps,
     WritesBeforeItChecks,
     SnapshotLacksHostState,
+    HasNoHostState,
+    ShufflesHostState,
     DrawsSaltAtEachStart,
     KeepsReplies,
+    HasNoReplies,
 }
 
 #[derive(Clone, Default)]
 struct Content {
     leases: MemoryBackend,
-    /// The payloads of all host commands.
-    host: Vec<u8>,
+    values: BTreeMap<String, String>,
     starts: u64,
 }
 
@@ -35,21 +49,35 @@ struct Store {
     disk: Arc<Mutex<Content>>,
     cache: Content,
     replies: Vec<(LogIndex, Vec<u8>)>,
+    /// The store is locked while one has a clone.
+    lock: Option<Arc<()>>,
+    free_lock: std::sync::Weak<()>,
 }
 
 impl Store {
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
     fn apply(&mut self, mut transaction: Transaction) -> Result<(), BackendError> {
-        let stored = self.cache.leases.load()?.applied;
+        let Stored { applied: stored, snapshot, .. } = self.cache.leases.load()?;
         let after = std::mem::replace(&mut transaction.after, stored);
+        let is_accepted = after == stored
+            || self.has(Bug::AcceptsAnyOrder)
+            || self.has(Bug::AcceptsGaps) && after > stored;
         let order =
-            if after == stored { Ok(()) } else { Err(BackendError::OutOfOrder { after, stored }) };
+            if is_accepted { Ok(()) } else { Err(BackendError::OutOfOrder { after, stored }) };
+        for change in transaction.changes.iter_mut().filter(|_| !transaction.reset) {
+            if let Change::Write(Write::PutLease(record)) = change {
+                self.distort(record, &snapshot.leases);
+            }
+        }
         match self.bug {
             Some(Bug::ReordersChanges) => transaction.changes.reverse(),
             Some(Bug::KeepsDeletedItems) => {
                 transaction.changes.retain(|it| !matches!(it, Change::RangeDelete(_)));
             }
             Some(Bug::IgnoresReset) => transaction.reset = false,
-            Some(Bug::AcceptsAnyOrder) => return self.store(transaction),
             Some(Bug::WritesBeforeItChecks) if order.is_err() => {
                 return self.store(transaction).and(self.flush()).and(order);
             }
@@ -58,23 +86,58 @@ impl Store {
         order.and_then(|()| self.store(transaction))
     }
 
-    fn store(&mut self, transaction: Transaction) -> Result<(), BackendError> {
-        if transaction.reset && self.bug != Some(Bug::KeepsHostState) {
-            self.cache.host.clear();
-        }
-        for change in &transaction.changes {
-            if let Change::Host(index, command) = change {
-                self.cache.host.extend(&command.payload);
-                self.replies.push((*index, Vec::new()));
-            } else if let Change::HostState(state) = change {
-                self.cache.host.extend(state);
+    fn distort(&self, record: &mut LeaseRecord, stored: &[LeaseRecord]) {
+        let millis = record.ttl.as_millis();
+        match self.bug {
+            Some(Bug::KeepsSeconds) => record.ttl = Ttl::from_secs(millis.div_ceil(1_000)),
+            Some(Bug::Keeps32Bits) => record.ttl = Ttl::from_millis(millis.min(u32::MAX.into())),
+            Some(Bug::KeepsCheckpoints) => {
+                let old = stored.iter().find(|it| (it.id, it.ttl) == (record.id, record.ttl));
+                record.remaining = record.remaining.or(old.and_then(|it| it.remaining));
             }
+            _ => {}
         }
+    }
+
+    fn store(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        if transaction.reset && !self.has(Bug::KeepsHostState) {
+            self.cache.values.clear();
+        }
+        transaction.changes.iter().for_each(|change| self.change_values(change));
         self.cache.leases.commit(transaction)
     }
 
+    fn change_values(&mut self, change: &Change) {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let values = &mut self.cache.values;
+        match (change, self.bug) {
+            (Change::Host(index, command), _) => {
+                let replaced = values.insert(text(command.items[0].key()), text(&command.payload));
+                self.replies.push((*index, replaced.unwrap_or_default().into()));
+            }
+            (Change::HostState(state), _) => {
+                let rows = text(state);
+                let rows = rows.lines().filter_map(|row| row.split_once('='));
+                values.extend(rows.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            }
+            (Change::RangeDelete(_), Some(Bug::KeepsValuesOfEndedLeases)) => {}
+            (Change::RangeDelete(delete), Some(Bug::DeletesValuesByPrefix)) => {
+                values.retain(|key, _| {
+                    !delete.items.iter().any(|it| key.starts_with(&text(it.key())))
+                });
+            }
+            (Change::RangeDelete(delete), _) => {
+                values.retain(|key, _| !delete.items.contains(&Item::from(&**key)));
+            }
+            (Change::Write(Write::DeleteItem(item)), Some(Bug::DetachDeletesValue)) => {
+                drop(values.remove(&text(item.key())));
+            }
+            (Change::Write(_), _) => {}
+        }
+    }
+
     fn sync_unless(&self, bug: Bug) {
-        if self.bug != Some(bug) {
+        if !self.has(bug) {
             self.disk.lock().unwrap().clone_from(&self.cache);
         }
     }
@@ -93,6 +156,9 @@ impl Backend for Store {
     }
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        if self.has(Bug::LocksAtFirstCommit) {
+            self.lock = self.free_lock.upgrade();
+        }
         self.apply(transaction).map(|()| self.sync_unless(Bug::BuffersCommits))
     }
 
@@ -107,62 +173,128 @@ impl Backend for Store {
     }
 
     fn take_replies(&mut self) -> Vec<(LogIndex, Vec<u8>)> {
-        let replies = self.replies.clone();
-        self.replies.retain(|_| self.bug == Some(Bug::KeepsReplies));
-        replies
+        match self.bug {
+            Some(Bug::KeepsReplies) => self.replies.clone(),
+            Some(Bug::HasNoReplies) => Vec::new(),
+            _ => std::mem::take(&mut self.replies),
+        }
     }
 
     fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
-        Ok(self.cache.host.clone())
+        let mut rows =
+            Vec::from_iter(self.cache.values.iter().map(|(key, value)| format!("{key}={value}\n")));
+        match self.bug {
+            Some(Bug::HasNoHostState) => rows.clear(),
+            Some(Bug::ShufflesHostState) if self.cache.starts.is_multiple_of(2) => rows.reverse(),
+            _ => {}
+        }
+        Ok(rows.concat().into())
     }
 
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
-        let is_complete = self.bug != Some(Bug::SnapshotLacksHostState);
-        let host = if is_complete { self.host_state()? } else { Vec::new() };
+        let host =
+            if self.has(Bug::SnapshotLacksHostState) { Vec::new() } else { self.host_state()? };
         Ok(StateAt { host, ..self.load()?.into() })
     }
 }
 
-fn broken_rule(bug: Option<Bug>, seed: u64) -> Option<&'static str> {
+struct Values;
+
+impl HostValues<Store> for Values {
+    fn put(&self, key: &str, value: &str, lease: Option<LeaseId>) -> HostCommand {
+        HostCommand { lease, items: vec![key.into()], payload: value.into() }
+    }
+
+    fn reply(&self, _: LogIndex, replaced: Option<&str>) -> Vec<u8> {
+        replaced.unwrap_or_default().into()
+    }
+
+    fn get(&self, store: &mut Store, key: &str) -> Result<Option<String>, BackendError> {
+        Ok(store.cache.values.get(key).cloned())
+    }
+}
+
+fn opener(bug: Option<Bug>) -> impl FnMut() -> Result<Store, BackendError> {
     let disk = Arc::<Mutex<Content>>::default();
-    let open = || {
+    let lock = Arc::new(());
+    move || {
+        if Arc::strong_count(&lock) > 1 {
+            return Err(BackendError::other("locked"));
+        }
         let mut cache = disk.lock().unwrap().clone();
         cache.starts += 1;
-        Ok(Store { bug, disk: disk.clone(), cache, replies: Vec::new() })
-    };
-    let command = HostCommand { lease: None, items: vec!["key".into()], payload: vec![1] };
-    backend_suite(open, &[command], seed).err().map(|violation| violation.rule())
+        let locks = !matches!(bug, Some(Bug::OpensTwice | Bug::LocksAtFirstCommit));
+        let free_lock = Arc::downgrade(&lock);
+        Ok(Store {
+            bug,
+            disk: disk.clone(),
+            cache,
+            replies: Vec::new(),
+            lock: locks.then(|| lock.clone()),
+            free_lock,
+        })
+    }
+}
+
+fn run(bug: Option<Bug>, seed: u64) -> Result<(), BackendViolation> {
+    BackendSuite::new(opener(bug)).values(Values).run(seed)
 }
 
 #[test]
 fn correct_stores_pass() {
     for seed in 0..20 {
-        assert_eq!(broken_rule(None, seed), None, "seed {seed}");
+        run(None, seed).unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
-    backend_suite(|| RedbBackend::open(directory.path().join("leases.redb")), &[], 0).unwrap();
+    BackendSuite::new(|| RedbBackend::open(directory.path().join("leases.redb"))).run(0).unwrap();
+}
+
+/// Its callers have locked their store in other ways, or not at all in the test.
+#[test]
+fn released_function_never_opens_twice() {
+    let commands = [Values.put("key", "value", None)];
+    backend_suite(opener(Some(Bug::OpensTwice)), &commands, 0).unwrap();
+    assert_eq!(
+        backend_suite(opener(Some(Bug::KeepsSeconds)), &commands, 0).unwrap_err().rule(),
+        "apply"
+    );
 }
 
 #[test]
 fn canary_each_rule_of_a_store() {
     let guide = include_str!("../../../../docs/CONTRACTS.md");
-    for (bug, rule) in [
-        (Bug::StartsWithIndex, "load"),
-        (Bug::ReordersChanges, "apply"),
-        (Bug::KeepsDeletedItems, "apply"),
-        (Bug::IgnoresReset, "reset"),
-        (Bug::KeepsHostState, "reset"),
-        (Bug::BuffersCommits, "durable"),
-        (Bug::NeverFlushes, "defer"),
-        (Bug::AcceptsAnyOrder, "out-of-order"),
-        (Bug::WritesBeforeItChecks, "atomic"),
-        (Bug::SnapshotLacksHostState, "snapshot"),
-        (Bug::DrawsSaltAtEachStart, "salt"),
-        (Bug::KeepsReplies, "replies"),
+    for (bug, rule, evidence) in [
+        (Bug::StartsWithIndex, "load", "the applied index"),
+        (Bug::OpensTwice, "exclusive", ""),
+        (Bug::LocksAtFirstCommit, "exclusive", ""),
+        (Bug::ReordersChanges, "apply", ""),
+        (Bug::KeepsDeletedItems, "apply", "item"),
+        (Bug::KeepsSeconds, "apply", "lease"),
+        (Bug::Keeps32Bits, "apply", "lease"),
+        (Bug::KeepsCheckpoints, "apply", "lease"),
+        (Bug::KeepsValuesOfEndedLeases, "apply", "a `RangeDelete` has its item"),
+        (Bug::DeletesValuesByPrefix, "apply", "does not have its item"),
+        (Bug::DetachDeletesValue, "apply", "the value of"),
+        (Bug::IgnoresReset, "reset", ""),
+        (Bug::KeepsHostState, "reset", ""),
+        (Bug::BuffersCommits, "durable", ""),
+        (Bug::NeverFlushes, "defer", ""),
+        (Bug::AcceptsAnyOrder, "out-of-order", ""),
+        (Bug::AcceptsGaps, "out-of-order", ""),
+        (Bug::WritesBeforeItChecks, "atomic", ""),
+        (Bug::SnapshotLacksHostState, "snapshot", "in `whole_state`"),
+        (Bug::HasNoHostState, "snapshot", "implement it"),
+        (Bug::ShufflesHostState, "snapshot", "as from a `HashMap`"),
+        (Bug::DrawsSaltAtEachStart, "salt", ""),
+        (Bug::KeepsReplies, "replies", ""),
+        (Bug::HasNoReplies, "replies", "the reply to"),
     ] {
-        for seed in 0..3 {
-            assert_eq!(broken_rule(Some(bug), seed), Some(rule), "{bug:?}, seed {seed}");
-        }
+        let violations =
+            [0, 1, 2].map(|seed| run(Some(bug), seed).expect_err(&format!("{bug:?}, seed {seed}")));
+        // A wrong value may show in a reply first.
+        let is_named =
+            |it: &&BackendViolation| it.rule() == rule && it.to_string().contains(evidence);
+        assert!(violations.iter().filter(is_named).count() >= 2, "{bug:?}: {violations:#?}");
         assert!(guide.contains(&format!("| `{rule}` |")), "the guide lacks {rule}");
     }
 }

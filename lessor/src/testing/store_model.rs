@@ -1,0 +1,208 @@
+//! The workload of the store's suite, and what a store must hold after it.
+
+use std::collections::BTreeMap;
+
+use crate::types::digest::mix;
+use crate::{
+    Change, Checkpoint, Command, Config, Effect, HostCommand, Instant, Item, LeaseId, Lessor,
+    LogIndex, Snapshot, Transaction, Ttl, Write,
+};
+
+/// The keys of the host's values. Some are prefixes of others, or equal to them in a pattern or in another case.
+pub(super) const KEYS: [&str; 5] = ["k", "k/1", "K", "k%", "l"];
+const LEASES: [i64; 6] = [1, 2, -1, (1 << 53) + 1, i64::MIN, i64::MAX];
+/// Items are bytes: not text, not numbers, and not free of prefixes.
+const ITEMS: [&[u8]; 9] =
+    [b"a", b"A", b"a\0", b"a/b", b"\xff\xfe", b"'%", b"1", b"01", &[b'x'; 400]];
+/// More than a chunk of the engine, and than older versions of SQLite take as parameters.
+const MANY_ITEMS: usize = 1_100;
+
+/// The host commands of a workload.
+#[derive(Clone, Copy)]
+pub(super) enum Commands<'a> {
+    /// Their effect is unknown.
+    Examples(&'a [HostCommand]),
+    /// Each stores a value under a key.
+    Puts(&'a dyn Fn(&str, &str, Option<LeaseId>) -> HostCommand),
+}
+
+#[derive(Clone)]
+pub(super) struct Model<'a> {
+    pub(super) lessor: Lessor,
+    pub(super) applied: LogIndex,
+    pub(super) values: BTreeMap<&'static str, Value>,
+    /// The index of each put in the last transaction, and the value that it has replaced.
+    pub(super) puts: Vec<(LogIndex, Option<String>)>,
+    commands: Commands<'a>,
+    seed: u64,
+    draws: u64,
+}
+
+/// What the store holds under a key, and why.
+#[derive(Clone, Default)]
+pub(super) struct Value {
+    pub(super) text: Option<String>,
+    /// It ends with these.
+    items: Vec<Item>,
+    pub(super) cause: &'static str,
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn new(commands: Commands<'a>, seed: u64) -> Self {
+        let values =
+            KEYS.map(|key| (key, Value { cause: "nothing has put it", ..Value::default() }));
+        Self {
+            lessor: Lessor::new(&Config::default()),
+            applied: LogIndex(0),
+            values: values.into(),
+            puts: Vec::new(),
+            commands,
+            seed,
+            draws: 0,
+        }
+    }
+
+    /// There are few leases and items, so that a transaction often changes one twice.
+    pub(super) fn transaction(&mut self) -> Transaction {
+        let after = self.applied;
+        let mut changes = Vec::new();
+        self.puts.clear();
+        for _ in 0..=self.below(8) {
+            self.applied = self.applied.next();
+            let (command, put) = self.command();
+            // A rejected command changes only the applied index.
+            let is_applied = self.lessor.apply(Instant::ZERO, command).is_ok();
+            if let Some((key, value)) = put.filter(|_| is_applied) {
+                let replaced = self.values.insert(key, value).and_then(|old| old.text);
+                self.puts.push((self.applied, replaced));
+            }
+            while let Some(effect) = self.lessor.poll_effect() {
+                changes.extend(self.change(effect));
+            }
+        }
+        Transaction {
+            after,
+            applied: self.applied,
+            digest: self.lessor.digest(),
+            reset: false,
+            changes,
+        }
+    }
+
+    /// Goes back to an earlier state at a later index, as a snapshot from a peer does. `host` is its `host_state`.
+    pub(super) fn install(&mut self, earlier: &Self, host: Vec<u8>) -> Transaction {
+        let Snapshot { leases, items } = earlier.lessor.snapshot();
+        let leases = leases.into_iter().map(Write::PutLease);
+        let items = items.into_iter().map(|(item, id)| Write::PutItem(item, id));
+        let host = (!host.is_empty()).then_some(Change::HostState(host));
+        let changes = leases.chain(items).map(Change::Write).chain(host).collect();
+        self.lessor.clone_from(&earlier.lessor);
+        self.values.clone_from(&earlier.values);
+        self.values.values_mut().for_each(|value| value.cause = "a snapshot was installed");
+        self.puts.clear();
+        // A recovered cluster counts on from the time in microseconds, so indexes need all their bits.
+        let after = self.applied;
+        self.applied = LogIndex(after.0 + after.0.saturating_mul(255).min(1 << 56));
+        Transaction {
+            after,
+            applied: self.applied,
+            digest: self.lessor.digest(),
+            reset: true,
+            changes,
+        }
+    }
+
+    fn change(&mut self, effect: Effect) -> Option<Change> {
+        Some(match effect {
+            Effect::Write(write) => {
+                if let Write::DeleteItem(item) = &write {
+                    for value in self.values.values_mut().filter(|it| it.items.contains(item)) {
+                        value.cause = "its item was detached, which deletes no value";
+                    }
+                }
+                Change::Write(write)
+            }
+            Effect::RangeDelete(delete) => {
+                for value in self.values.values_mut().filter(|it| it.text.is_some()) {
+                    if value.items.iter().any(|item| delete.items.contains(item)) {
+                        *value =
+                            Value { cause: "a `RangeDelete` has its item", ..Value::default() };
+                    } else {
+                        value.cause = "the last `RangeDelete` does not have its item";
+                    }
+                }
+                Change::RangeDelete(delete)
+            }
+            Effect::Host(command) => Change::Host(self.applied, command),
+            Effect::Expired(_) | Effect::Checkpoint(_) | Effect::Renewed { .. } => return None,
+        })
+    }
+
+    /// Also returns the key and the value, if it is a put.
+    fn command(&mut self) -> (Command, Option<(&'static str, Value)>) {
+        let id = LeaseId::new(self.pick(&LEASES)).expect("none is zero");
+        let has_commands = !matches!(self.commands, Commands::Examples([]));
+        let command = match self.below(if has_commands { 14 } else { 10 }) {
+            0..3 => Command::Grant { id, ttl: self.ttl() },
+            3 => Command::Revoke { id },
+            4..7 => Command::Attach { id, items: self.items(id) },
+            7 => Command::Detach { id, items: self.items(id) },
+            8 | 9 => {
+                let remaining = (self.below(2) == 0).then(|| self.ttl());
+                let ttl = self.lessor.lookup(id).map_or(Ttl::MAX, |lease| lease.record.ttl);
+                let remaining = remaining.map(|remaining| remaining.min(ttl));
+                Command::Checkpoint { checkpoints: vec![Checkpoint { id, remaining }] }
+            }
+            _ => return self.host_command(id),
+        };
+        (command, None)
+    }
+
+    fn host_command(&mut self, id: LeaseId) -> (Command, Option<(&'static str, Value)>) {
+        match self.commands {
+            Commands::Examples(all) => {
+                let example = all[self.below(all.len())].clone();
+                (Command::Host(Box::new(HostCommand { lease: Some(id), ..example })), None)
+            }
+            Commands::Puts(put) => {
+                let key = self.pick(&KEYS);
+                let text = format!("v{}", self.applied.0);
+                let command = put(key, &text, (self.below(5) > 0).then_some(id));
+                let value = Value {
+                    text: Some(text),
+                    items: command.items.clone(),
+                    cause: "a command has put it",
+                };
+                (Command::Host(Box::new(command)), Some((key, value)))
+            }
+        }
+    }
+
+    /// Sometimes they are those of a value, as this lease would put it.
+    fn items(&mut self, id: LeaseId) -> Vec<Item> {
+        match (self.below(60), self.commands) {
+            (0, _) => (0..MANY_ITEMS).map(|number| format!("many/{number}").into()).collect(),
+            (1..20, Commands::Puts(put)) => put(self.pick(&KEYS), "v", Some(id)).items,
+            _ => (0..2).map(|_| self.pick(&ITEMS).into()).collect(),
+        }
+    }
+
+    /// Of any magnitude, from a millisecond to the maximum.
+    fn ttl(&mut self) -> Ttl {
+        let bits = 1 + self.below(44);
+        Ttl::from_millis((self.draw() >> (64 - bits)).clamp(1, Ttl::MAX.as_millis()))
+    }
+
+    fn pick<T: Copy>(&mut self, among: &[T]) -> T {
+        among[self.below(among.len())]
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        usize::try_from(self.draw() % limit as u64).expect("it is below a length")
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.draws += 1;
+        mix(self.seed, self.draws)
+    }
+}
