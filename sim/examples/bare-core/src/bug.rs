@@ -12,14 +12,20 @@ pub(crate) enum Bug {
     StoredDeadline,
     /// It deletes a revoked lease's keys in a second transaction.
     SecondTransaction,
+    /// It judges a renew by when it handles it, and not by when it has arrived.
+    LateRenews,
+    /// It looks at its timer only while no request waits.
+    StarvedTimer,
 }
 
 impl Bug {
-    pub(crate) const ALL: [(&str, Self); 5] = [
+    pub(crate) const ALL: [(&str, Self); 7] = [
         ("no-storage", Self::NoStorage),
         ("two-primaries", Self::TwoPrimaries),
         ("early-response", Self::EarlyResponse),
         ("stored-deadline", Self::StoredDeadline),
         ("second-transaction", Self::SecondTransaction),
+        ("late-renews", Self::LateRenews),
+        ("starved-timer", Self::StarvedTimer),
     ];
 }

@@ -1,24 +1,20 @@
 //! The event loop: call the core, collect its effects, commit them, and only then respond.
 
-use std::collections::BTreeMap;
-use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lessor::RequestError;
 use lessor::driver::{CallError, Runtime};
-use lessor::{Command, Config, Effect, Error, Instant, LeaseId, LeaseStatus, Lessor, LogIndex};
-use lessor::{Request, RequestError, Response, Ticket, TimeToLive, Ttl, Write};
 use lessor_sim::host::{Guarantees, Host, HostError, Seat};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::bug::Bug;
-use crate::journal::{Journal, Row, Stored};
+use crate::engine::{Call, Engine};
+use crate::journal::{Journal, Stored};
 
 pub(crate) struct BareCore {
     pub(crate) bug: Option<Bug>,
 }
-
-type Reply = oneshot::Sender<Result<Response, Error>>;
 
 impl Host for BareCore {
     fn guarantees(&self) -> Guarantees {
@@ -30,33 +26,32 @@ impl Host for BareCore {
         let runtime = seat.runtime();
         let (journal, stored) = open(&seat).await?;
         let mut engine = Engine::recover(runtime.now(), seat.config(), &stored, self.bug)?;
-        let (sender, mut requests) = mpsc::unbounded_channel();
+        let (sender, mut inbox) = mpsc::unbounded_channel();
+        let clock = seat.runtime();
         seat.serve_with(move |request| {
-            let (reply, response): (Reply, _) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             // If the loop ends, it drops the reply, and the request's outcome is unknown.
-            let _ = sender.send((request, reply));
+            let _ = sender.send(Call { request, arrived: clock.now(), reply });
             async {
                 let response = response.await.map_err(|_| RequestError::Unknown);
                 response.and_then(|it| Ok(it?)).map_err(CallError::Request)
             }
         });
         loop {
-            let timer = engine.lessor.poll_timeout().unwrap_or(Instant::MAX);
-            let mut batch = Vec::new();
+            // Take every call that waits, so that no timely renew stays behind an expiry.
+            let mut calls = Vec::new();
             tokio::select! {
                 biased;
                 () = seat.stopped() => return Ok(()),
-                _ = requests.recv_many(&mut batch, 1_000) => {}
-                () = runtime.sleep_until(timer) => {}
+                _ = inbox.recv_many(&mut calls, usize::MAX) => {}
+                () = runtime.sleep_until(engine.poll_timeout()) => {}
             }
             let now = runtime.now();
-            for (request, reply) in batch {
-                engine.handle_request(now, request, reply);
+            for call in calls {
+                engine.handle_call(now, call);
             }
+            // In every turn, because a busy inbox always wins the `select!`.
             engine.handle_timeout(now);
-            if self.bug == Some(Bug::EarlyResponse) {
-                engine.respond();
-            }
             for rows in engine.take_transactions() {
                 let journal = journal.clone();
                 // After a failed commit the file's state is unknown, so the process must end.
@@ -70,241 +65,11 @@ impl Host for BareCore {
 /// Waits for the lock, which the commit of an aborted engine may still hold.
 async fn open(seat: &Seat) -> Result<(Arc<Journal>, Stored), HostError> {
     loop {
-        let (runtime, disk) = (seat.runtime(), seat.disk());
+        let runtime = seat.runtime();
+        let disk = seat.disk();
         if let Some((journal, stored)) = runtime.run_blocking(|| Journal::open(disk)).await? {
             return Ok((Arc::new(journal), stored));
         }
         runtime.sleep_until(runtime.now().saturating_add(Duration::from_millis(100))).await;
     }
-}
-
-/// The core, and what it leaves to its host. It does no I/O.
-struct Engine {
-    lessor: Lessor,
-    config: Config,
-    /// Counts the applied commands. It is stored with them, so that fencing tokens and generated IDs never repeat.
-    index: LogIndex,
-    stored_index: LogIndex,
-    rows: Vec<Row>,
-    /// Responses that wait for the commit of `rows`.
-    responses: Vec<(Reply, Result<Response, Error>)>,
-    /// Renews that the core has yet to answer.
-    renews: BTreeMap<Ticket, Reply>,
-    last_ticket: u64,
-    bug: Option<Bug>,
-}
-
-impl Engine {
-    fn recover(
-        now: Instant,
-        config: Config,
-        stored: &Stored,
-        bug: Option<Bug>,
-    ) -> Result<Self, HostError> {
-        let mut lessor = Lessor::new(&config);
-        let (index, digest) = stored.applied.unwrap_or((LogIndex(0), lessor.digest()));
-        lessor.recover(now, &stored.snapshot())?;
-        if lessor.digest() != digest {
-            return Err("the journal's leases do not match its digest".into());
-        }
-        lessor.promote(now, config.extend);
-        let mut engine = Self {
-            lessor,
-            config,
-            index,
-            stored_index: index,
-            rows: Vec::new(),
-            responses: Vec::new(),
-            renews: BTreeMap::new(),
-            last_ticket: 0,
-            bug,
-        };
-        // Only the bug `stored-deadline` has any.
-        for (id, _) in stored.deadlines.iter().filter(|(_, deadline)| **deadline <= now) {
-            let _ = engine.apply(now, Command::Revoke { id: *id });
-        }
-        engine.drain_effects(now);
-        Ok(engine)
-    }
-
-    fn handle_request(&mut self, now: Instant, request: Request, reply: Reply) {
-        let lease = request.lease();
-        if let Request::Renew { id } = request {
-            self.last_ticket += 1;
-            self.renews.insert(Ticket(self.last_ticket), reply);
-            self.lessor.renew(now, Ticket(self.last_ticket), id);
-        } else {
-            let response = self.serve(now, request);
-            self.responses.push((reply, response));
-        }
-        self.drain_effects(now);
-        if self.bug == Some(Bug::StoredDeadline)
-            && let Some(id) = lease
-            && let Some(remaining) = self.lessor.remaining(now, id)
-        {
-            self.rows.push(Row::Deadline(id, now.saturating_add(remaining)));
-        }
-    }
-
-    fn handle_timeout(&mut self, now: Instant) {
-        self.lessor.handle_timeout(now);
-        self.drain_effects(now);
-    }
-
-    fn serve(&mut self, now: Instant, request: Request) -> Result<Response, Error> {
-        let applied = |index| Response::Applied { index };
-        let lessor = &mut self.lessor;
-        let time_to_live = |id| {
-            let (lease, remaining) = (lessor.lookup(id)?, lessor.remaining(now, id)?);
-            Some(TimeToLive { record: lease.record, remaining, items: lease.items })
-        };
-        match request {
-            Request::Promote => {
-                lessor.promote(now, self.config.extend);
-                Ok(Response::Done)
-            }
-            Request::Demote => {
-                lessor.demote(now);
-                Ok(Response::Done)
-            }
-            _ if !lessor.is_primary() => Err(Error::NotPrimary),
-            Request::Grant { id, ttl } => {
-                let id = id.unwrap_or_else(|| self.new_id());
-                self.grant(now, id, ttl)
-            }
-            Request::GrantOnce { request, ttl } => match lessor.lookup(request.lease()) {
-                Some(lease) => {
-                    let (id, ttl) = (lease.record.id, lease.record.ttl);
-                    Ok(Response::Granted { id, ttl, index: self.index })
-                }
-                None => self.grant(now, request.lease(), ttl),
-            },
-            Request::Revoke { id } => self.apply(now, Command::Revoke { id }).map(applied),
-            Request::Attach { items, .. } | Request::Claim { items, .. }
-                if items.iter().any(|item| item.key().is_empty()) =>
-            {
-                Err(Error::EmptyItem)
-            }
-            Request::Attach { id, items } => {
-                self.apply(now, Command::Attach { id, items }).map(applied)
-            }
-            Request::Claim { id, items } => {
-                self.apply(now, Command::Claim { id, items }).map(applied)
-            }
-            Request::Detach { id, items } => {
-                self.apply(now, Command::Detach { id, items }).map(applied)
-            }
-            Request::Host(command) => {
-                let index = self.apply(now, Command::Host(Box::new(command)))?;
-                Ok(Response::Host { index, reply: Vec::new() })
-            }
-            Request::TimeToLive { id } => Ok(Response::TimeToLive(time_to_live(id))),
-            Request::Lookup { id } => Ok(Response::Lookup(time_to_live(id).map(
-                |TimeToLive { record, remaining, .. }| LeaseStatus {
-                    record,
-                    remaining,
-                    items: lessor.items(id).cloned().collect(),
-                },
-            ))),
-            Request::Items { id, after, limit } => {
-                let page = lessor.items_after(id, after.as_ref()).take(limit).cloned();
-                Ok(Response::Items(lessor.lookup(id).map(|_| page.collect())))
-            }
-            Request::Leases { order, after, limit } => {
-                Ok(Response::Leases(lessor.leases(order, after.as_ref(), limit)))
-            }
-            Request::LeaseOf { item } => Ok(Response::LeaseOf(lessor.lease_of(&item))),
-            Request::Renew { .. } => unreachable!("the core answers a renew with an effect"),
-        }
-    }
-
-    /// The core takes a TTL as it is, so the host applies the minimum.
-    fn grant(&mut self, now: Instant, id: LeaseId, ttl: Ttl) -> Result<Response, Error> {
-        let ttl = ttl.max(self.config.min_ttl);
-        let index = self.apply(now, Command::Grant { id, ttl })?;
-        Ok(Response::Granted { id, ttl, index })
-    }
-
-    /// An ID that no earlier grant has generated, far from the small ones that clients choose.
-    fn new_id(&mut self) -> LeaseId {
-        loop {
-            let id = LeaseId::new((1 << 62) + self.index.0.cast_signed()).expect("it is not 0");
-            if self.lessor.lookup(id).is_none() {
-                return id;
-            }
-            self.index = self.index.next();
-        }
-    }
-
-    /// Returns the command's index, which for a claim is its fencing token.
-    fn apply(&mut self, now: Instant, command: Command) -> Result<LogIndex, Error> {
-        self.lessor.apply(now, command)?;
-        self.index = self.index.next();
-        Ok(self.index)
-    }
-
-    fn drain_effects(&mut self, now: Instant) {
-        while let Some(effect) = self.lessor.poll_effect() {
-            match effect {
-                Effect::Write(write) => self.rows.push(Row::Write(write)),
-                Effect::RangeDelete(gone) => {
-                    self.rows.extend(gone.items.into_iter().map(Write::DeleteItem).map(Row::Write));
-                }
-                Effect::Expired(batch) => {
-                    for id in batch.leases {
-                        self.apply(now, Command::Revoke { id }).expect("it has just expired");
-                    }
-                }
-                Effect::Checkpoint(checkpoints) => {
-                    self.apply(now, Command::Checkpoint { checkpoints }).expect("it cannot fail");
-                }
-                Effect::Renewed { ticket, result } => {
-                    let reply = self.renews.remove(&ticket).expect("a ticket returns once");
-                    self.responses.push((reply, result.map(|ttl| Response::Renewed { ttl })));
-                }
-                // This host keeps no values with its keys.
-                Effect::Host(_) => {}
-            }
-        }
-    }
-
-    /// What must be durable before the next responses: one transaction, or none if nothing has changed.
-    fn take_transactions(&mut self) -> Vec<Vec<Row>> {
-        let mut rows = take(&mut self.rows);
-        // A repeated claim writes nothing, but its token must not be issued again.
-        if std::mem::replace(&mut self.stored_index, self.index) != self.index {
-            rows.push(Row::Applied(self.index, self.lessor.digest()));
-        }
-        match self.bug {
-            _ if rows.is_empty() => Vec::new(),
-            Some(Bug::NoStorage) => Vec::new(),
-            Some(Bug::SecondTransaction) => split_off_deleted_keys(rows),
-            _ => vec![rows],
-        }
-    }
-
-    fn respond(&mut self) {
-        for (reply, response) in self.responses.drain(..) {
-            // The client may have given up.
-            let _ = reply.send(response);
-        }
-    }
-}
-
-/// The bug `second-transaction`: the keys that precede a lease's deletion are deleted after it.
-fn split_off_deleted_keys(rows: Vec<Row>) -> Vec<Vec<Row>> {
-    let (mut transactions, mut current) = (Vec::new(), Vec::new());
-    for row in rows {
-        let is_key = |row: &&Row| matches!(row, Row::Write(Write::DeleteItem(_)));
-        let keys = current.iter().rev().take_while(is_key).count();
-        if keys > 0 && matches!(row, Row::Write(Write::DeleteLease(_))) {
-            let keys = current.split_off(current.len() - keys);
-            current.push(row);
-            transactions.push(std::mem::replace(&mut current, keys));
-        } else {
-            current.push(row);
-        }
-    }
-    transactions.push(current);
-    transactions
 }

@@ -7,9 +7,12 @@ use std::process::ExitCode;
 use lessor_sim::host::Testbed;
 
 use self::bug::Bug;
+use self::busy::{Busy, Punctuality};
 use self::host::BareCore;
 
 mod bug;
+mod busy;
+mod engine;
 mod host;
 mod journal;
 
@@ -28,7 +31,10 @@ fn main() -> ExitCode {
 }
 
 fn testbed(bug: Option<Bug>) -> Testbed {
-    Testbed::new().host("bare-core", BareCore { bug })
+    Testbed::new()
+        .host("bare-core", BareCore { bug })
+        .with_fault::<Busy>("busy")
+        .with_checker(Punctuality::new)
 }
 
 #[cfg(test)]
@@ -46,6 +52,15 @@ mod tests {
     #[test]
     fn correct_host_is_clean() {
         assert_eq!(first_failure(None).map(|report| (report.seed, report.violations)), None);
+    }
+
+    #[test]
+    fn guide_has_this_loop() {
+        let guide = include_str!("../../../../docs/EMBEDDING.md");
+        let (_, block) = guide.split_once("```rust,ignore\nloop {").unwrap();
+        let (block, _) = block.split_once("```").unwrap();
+        let words = |code: &str| String::from_iter(code.split_whitespace());
+        assert!(words(include_str!("host.rs")).contains(&words(&format!("loop {{{block}"))));
     }
 
     #[test]
