@@ -283,8 +283,15 @@ impl<B: Backend> Run<'_, B> {
         for (index, replaced) in &self.model.puts {
             let found = replies.extract_if(.., |(of, _)| of == index).next().unwrap_or_default().1;
             let [found, expected] =
-                [found, values.reply(*index, replaced.as_deref())].map(|it| text(&it));
-            same("replies", &format!("the reply to the command {index}"), &found, &expected)?;
+                [found, values.reply(*index, replaced.text.as_deref())].map(|it| text(&it));
+            if found != expected {
+                let evidence = format!(
+                    "the reply to the command {index} is {found:?}, and must be {expected:?}. Before it, the value of \
+                     its key must be {:?}: {}",
+                    replaced.text, replaced.cause
+                );
+                return Err(violation("replies", &evidence));
+            }
         }
         Ok(())
     }

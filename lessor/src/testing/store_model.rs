@@ -16,6 +16,8 @@ const ITEMS: [&[u8]; 9] =
     [b"a", b"A", b"a\0", b"a/b", b"\xff\xfe", b"'%", b"1", b"01", &[b'x'; 400]];
 /// More than a chunk of the engine, and than older versions of SQLite take as parameters.
 const MANY_ITEMS: usize = 1_100;
+/// More than a page of a store that lists its rows in pages.
+const MANY_LEASES: i64 = 1_100;
 
 /// The host commands of a workload.
 #[derive(Clone, Copy)]
@@ -32,7 +34,7 @@ pub(super) struct Model<'a> {
     pub(super) applied: LogIndex,
     pub(super) values: BTreeMap<&'static str, Value>,
     /// The index of each put in the last transaction, and the value that it has replaced.
-    pub(super) puts: Vec<(LogIndex, Option<String>)>,
+    pub(super) puts: Vec<(LogIndex, Value)>,
     commands: Commands<'a>,
     seed: u64,
     draws: u64,
@@ -67,13 +69,16 @@ impl<'a> Model<'a> {
         let after = self.applied;
         let mut changes = Vec::new();
         self.puts.clear();
+        if self.below(50) == 0 {
+            self.toggle_many_leases();
+        }
         for _ in 0..=self.below(8) {
             self.applied = self.applied.next();
             let (command, put) = self.command();
             // A rejected command changes only the applied index.
             let is_applied = self.lessor.apply(Instant::ZERO, command).is_ok();
             if let Some((key, value)) = put.filter(|_| is_applied) {
-                let replaced = self.values.insert(key, value).and_then(|old| old.text);
+                let replaced = self.values.insert(key, value).unwrap_or_default();
                 self.puts.push((self.applied, replaced));
             }
             while let Some(effect) = self.lessor.poll_effect() {
@@ -109,6 +114,18 @@ impl<'a> Model<'a> {
             digest: self.lessor.digest(),
             reset: true,
             changes,
+        }
+    }
+
+    /// Grants many leases, or revokes them if they exist.
+    fn toggle_many_leases(&mut self) {
+        for id in (100..100 + MANY_LEASES).filter_map(LeaseId::new) {
+            let command = match self.lessor.lookup(id) {
+                None => Command::Grant { id, ttl: Ttl::from_secs(60) },
+                Some(_) => Command::Revoke { id },
+            };
+            self.applied = self.applied.next();
+            self.lessor.apply(Instant::ZERO, command).expect("it suits the lease");
         }
     }
 

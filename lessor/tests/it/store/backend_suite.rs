@@ -22,6 +22,7 @@ enum Bug {
     KeepsValuesOfEndedLeases,
     DeletesValuesByPrefix,
     DetachDeletesValue,
+    LoadsOnePage,
     IgnoresReset,
     KeepsHostState,
     BuffersCommits,
@@ -145,7 +146,10 @@ impl Store {
 
 impl Backend for Store {
     fn load(&mut self) -> Result<Stored, BackendError> {
-        let stored = self.cache.leases.load()?;
+        let mut stored = self.cache.leases.load()?;
+        if self.has(Bug::LoadsOnePage) {
+            stored.snapshot.leases.truncate(1_000);
+        }
         Ok(match self.bug {
             Some(Bug::StartsWithIndex) => {
                 Stored { applied: stored.applied.max(LogIndex(1)), ..stored }
@@ -274,7 +278,8 @@ fn canary_each_rule_of_a_store() {
         (Bug::KeepsCheckpoints, "apply", "lease"),
         (Bug::KeepsValuesOfEndedLeases, "apply", "a `RangeDelete` has its item"),
         (Bug::DeletesValuesByPrefix, "apply", "does not have its item"),
-        (Bug::DetachDeletesValue, "apply", "the value of"),
+        (Bug::DetachDeletesValue, "apply", "its item was detached"),
+        (Bug::LoadsOnePage, "apply", "lease"),
         (Bug::IgnoresReset, "reset", ""),
         (Bug::KeepsHostState, "reset", ""),
         (Bug::BuffersCommits, "durable", ""),
@@ -292,8 +297,10 @@ fn canary_each_rule_of_a_store() {
         let violations =
             [0, 1, 2].map(|seed| run(Some(bug), seed).expect_err(&format!("{bug:?}, seed {seed}")));
         // A wrong value may show in a reply first.
-        let is_named =
-            |it: &&BackendViolation| it.rule() == rule && it.to_string().contains(evidence);
+        let is_named = |it: &&BackendViolation| {
+            (it.rule() == rule || (rule, it.rule()) == ("apply", "replies"))
+                && it.to_string().contains(evidence)
+        };
         assert!(violations.iter().filter(is_named).count() >= 2, "{bug:?}: {violations:#?}");
         assert!(guide.contains(&format!("| `{rule}` |")), "the guide lacks {rule}");
     }
