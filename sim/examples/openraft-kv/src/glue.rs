@@ -15,24 +15,47 @@ use openraft::{Config, EntryPayload, RaftSnapshotBuilder, ReadPolicy, ServerStat
 use openraft::{SnapshotPolicy, StoredMembership};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::log_store::LogStore;
 use crate::network::{self, Peers};
 use crate::{Error, Group, Raft, Types};
 
-/// Starts a member of the Raft group, with its log in `database`. Its task ends when the engine drops the log.
-pub fn open(group: Group, database: Arc<Database>) -> (BridgeLog, JoinHandle<()>) {
+/// A member of the Raft group.
+pub struct Member {
+    /// For the engine.
+    pub log: BridgeLog,
+    pub admin: Admin,
+    /// It ends when the engine drops the log.
+    pub task: JoinHandle<()>,
+}
+
+/// Changes the group.
+pub struct Admin(watch::Receiver<Option<Raft>>);
+
+impl Admin {
+    /// Call it at the leader. The other members stay as learners.
+    pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
+        let raft = self.0.borrow().clone().ok_or("openraft has not started")?;
+        raft.change_membership(voters, true).await?;
+        Ok(())
+    }
+}
+
+/// Starts a member, with its log in `database`.
+pub fn open(group: Group, database: Arc<Database>) -> Member {
     let (log, bridge, mut calls) = Bridge::open();
+    let (running, admin) = watch::channel(None);
     let task = tokio::spawn(async move {
         while !calls.is_closed() {
-            match run(&group, database.clone(), &bridge, &mut calls).await {
+            match run(&group, database.clone(), &bridge, &mut calls, &running).await {
                 Ok(()) => bridge.follows(None),
                 Err(error) => return bridge.fail(error),
             }
         }
     });
-    (log, task)
+    Member { log, admin: Admin(admin), task }
 }
 
 /// Returns when the engine has ended, or to restart openraft.
@@ -41,6 +64,7 @@ async fn run(
     database: Arc<Database>,
     bridge: &Bridge,
     calls: &mut UnboundedReceiver<LogCall>,
+    running: &watch::Sender<Option<Raft>>,
 ) -> Result<(), Error> {
     let config = Config {
         // Rule `new-term`. By default openraft resumes a restarted leader in its old term.
@@ -67,11 +91,14 @@ async fn run(
     if !raft.is_initialized().await? {
         raft.initialize(BTreeSet::from_iter(group.addresses.keys().copied())).await?;
     }
+    running.send_replace(Some(raft.clone()));
     let ended = tokio::select! {
         ended = network::serve(&raft, &group.addresses[&group.id]) => ended,
         ended = report_roles(&raft, bridge) => ended,
         ended = serve_calls(&raft, bridge, calls, group) => ended,
     };
+    // Without its engine this member must not go on leading, or the group has no primary.
+    running.send_replace(None);
     raft.shutdown().await?;
     ended
 }
@@ -176,7 +203,7 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        while let Some((entry, _)) = entries.try_next().await? {
+        while let Some((entry, responder)) = entries.try_next().await? {
             self.meta.last_log_id = Some(entry.log_id);
             let proposal = match entry.payload {
                 EntryPayload::Normal(Data(proposal)) => Some(proposal),
@@ -189,6 +216,8 @@ impl RaftStateMachine<Types> for StateMachine {
             // Rule `no-gaps`: openraft's own entries count too.
             let (term, index) = position(entry.log_id);
             self.bridge.commit(Entry { index, term, proposal });
+            // openraft waits for this between the two steps of a membership change.
+            responder.into_iter().for_each(|responder| responder.send(()));
         }
         Ok(())
     }

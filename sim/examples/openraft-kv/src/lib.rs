@@ -21,7 +21,7 @@ type Raft = openraft::Raft<Types, glue::StateMachine>;
 /// Why a member has ended.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// One member's view of the group, which never changes.
+/// One member's view of the group. Its addresses never change.
 pub struct Group {
     /// This member.
     pub id: u64,

@@ -39,7 +39,7 @@ async fn run(arguments: &[String]) -> Result<(), Error> {
     let directory = Path::new(directory);
     std::fs::create_dir_all(directory)?;
     let store = values::attach(RedbBackend::open(directory.join("state.redb"))?);
-    let (log, _) = glue::open(group, Database::create(directory.join("raft.redb"))?.into());
+    let log = glue::open(group, Database::create(directory.join("raft.redb"))?.into()).log;
     let database = store.database();
     let (leases, driver) =
         Driver::open(&Config::default(), TokioRuntime::new(), store, log).await?;

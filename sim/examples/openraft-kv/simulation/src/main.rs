@@ -15,7 +15,7 @@ fn main() -> ExitCode {
             let addresses = seat.members().map(|it| (it.0, format!("{}:7000", member_name(it))));
             let group = Group { id: seat.member().0, addresses: addresses.collect() };
             let database = Database::builder().create_with_backend(seat.file("raft.redb"))?;
-            Ok(glue::open(group, database.into()).0)
+            Ok(glue::open(group, database.into()).log)
         });
     lessor_sim::main(testbed)
 }
