@@ -81,6 +81,29 @@ jobs:
       - run: cargo test --locked --test suites --features local-read-index
       - run: cd simulation && cargo run --locked -- fuzz --seeds 2000 --start "${GITHUB_RUN_ID}0000"
 
+  wasm:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: rustup target add wasm32-unknown-unknown
+      - run: lessor/wasm/run
+
+  # Checks the simulator against real etcd, real sockets and other allocators.
+  reality:
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1-bookworm
+      options: --init
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: apt-get update && apt-get install --yes --no-install-recommends procps protobuf-compiler libprotobuf-dev
+      - run: PROFILE=dev hosts/etcd/consumers/run probes
+      - run: hosts/etcd/sim/guide examples allocators
+
   # Advisories appear without a commit.
   advisories:
     runs-on: ubuntu-latest
