@@ -107,19 +107,19 @@ impl Calls {
         }
     }
 
+    /// A program resets each stream that it drops. So those that are still open have failed, as after a ping's timeout.
     pub(super) fn handle_end(&mut self, end: ConnectionEnd) {
         let cause = match end {
-            ConnectionEnd::Closed if self.connection.is_open() => None,
-            ConnectionEnd::Closed => Some("the client closes the silent connection"),
-            ConnectionEnd::ClosedByPeer => Some("the member has closed the connection"),
-            ConnectionEnd::Reset => Some("connection reset"),
-            ConnectionEnd::TimedOut => Some("connection timed out"),
+            ConnectionEnd::Closed if self.connection.is_open() => {
+                "the client closes the connection"
+            }
+            ConnectionEnd::Closed => "the client closes the silent connection",
+            ConnectionEnd::ClosedByPeer => "the member has closed the connection",
+            ConnectionEnd::Reset => "connection reset",
+            ConnectionEnd::TimedOut => "connection timed out",
         };
         for stream in Vec::from_iter(self.open.keys().copied()) {
-            match cause {
-                Some(cause) => self.handle_break(stream, cause),
-                None => self.handle_cancel(stream),
-            }
+            self.handle_break(stream, cause);
         }
     }
 

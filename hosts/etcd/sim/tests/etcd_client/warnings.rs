@@ -12,6 +12,7 @@ use crate::mistakes::{SECOND, etcd};
 
 const PAUSE: &str = "client = { client = 'a', action = 'pause', lasts = '9s' }";
 const DISCONNECT: &str = "client = { client = 'a', action = 'disconnect', lasts = '9s' }";
+const DELAY: &str = "client = { client = 'a', action = 'delay', lasts = '9s' }";
 const SILENCE: &str = "client = { client = 'a', action = 'half-open', lasts = '1s' }";
 
 /// Runs 30 s, with one fault at 5 s.
@@ -173,6 +174,35 @@ fn missed_write() {
     assert_warns(mirror(false), DISCONNECT, "missed-write", "the put of jobs/1 at revision 2");
     assert_quiet(mirror(true), DISCONNECT);
     assert_quiet(mirror(false), PAUSE);
+}
+
+/// It watches until the stream breaks, or until it loses interest after `lasts`. Then it drops its connection.
+fn brief_watcher(lasts: Duration) -> Simulation<()> {
+    etcd_simulation(|| ())
+        .client("a", async move |client| {
+            let options = ConnectOptions::new().with_keep_alive(6 * SECOND, SECOND);
+            let mut etcd = etcd_client::Client::connect(endpoints(&client), Some(options)).await?;
+            let mut watch = etcd.watch("config", None).await?;
+            // A delay holds this request, and the pings behind it.
+            let read = async {
+                sleep(5 * SECOND).await;
+                etcd.get("other", None).await
+            };
+            let _ = timeout(lasts, async { tokio::join!(watch.message(), read) }).await;
+            drop((watch, etcd));
+            std::future::pending().await
+        })
+        .client("writer", async |client| {
+            sleep(15 * SECOND).await;
+            etcd(&client).await?.put("config", "", None).await?;
+            Ok(())
+        })
+}
+
+#[test]
+fn missed_write_after_a_late_ping() {
+    assert_warns(brief_watcher(25 * SECOND), DELAY, "missed-write", "the put of config");
+    assert_quiet(brief_watcher(4 * SECOND), DELAY);
 }
 
 #[test]
