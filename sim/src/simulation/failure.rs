@@ -76,8 +76,8 @@ impl Failure {
             "Look for files that outlive a run, hashes of addresses, or a `spawn_blocking` that reads the clock or random \
              numbers."
         } else {
-            "Look for state that outlives a run, such as a static or a file. ahash, uuid and `futures::select!` have \
-             statics too. Add `.process_per_seed()` to the simulation, to run each seed in a fresh process."
+            "Look for state that outlives a run, such as a static or a file. ahash, uuid, `futures::select!` and \
+             tokio's task IDs have statics too. Add `.process_per_seed()` to the simulation, to run each seed in a fresh process."
         };
         Self::other(format!(
             "the clients are not deterministic: two runs of seed {} first differ at event {}\n  first:  {}\n  \

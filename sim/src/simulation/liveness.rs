@@ -36,6 +36,7 @@ impl Runner {
                 continue;
             };
             if !self.denies_warnings {
+                self.totals().has_warned = true;
                 warn(&format!(
                     "seed {seed}: {warning}\n  Add `.deny_warnings()` to the simulation to shrink and explain this, or \
                      `.leave_out([{kind:?}])` to accept it.\n  replay: {}",
@@ -58,6 +59,7 @@ impl Runner {
             if self.denies_warnings {
                 return Err(Failure::other(text));
             }
+            self.totals().has_warned = true;
             warn(&text);
         }
         Ok(failures)

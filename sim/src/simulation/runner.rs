@@ -69,6 +69,8 @@ pub(super) struct Totals {
     pub(super) warnings: BTreeMap<String, BTreeMap<u64, Warning>>,
     /// The clients whose own code has opened a connection.
     pub(super) connected: BTreeSet<String>,
+    /// Whether a warning about a client was printed.
+    pub(super) has_warned: bool,
 }
 
 impl Totals {
@@ -107,8 +109,9 @@ impl Runner {
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
         self.check_vacuity()?;
         let Invocation { files, seeds, .. } = &self.invocation;
-        let Totals { client_errors, hash, .. } = &*self.totals();
-        println!("clean: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
+        let Totals { client_errors, hash, has_warned, .. } = &*self.totals();
+        let verdict = if *has_warned { "passed with warnings" } else { "clean" };
+        println!("{verdict}: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
         if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
             println!("most frequent client error ({count} times): {error}");
         }
