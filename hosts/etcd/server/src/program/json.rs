@@ -18,6 +18,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::budget::Budget;
+use crate::class::Class;
 use crate::knobs::INLINE_JSON_BYTES;
 use crate::rpc::call::Call;
 use crate::rpc::handler::Method;
@@ -52,11 +53,13 @@ pub(super) async fn serve(
     let (call, request) = Call::admit(service.clone(), budget, method, request)?;
     let reader = service.clone();
     // Base64 takes four bytes for three.
-    let requests =
-        objects(request.into_body(), call.max_message_bytes() / 2 * 3).and_then(move |text| {
-            let input = input.clone();
-            translate(reader.clone(), text.len(), move || to_protobuf(input, &text))
-        });
+    let limit = call.max_message_bytes() / 2 * 3;
+    // hyper notices that an HTTP/1 client has gone only after the end of its body, and a waiter must then leave.
+    let reads_to_end = method.class == Class::Waiting && !descriptor.is_client_streaming();
+    let requests = objects(request.into_body(), limit, reads_to_end).and_then(move |text| {
+        let input = input.clone();
+        translate(reader.clone(), text.len(), move || to_protobuf(input, &text))
+    });
     let mut responses = call
         .run(requests.boxed())
         .await?
@@ -152,8 +155,13 @@ fn to_json(descriptor: MessageDescriptor, message: &[u8], is_stream: bool) -> By
     text.into()
 }
 
-/// The JSON objects of a body, as they arrive. An empty body stands for one empty object.
-fn objects(body: Body, limit: usize) -> impl Stream<Item = Result<Vec<u8>, Status>> + Send {
+/// The JSON objects of a body, as they arrive. An empty body stands for one empty object. With `reads_to_end`, the first
+/// object waits for the end of the body, and what arrives meanwhile is dropped.
+fn objects(
+    body: Body,
+    limit: usize,
+    reads_to_end: bool,
+) -> impl Stream<Item = Result<Vec<u8>, Status>> + Send {
     let state = (BodyDataStream::new(body).fuse(), Bytes::new(), true);
     stream::try_unfold(state, move |(mut chunks, mut chunk, is_first)| async move {
         let mut splitter = Splitter::default();
@@ -167,6 +175,7 @@ fn objects(body: Body, limit: usize) -> impl Stream<Item = Result<Vec<u8>, Statu
                 None => return Ok(None),
             }
         }
+        while reads_to_end && chunks.try_next().await?.is_some() {}
         Ok(Some((splitter.text, (chunks, chunk, false))))
     })
 }
@@ -246,7 +255,7 @@ mod tests {
             let chunks = stream::iter(text.chunks(size))
                 .map(|chunk| Ok::<_, Status>(Frame::data(Bytes::from_static(chunk))));
             let found: Vec<_> =
-                objects(Body::new(StreamBody::new(chunks)), 99).try_collect().await.unwrap();
+                objects(Body::new(StreamBody::new(chunks)), 99, false).try_collect().await.unwrap();
             assert_eq!(found, [&br#"{"a":"}\"{\\"}"#[..], br#"{"b":{}}"#], "chunks of {size}");
         }
     }

@@ -91,6 +91,27 @@ async fn waiter_leaves_at_deadline() {
 }
 
 #[tokio::test]
+async fn waiter_with_a_chunked_body_leaves_at_disconnect() {
+    let server = Server::start("").await;
+    let lock = LockRequest { name: "l".into(), lease: 0 };
+    server.client.call::<_, LockResponse>("v3lockpb.Lock/Lock", lock).await.unwrap();
+    let lease = server.client.grant(86_400).await.unwrap();
+    let object = format!(r#"{{"name":"bA==","lease":"{lease}"}}"#);
+    // Two more chunks follow the object.
+    let request = format!(
+        "POST /v3/lock/lock HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n\
+         {:x}\r\n{object}\r\n1\r\n \r\n1\r\n\n\r\n0\r\n\r\n",
+        object.len()
+    );
+    let key = format!("l/{lease:x}");
+    let mut stream = TcpStream::connect(&server.address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    eventually(async || server.client.count(&key).await == 1).await;
+    drop(stream);
+    eventually(async || server.client.count(&key).await == 0).await;
+}
+
+#[tokio::test]
 async fn invalid_authority_is_logged() {
     let server = Server::start("").await;
     let authority = b"127.0.0.1:1,127.0.0.1:2";
