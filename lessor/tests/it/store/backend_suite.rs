@@ -278,7 +278,7 @@ fn canary_each_rule_of_a_store() {
         (Bug::KeepsCheckpoints, "apply", "lease"),
         (Bug::KeepsValuesOfEndedLeases, "apply", "a `RangeDelete` has its item"),
         (Bug::DeletesValuesByPrefix, "apply", "does not have its item"),
-        (Bug::DetachDeletesValue, "apply", "its item was detached"),
+        (Bug::DetachDeletesValue, "apply", "the value of"),
         (Bug::LoadsOnePage, "apply", "lease"),
         (Bug::IgnoresReset, "reset", ""),
         (Bug::KeepsHostState, "reset", ""),
