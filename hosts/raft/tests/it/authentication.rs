@@ -87,7 +87,10 @@ async fn foreign_store_rejected() {
     group.settle().await;
     let victim = leader % 3 + 1;
     group.kill(victim).await;
-    other.kill(victim).await;
+    // The store knows the addresses of its own cluster, and would rejoin that as a member that has moved.
+    for member in 1..=3 {
+        other.kill(member).await;
+    }
     std::fs::copy(other.store(victim), group.store(victim)).unwrap();
     std::fs::copy(other.journal(victim), group.journal(victim)).unwrap();
     group.open(victim).await.unwrap();
