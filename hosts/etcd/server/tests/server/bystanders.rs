@@ -122,10 +122,12 @@ async fn one_member_recovered_alone() {
 
 #[tokio::test]
 async fn volume_snapshots_start_elsewhere() {
-    let (mut servers, ..) = production().await;
-    let peers = addresses();
+    let (mut servers, originals, _) = production().await;
     let mut copies = Vec::new();
     for (server, id) in servers.iter().zip(1..) {
+        // A copy stops once a majority refuses it, and so young a store may not know each peer's address yet.
+        let mut peers = originals.clone();
+        peers[id - 1] = free_address();
         server.send("STOP").await;
         copies.push(copied(server, member(id, &peers, "")));
         server.send("CONT").await;
