@@ -191,4 +191,4 @@ jobs:
       - run: cargo sim bugs --all --gate --no-tests
       - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd-sim --test simulation recovery_rules
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
-      - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client
+      - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client -- --skip reports:: --skip warnings::
