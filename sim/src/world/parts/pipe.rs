@@ -51,7 +51,7 @@ pub(crate) struct Pipe {
     is_abandoned: bool,
 }
 
-/// What a segment would meet on its way to the other end of a connection.
+/// The state of the path to the peer of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     Open,
