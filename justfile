@@ -23,7 +23,7 @@ bless:
     git status --short snapshots
 
 # Separate from `bless`, because it needs the test build of the whole workspace.
-# updates the output in docs/TUTORIAL.md; check that its text still describes it
+# updates the output in docs/tutorial.md; check that its text still describes it
 bless-tutorial:
     .ci/tutorial --bless
 
@@ -43,7 +43,7 @@ compare-builds seeds="1500":
         --config profile.release.package.lessor-sim.opt-level=2
     cargo sim determinism --seeds {{ seeds }} --against "${CARGO_TARGET_DIR:-target}/other/release/lessor-sim"
 
-# mutates the core, and lists the mutants that survive its tests (docs/TESTING.md)
+# mutates the core, and lists the mutants that survive its tests (docs/internals/testing.md)
 mutants *ARGS:
     @cargo mutants --version >/dev/null 2>&1 || { \
         echo "cargo-mutants is missing; run: cargo install --locked cargo-mutants@27.1.0" >&2; \
@@ -55,24 +55,24 @@ mutants *ARGS:
     }
     NEXTEST_PROFILE=mutants cargo mutants --test-tool nextest --output target {{ ARGS }}
 
-# samples `most` mutants of lessor and lessor-raft, and counts those that a campaign alone detects (docs/TESTING.md)
+# samples `most` mutants of lessor and lessor-raft, and counts those that a campaign alone detects (docs/internals/testing.md)
 mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 
-# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/TESTING.md)
+# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/internals/testing.md)
 coverage *ARGS:
     python3 -B sim/coverage/rare_branches.py {{ ARGS }}
 
-# runs the fuzz targets for FUZZ_SECONDS each, 60 by default, on the nightly toolchain (docs/TESTING.md)
+# runs the fuzz targets for FUZZ_SECONDS each, 60 by default, on the nightly toolchain (docs/internals/testing.md)
 fuzz-targets:
     lessor/fuzz/run
 
-# injects random faults into three real processes under load (docs/RAFT.md)
+# injects random faults into three real processes under load (docs/internals/raft.md)
 torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
 # `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.3.
-# runs the operational fault trials at full size, and reports times and memory (docs/BENCHMARKS.md)
+# runs the operational fault trials at full size, and reports times and memory (docs/reference/measurements.md)
 trials name="":
     STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
@@ -81,20 +81,20 @@ upgrade from="3c44aca":
     member=$(RELEASE={{ from }} hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
         cargo test --release --package lessor-raft --test it -- processes::upgrade --nocapture
 
-# runs the benchmarks of the core and the driver (docs/BENCHMARKS.md)
+# runs the benchmarks of the core and the driver (docs/reference/measurements.md)
 bench *ARGS:
     cargo bench --package lessor --all-features {{ ARGS }}
 
 # `--noisy` adds a cache-thrashing neighbour.
-# compares the core with etcd's lessor and a plain heap (docs/BENCHMARKS.md)
+# compares the core with etcd's lessor and a plain heap (docs/reference/measurements.md)
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.3 (docs/BENCHMARKS.md)
+# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.3 (docs/reference/measurements.md)
 bench-cluster:
     released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
-# runs etcd's clients and their test suites against lessor-server; `bench` and `memory` compare it with etcd (docs/BENCHMARKS.md)
+# runs etcd's clients and their test suites against lessor-server; `bench` and `memory` compare it with etcd (docs/reference/measurements.md)
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
 

@@ -72,7 +72,7 @@ jobs:
     timeout-minutes: 90
     defaults:
       run:
-        working-directory: sim/examples/openraft-kv
+        working-directory: examples/openraft-kv
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust

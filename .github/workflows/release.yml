@@ -1,4 +1,4 @@
-# Builds the three programs for a tag, and attaches them to a draft release (docs/RELEASING.md).
+# Builds the three programs for a tag, and attaches them to a draft release (docs/internals/releasing.md).
 # Started by hand, it builds and smoke-tests them but uploads nothing.
 name: release
 on:

@@ -17,16 +17,16 @@ use test_support::ports::free_address;
 #[doc = include_str!("../../README.md")]
 mod readme {}
 
-#[doc = include_str!("../LOCKS.md")]
+#[doc = include_str!("../use/locks.md")]
 mod locks {}
 
-#[doc = include_str!("../APPLICATIONS.md")]
+#[doc = include_str!("../simulate/applications.md")]
 mod applications {}
 
-#[doc = include_str!("../EMBEDDING.md")]
+#[doc = include_str!("../use/embedding.md")]
 mod embedding {}
 
-#[doc = include_str!("../CLUSTER.md")]
+#[doc = include_str!("../operate/cluster.md")]
 mod cluster {}
 
 /// A snapshot can be taken before the first command, and restoring one replaces the tables.

@@ -1,4 +1,4 @@
-# Runs each `sh` block of docs/RECOVERY.md in the situation that it is for. A block is named by its heading and its number
+# Runs each `sh` block of docs/operate/recovery.md in the situation that it is for. A block is named by its heading and its number
 # under that heading.
 # shellcheck shell=bash disable=SC2154,SC2034
 
@@ -10,7 +10,7 @@ step_recovery() {
     awk -v page="$page" '
         /^ *```/ { file = /```sh$/ ? page "/" heading "-" ++count ".sh" : ""; next }
         file { print >file; next }
-        /^#/ { sub(/^#+ /, ""); gsub(/ /, "-"); heading = tolower($0); count = 0 }' docs/RECOVERY.md
+        /^#/ { sub(/^#+ /, ""); gsub(/ /, "-"); heading = tolower($0); count = 0 }' docs/operate/recovery.md
     # `recovery_page` in hosts/raft/cli/tests runs all of these.
     rm "$page"/a-group-in-your-own-program-*
     # The first five are the life of one cluster.
@@ -18,9 +18,9 @@ step_recovery() {
         "recover_$situation"
     done
     for block in "$page"/*.sh; do
-        [ -e "$block.ran" ] || fail "block ${block##*/} of docs/RECOVERY.md has not run; add it to ${BASH_SOURCE[0]}"
+        [ -e "$block.ran" ] || fail "block ${block##*/} of docs/operate/recovery.md has not run; add it to ${BASH_SOURCE[0]}"
     done
-    echo 'recovery: every command for the server in docs/RECOVERY.md works'
+    echo 'recovery: every command for the server in docs/operate/recovery.md works'
 }
 
 # exec_block MEMBER BLOCK [WRAPPER…]: replaces this shell, as a server in the block does in turn, so that `stop` reaches it.

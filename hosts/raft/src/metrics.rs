@@ -1,4 +1,4 @@
-//! What an operator sees of a member's place in its group, through the facade `metrics`. docs/CLUSTER.md has the
+//! What an operator sees of a member's place in its group, through the facade `metrics`. docs/operate/cluster.md has the
 //! table.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Counts the instructions of each hot path of the core, and its cache misses, and fails if a count differs from the
 //! baseline.
 //!
-//! `cargo instructions`, docs/BENCHMARKS.md. valgrind runs this program, once for each number of leases,
+//! `cargo instructions`, docs/reference/measurements.md. valgrind runs this program, once for each number of leases,
 //! and writes a profile whenever [`measured`] returns; nothing outside of that function is counted.
 
 use std::collections::BTreeMap;

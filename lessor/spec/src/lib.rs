@@ -1,4 +1,4 @@
-//! An executable specification of the lease engine that docs/SEMANTICS.md describes.
+//! An executable specification of the lease engine that docs/reference/semantics.md describes.
 //!
 //! [`Core`] models the results and effects of each call to a [`Lessor`](lessor::Lessor). [`Specification`] checks the
 //! outputs, state and timer of a [`Member`](lessor::Member) after each input.

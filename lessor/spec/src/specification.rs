@@ -1,4 +1,4 @@
-//! The model of a member, after docs/SEMANTICS.md and docs/EMBEDDING.md. It receives the member's inputs, and derives
+//! The model of a member, after docs/reference/semantics.md and docs/use/embedding.md. It receives the member's inputs, and derives
 //! the outputs that are required or allowed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -52,7 +52,7 @@ use crate::{Config, Instant, Member, MemberInput, Output};
 /// the replay reports the gap. If the disk fails, the recorder reports an error to [`tracing`](https://docs.rs/tracing)
 /// and ends; the engine continues.
 ///
-/// See docs/BENCHMARKS.md for the overhead.
+/// See docs/reference/measurements.md for the overhead.
 #[derive(Debug)]
 pub struct FlightRecorder {
     /// The files, until the writer thread (if any) takes them.

@@ -44,7 +44,7 @@ pub trait HostValues<B> {
 
 /// Commits a random workload to a store, and checks it against the contract of [`Backend`].
 ///
-/// It cannot cut the power, or start a second process. `docs/CONTRACTS.md` lists what is left to other tests.
+/// It cannot cut the power, or start a second process. `docs/reference/contracts.md` lists what is left to other tests.
 ///
 /// ```
 /// use lessor::backend::RedbBackend;

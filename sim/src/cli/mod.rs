@@ -187,7 +187,7 @@ impl Tool {
 
 /// Runs the simulator's command line on a testbed with your own parts: run, replay, fuzz, exhaust,
 /// merge, diff, shrink, why, bundle, determinism, bugs, properties. Returns the exit code that
-/// docs/SIMULATION.md lists.
+/// docs/simulate/campaigns.md lists.
 ///
 /// ```no_run
 /// use lessor::backend::RedbBackend;

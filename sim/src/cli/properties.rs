@@ -59,4 +59,4 @@ Examples:
   cargo sim properties
   cargo sim properties --json - | jq -r '.properties[].id'
 
-docs/PROPERTIES.md says when each is checked; the exact statement is in its file in sim/src/judge/invariant.";
+docs/reference/properties.md says when each is checked; the exact statement is in its file in sim/src/judge/invariant.";

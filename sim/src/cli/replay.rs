@@ -372,10 +372,10 @@ Examples:
   cargo sim replay 17 --until 31.5s --tracing debug    up to a time, with the members' logs
   cargo sim replay 17 --lanes --from 30 --to 40        who led and what each lease had left, in a terminal
   cargo sim replay 17 --html 17.html                   the timeline, for a browser
-  cargo sim replay 17 --events 17.jsonl                its events as data (docs/EVENTS.md)
+  cargo sim replay 17 --events 17.jsonl                its events as data (docs/reference/events.md)
   cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
   cargo sim replay seed-17.toml                        a scenario file
-  cargo sim replay flight --html flight.html           what a real engine recorded (docs/EMBEDDING.md)
+  cargo sim replay flight --html flight.html           what a real engine recorded (docs/use/embedding.md)
 
 If a property is violated, the trace has every event of the lease concerned.
 Exit codes: see `cargo sim --help`; also 0 if --until stopped the replay before any failure.";

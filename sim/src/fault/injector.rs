@@ -11,7 +11,7 @@ use crate::judge::Event;
 use crate::scenario::operation::Edit;
 use crate::scenario::{Fault, Instruction, Scenario};
 
-/// A fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault); docs/TESTBED.md
+/// A fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault); docs/simulate/testbed.md
 /// has an example.
 ///
 /// Its serde fields are the parameters of its `inject` step, and must not be named `fault`, `member` or `for`. It is

@@ -52,7 +52,7 @@ mod testbed;
 mod time;
 mod watchdog;
 
-/// Compiles the examples of TESTBED.md, the package's README. Cargo adjusts its path when it packages the crate.
+/// Compiles the examples of docs/simulate/testbed.md, the package's README. Cargo adjusts its path when it packages the crate.
 #[cfg(doctest)]
 #[doc = include_str!(concat!("../../", env!("CARGO_PKG_README")))]
 struct Chapter;
@@ -112,7 +112,7 @@ impl Testbed {
         self.replay_with(scenario, &Options { focus, ..Options::default() })
     }
 
-    /// Replays a scenario again, and returns its event log (docs/EVENTS.md). `first` is the report of the first replay,
+    /// Replays a scenario again, and returns its event log (docs/reference/events.md). `first` is the report of the first replay,
     /// and selects the events that are logged in detail.
     ///
     /// # Panics

@@ -21,7 +21,7 @@ pub(crate) enum Promise {
     Propagation,
     /// A leader notices that a member is down.
     FailureDetection,
-    /// A healthy majority of Raft members serves again (docs/CLUSTER.md).
+    /// A healthy majority of Raft members serves again (docs/operate/cluster.md).
     Failover,
     /// A failover is complete, and all members know its outcome.
     Settling,

@@ -10,7 +10,7 @@ use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene};
 use crate::scenario::Need;
 
 /// Checks one property during one run. Register it with
-/// [`Testbed::with_checker`](crate::host::Testbed::with_checker); docs/TESTBED.md has an example.
+/// [`Testbed::with_checker`](crate::host::Testbed::with_checker); docs/simulate/testbed.md has an example.
 ///
 /// A checker must be deterministic. It keeps its state when the cluster is restored from a backup
 /// ([`Kind::BeganAnew`](super::Kind::BeganAnew)).

@@ -1,4 +1,4 @@
-//! The checkers, which verify a run against the guarantees of docs/SEMANTICS.md.
+//! The checkers, which verify a run against the guarantees of docs/reference/semantics.md.
 //!
 //! To add a property, implement [`Checker`]. It receives each raw [`Event`], and each [`Fact`] that
 //! the oracle derives from those events. A failed check ends the run with a [`Violation`].

@@ -4,7 +4,7 @@ use crate::scenario::Need;
 
 macro_rules! catalogue {
     ($($id:ident $title:literal $needs:literal $broken_by:literal $([$($need:ident)*])?)*) => {
-        /// A built-in property, as listed in docs/PROPERTIES.md. A [`Checker`](super::Checker)
+        /// A built-in property, as listed in docs/reference/properties.md. A [`Checker`](super::Checker)
         /// defines its own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Property {

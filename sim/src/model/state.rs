@@ -1,5 +1,5 @@
 //! The reference model of the replicated state: a plain fold over the log's entries. It is written
-//! from docs/SEMANTICS.md, and shares no logic with the engine.
+//! from docs/reference/semantics.md, and shares no logic with the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,7 +17,7 @@ pub struct View {
     pub to: Option<u64>,
 }
 
-/// Draws the timeline of an events file (docs/EVENTS.md).
+/// Draws the timeline of an events file (docs/reference/events.md).
 #[must_use]
 pub fn lanes(events: &str, view: View) -> String {
     let parsed = events.lines().filter_map(|line| serde_json::from_str(line).ok());

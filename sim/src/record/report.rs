@@ -40,7 +40,7 @@ pub struct Report {
     pub faults: BTreeMap<&'static str, FaultCount>,
     /// The number of client requests that succeeded.
     pub acknowledged: u64,
-    /// The events file (docs/EVENTS.md), if it was requested.
+    /// The events file (docs/reference/events.md), if it was requested.
     pub events: Option<String>,
     /// How often each of [`MARKS`] was reached.
     pub marks: [u64; MARKS.len()],

@@ -1,5 +1,5 @@
 //! Scenarios, the simulator's only input. The format is strict TOML, and each error names the file,
-//! the line and the allowed values. docs/SCENARIOS.md is the reference.
+//! the line and the allowed values. docs/reference/scenarios.md is the reference.
 //!
 //! `file` has the serde types, `check` and `expect` validate them, and `write` serializes a
 //! scenario. `fault` defines and validates the primitive faults.

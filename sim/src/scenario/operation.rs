@@ -1,5 +1,5 @@
 //! The built-in steps besides requests and [primitive faults](super::Fault): what clients and operators do, and further
-//! faults. docs/SCENARIOS.md describes each.
+//! faults. docs/reference/scenarios.md describes each.
 
 use std::num::NonZeroU32;
 

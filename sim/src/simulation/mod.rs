@@ -32,7 +32,7 @@ mod runner;
 #[cfg(tokio_unstable)]
 mod self_test;
 
-/// Runs an application's clients against a cluster under faults, once per seed. docs/APPLICATIONS.md is the guide.
+/// Runs an application's clients against a cluster under faults, once per seed. docs/simulate/applications.md is the guide.
 ///
 /// `S` is the state that the clients of one run share: external resources, and whatever the invariants need.
 ///

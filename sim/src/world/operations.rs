@@ -93,7 +93,7 @@ impl World {
         gets_copy: bool,
     ) -> HasEffect {
         let (mut after, mut words) = (Duration::ZERO, "its removal is requested");
-        // docs/CLUSTER.md says when peers can tell.
+        // docs/operate/cluster.md says when peers can tell.
         if gets_copy && !self.machines.peers_detect_rollback(member)
             || loses_disk
                 && !self.machines.peers_detect_empty_store(member, self.deployment.voters())

@@ -181,9 +181,9 @@ fn seeds() -> u64 {
     std::env::var("EVENTS_SEEDS").map_or(40, |seeds| seeds.parse().expect("a number of seeds"))
 }
 
-/// The fields that docs/EVENTS.md has for each kind, by its row of the table.
+/// The fields that docs/reference/events.md has for each kind, by its row of the table.
 fn documented() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
-    let text = include_str!("../../../docs/EVENTS.md");
+    let text = include_str!("../../../docs/reference/events.md");
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let fields = |row: &'static str| row.split('`').skip(1).step_by(2).collect();
     rows.map(|(kind, row)| (kind, fields(row))).collect()

@@ -1,4 +1,4 @@
-//! `lessor-server`: one member of a cluster that serves etcd's v3 protocol. docs/SERVER.md is the manual.
+//! `lessor-server`: one member of a cluster that serves etcd's v3 protocol. docs/operate/server.md is the manual.
 
 fn main() -> std::process::ExitCode {
     lessor_server::main()

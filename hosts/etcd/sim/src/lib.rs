@@ -2,7 +2,7 @@
 //! `lessor-server` on Raft, and seeds add what etcd's users meet: failovers, broken streams, timeouts and compactions.
 //!
 //! Start a test with [`etcd_simulation`], and give the program the URLs of [`endpoints`]. On Linux its own
-//! `etcd_client::Client::connect` then reaches the simulated members. docs/ETCD-CLIENT.md is the guide.
+//! `etcd_client::Client::connect` then reaches the simulated members. docs/simulate/etcd-programs.md is the guide.
 //!
 //! ```no_run
 //! # mod my_app { pub async fn run(_: Vec<String>) -> Result<(), lessor_sim::ClientError> { Ok(()) } }

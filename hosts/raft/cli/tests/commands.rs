@@ -320,7 +320,7 @@ async fn leave_advances_the_index() {
 /// The step `recovery` of hosts/etcd/consumers runs the page's other sections.
 #[tokio::test(flavor = "multi_thread")]
 async fn recovery_page() {
-    let mut sections = include_str!("../../../../docs/RECOVERY.md").split("\n## ");
+    let mut sections = include_str!("../../../../docs/operate/recovery.md").split("\n## ");
     let section = sections.find(|it| it.starts_with("A group in your own program")).unwrap();
     let blocks = Vec::from_iter(section.split("```").filter_map(|it| it.strip_prefix("sh\n")));
     let [restore, leave, salvage] = blocks[..] else { panic!("run each of {blocks:?}") };

@@ -1,4 +1,4 @@
-//! The life cycle of members: joining, learner, voter, removed. docs/CLUSTER.md has the result of each operation.
+//! The life cycle of members: joining, learner, voter, removed. docs/operate/cluster.md has the result of each operation.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What a member does about a process that it has refused. docs/RAFT.md has the same table, under "Who meets whom".
+//! What a member does about a process that it has refused. docs/internals/raft.md has the same table, under "Who meets whom".
 
 use crate::identity::Standing;
 

@@ -1,6 +1,6 @@
 //! Ports of etcd's lessor tests (`server/lease/lessor_test.go`, `lease_queue_test.go`), and a test for each etcd bug
 //! that this engine avoids. Restarts are in `redb_backend`; concurrency and the minimum TTL are in `driver`.
-//! docs/SEMANTICS.md has the mapping.
+//! docs/reference/semantics.md has the mapping.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

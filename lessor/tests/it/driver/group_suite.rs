@@ -235,7 +235,7 @@ async fn correct_group_passes() {
 
 #[tokio::test(start_paused = true)]
 async fn canary_each_rule_of_a_log() {
-    let guide = include_str!("../../../../docs/CONTRACTS.md");
+    let guide = include_str!("../../../../docs/reference/contracts.md");
     for (bug, rule) in [
         (Bug::SkipsOwnEntries, "no-gaps"),
         (Bug::LosesEntriesAtRestart, "same-entries"),

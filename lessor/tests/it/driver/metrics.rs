@@ -126,7 +126,7 @@ fn two_engines_share_metrics() {
 fn all_metrics_are_documented() {
     let seen = Seen::default();
     seen.run(async |_| {});
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/EMBEDDING.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/use/embedding.md");
     let manual = std::fs::read_to_string(manual).unwrap();
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `lessor_"));
     let mut table: Vec<_> =

@@ -266,7 +266,7 @@ fn released_function_never_opens_twice() {
 
 #[test]
 fn canary_each_rule_of_a_store() {
-    let guide = include_str!("../../../../docs/CONTRACTS.md");
+    let guide = include_str!("../../../../docs/reference/contracts.md");
     for (bug, rule, evidence) in [
         (Bug::StartsWithIndex, "load", "the applied index"),
         (Bug::OpensTwice, "exclusive", ""),

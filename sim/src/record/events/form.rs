@@ -1,4 +1,4 @@
-//! The serde types of the events file. docs/EVENTS.md documents the fields.
+//! The serde types of the events file. docs/reference/events.md documents the fields.
 
 use lessor::LeaseId;
 use serde::{Serialize, Serializer};

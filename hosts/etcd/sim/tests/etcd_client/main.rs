@@ -7,9 +7,9 @@
 // The example is a workspace of its own. Including its files lets it share this build.
 extern crate self as discovery;
 
-#[path = "../../examples/discovery/simulation/tests/discovery.rs"]
+#[path = "../../../../../examples/discovery/tests/discovery.rs"]
 mod example;
-#[path = "../../examples/discovery/src/lib.rs"]
+#[path = "../../../../../examples/discovery/src/lib.rs"]
 mod library;
 mod mistakes;
 mod on_etcd;

@@ -1,5 +1,5 @@
 //! S34, administration: a member rejects every caller whose handshake is not meant for it. In an
-//! unimpaired cluster, each admin RPC has the result that docs/CLUSTER.md gives.
+//! unimpaired cluster, each admin RPC has the result that docs/operate/cluster.md gives.
 //!
 //! L21, membership progress: while the cluster is unimpaired, a membership change completes in 12
 //! s, plus the time to transfer the state. A removal has 12 s even if that member has failed.

@@ -1,4 +1,4 @@
-//! The procedures of docs/RECOVERY.md, on the simulator's machines.
+//! The procedures of docs/operate/recovery.md, on the simulator's machines.
 //!
 //! Members run the program's own start from its flags, and the tools their own code. A seed draws [`episodes`], the
 //! [`operator`] follows the guide and the error messages, and a [`client`] at each member checks the [`Rule`]s.
